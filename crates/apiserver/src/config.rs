@@ -4,20 +4,23 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use apiserver_admission::config::AdmissionFlags;
+use apiserver_auth::authn::{self, request_header, service_account};
+use apiserver_auth::authz;
+use apiserver_request::audit;
+use apiserver_storage::cache::encodings;
+use apiserver_storage::store;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
-use crate::admission::Switches;
-use crate::authn::{request_header, service_account};
-use crate::http::tls;
-use crate::{audit, authn, authz, store};
+use crate::serving_tls;
 
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const MAX_STREAMS: u32 = 250;
@@ -71,7 +74,7 @@ pub struct Flags {
     #[arg(long)]
     pub client_ca_file: PathBuf,
     #[command(flatten)]
-    pub tls: tls::Flags,
+    pub tls: serving_tls::Flags,
     /// Port on which to serve HTTPS
     #[arg(long, default_value_t = 6443)]
     pub secure_port: u16,
@@ -134,7 +137,7 @@ pub struct Flags {
     #[arg(long, default_value_t = false, boolean())]
     pub encryption_provider_config_automatic_reload: bool,
     #[command(flatten)]
-    pub admission: Switches,
+    pub admission: AdmissionFlags,
     /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
     #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD]))]
     pub feature_gates: Gates,
@@ -160,7 +163,7 @@ pub struct Flags {
     pub memory_ceiling_mib: Option<u64>,
     /// Memory in MiB for watch cache copies of objects in protobuf and in other API versions. Objects that do not fit
     /// are encoded for each request
-    #[arg(long, value_name = "MIB", default_value_t = crate::cache::forms::DEFAULT_BUDGET_MIB)]
+    #[arg(long, value_name = "MIB", default_value_t = encodings::DEFAULT_BUDGET_MIB)]
     pub watch_cache_encodings_mib: u32,
     /// Timeout for requests other than watches and streams
     #[arg(long, default_value = "1m", value_parser = duration)]
@@ -183,7 +186,7 @@ pub struct Config {
     pub store: store::Config,
     pub compaction_interval: Duration,
     pub client_ca: PathBuf,
-    pub tls: tls::Flags,
+    pub tls: serving_tls::Flags,
     pub bind: SocketAddr,
     pub advertise: IpAddr,
     /// Host and port, as in a URL.
@@ -204,7 +207,7 @@ pub struct Config {
     pub authentication: authn::Flags,
     pub authorization: authz::Flags,
     pub audit: audit::Flags,
-    pub admission: Switches,
+    pub admission: AdmissionFlags,
     /// Whether pods may name a group, and whether the kinds of groups are served.
     pub generic_workload: bool,
     pub serves_workloads: bool,
@@ -345,11 +348,6 @@ fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<boo
     }
     ensure!(gate || by_name != Some(true), "{VERSION} requires --feature-gates={GENERIC_WORKLOAD}=true");
     Ok(gate && by_name.or(as_alpha).unwrap_or(with_all))
-}
-
-pub(crate) fn read(file: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
-    let file = file.as_ref();
-    std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
 }
 
 fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNet>> {

@@ -1,35 +1,18 @@
-//! The API server: the REST and watch API of Kubernetes over a store that speaks etcd v3.
+//! The Kubernetes API server: flags, TLS, the filter chain, and the wiring of the `apiserver-*` layers.
 //!
-//! Invariants: only this crate talks to the store. Objects are kept as bytes; reads come from the watch cache and copy
-//! nothing. A write is one compare-and-swap. One place turns errors into a Status, one writes responses, one signs.
-//! Nothing is served without authentication and RBAC.
+//! This crate may depend on every layer, and no layer may depend on it. See `docs/design/api-server.md`.
 
-pub mod admission;
-pub mod aggregation;
-pub mod audit;
-pub mod authn;
-pub mod authz;
-mod busy;
-pub mod cache;
-pub mod catalog;
+mod compat;
 pub mod config;
-pub mod documents;
-mod excerpt;
-pub mod extensions;
-pub mod flow;
-mod followed;
-pub mod form;
-pub mod http;
-pub mod metrics;
-pub mod network;
-pub mod object;
-mod presence;
-pub mod proxy;
-pub mod rest;
+pub mod filters;
+pub mod memory_limit;
+pub mod preauth;
+pub mod routes;
+pub mod serve;
 pub mod server;
+pub mod server_metrics;
+pub mod serving_tls;
 pub mod state;
-pub mod store;
-pub mod subresource;
-pub mod webhook;
-mod wire;
-mod z_pages;
+pub mod state_collector;
+
+pub use compat::*;

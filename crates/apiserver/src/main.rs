@@ -22,7 +22,7 @@ fn main() -> anyhow::Result<()> {
 async fn serve(flags: Flags) -> anyhow::Result<()> {
     daemon::telemetry::init(&flags.log);
     daemon::core_dump::omit_memory();
-    apiserver::cache::forms::set_budget_mib(flags.watch_cache_encodings_mib);
+    apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
     let config = flags.validate()?;
     let stop = daemon::shutdown::token()?;
     let address = config.bind;

@@ -5,6 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use apiserver_admission::dynamic::DynamicConfig;
+use apiserver_admission::resource_quota::evaluator::QuotaEvaluator;
+use apiserver_auth::authn::request_header::FrontProxies;
+use apiserver_auth::authn::service_account::Tokens;
+use apiserver_auth::authz::Authorizer;
+use apiserver_extensions::aggregation::{self, Aggregated, authentication};
+use apiserver_extensions::crd;
+use apiserver_model::catalog::Catalog;
+use apiserver_model::webhook::Clients;
+use apiserver_request::flow_control::{Flow, SeatLimits};
+use apiserver_rest::bootstrap::{control_plane, flow_control, identity_lease, rbac};
+use apiserver_rest::proxy::{AnyCertificate, Backend};
+use apiserver_rest::write::allocation::{ServiceAllocator, cluster_ips};
+use apiserver_storage::cache::Caches;
+use apiserver_storage::keyed_mutex::KeyedMutex;
+use apiserver_storage::store::{self, Store};
 use arc_swap::ArcSwap;
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -15,27 +31,14 @@ use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::admission::dynamic::Registered;
-use crate::admission::ledger::Ledger;
-use crate::aggregation::{self, Aggregated};
-use crate::authn::request_header::FrontProxies;
-use crate::authn::service_account::Tokens;
-use crate::authz::{Authorizer, reconcile};
-use crate::cache::Caches;
-use crate::catalog::Catalog;
 use crate::config::Config;
-use crate::extensions;
-use crate::flow::{self, Ceiling, Flow, SeatLimits};
-use crate::http::chain::Chain;
-use crate::http::porch::Porch;
-use crate::http::serve;
-use crate::metrics::{Metrics, Standing};
-use crate::network::{Services, addresses, kubernetes};
-use crate::proxy::{AnyCertificate, Backend};
-use crate::rest::turns::Turns;
+use crate::filters::Chain;
+use crate::memory_limit::MemoryLimit;
+use crate::preauth::PreAuth;
+use crate::serve;
+use crate::server_metrics::Metrics;
 use crate::state::Api;
-use crate::store::{self, Store};
-use crate::webhook::Clients;
+use crate::state_collector::StateCollector;
 
 const BOOTSTRAP_RETRY: Duration = Duration::from_secs(1);
 /// How often the store is asked whether it is there, for the health checks.
@@ -49,7 +52,7 @@ pub struct Server {
     tls: Arc<ServerConfig>,
     clients: Arc<ClientTrust>,
     front_proxies: Option<FrontProxies>,
-    porch: Porch,
+    porch: PreAuth,
     tasks: JoinSet<()>,
     started: Arc<Checks>,
 }
@@ -66,7 +69,7 @@ impl Server {
     pub async fn build(config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
-        let service = addresses::bounds(config.service_ranges[0]).map(|(first, _)| first);
+        let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
         let tls = config.tls.build(&clients, &addresses).context("failed to set up TLS serving")?;
         let backend = backend(&config).context("failed to set up the kubelet client")?;
@@ -85,8 +88,8 @@ impl Server {
         let authorizer = Authorizer::new(&caches, &config.authorization, health.metrics())
             .context("failed to set up authorization")?;
         let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics());
-        let registered = Registered::new(&caches).context("internal error: admission kinds are not registered")?;
-        let services = Services::new(&config.service_ranges, config.node_ports);
+        let registered = DynamicConfig::new(&caches).context("internal error: admission kinds are not registered")?;
+        let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
         let metrics = Metrics::register(health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
@@ -95,11 +98,14 @@ impl Server {
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
         let flow = Flow::new(config.max_reads + config.max_writes);
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
-        let api = Arc::new(Api {
+        let auditor = config.audit.build(health.metrics()).context("failed to set up audit logging")?;
+        let authenticator = authenticator.context("failed to set up authentication")?;
+        let api = Arc::new_cyclic(|this| Api {
+            this: this.clone(),
             flow,
-            auditor: config.audit.build(health.metrics()).context("failed to set up audit logging")?,
-            authenticator: authenticator.context("failed to set up authentication")?,
-            memory: Ceiling::new(config.memory_ceiling_mib),
+            auditor,
+            authenticator,
+            memory: MemoryLimit::new(config.memory_ceiling_mib),
             config,
             started: jiff::Timestamp::now(),
             store,
@@ -111,10 +117,10 @@ impl Server {
             services,
             backend,
             health,
-            turns: Turns::default(),
+            turns: KeyedMutex::default(),
             registered,
             webhooks: Clients::default(),
-            ledger: Ledger::default(),
+            ledger: QuotaEvaluator::default(),
             aggregated: Aggregated::new(identity),
             metrics,
             leaving,
@@ -123,8 +129,8 @@ impl Server {
         let started =
             Arc::new(Checks { store: Mutex::new(Some("etcd has not responded yet".to_owned())), ..Checks::default() });
         checks(&api, &started);
-        api.health.metrics().register(|all| all.register_collector(Box::new(Standing(Arc::downgrade(&api)))));
-        let porch = Porch::new().context("failed to start the pre-authentication thread")?;
+        api.health.metrics().register(|all| all.register_collector(Box::new(StateCollector(Arc::downgrade(&api)))));
+        let porch = PreAuth::new().context("failed to start the pre-authentication thread")?;
         Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, porch, tasks, started })
     }
 
@@ -145,7 +151,7 @@ impl Server {
             served.inspect_err(|_| api.leaving.cancel()).context("cannot accept connections")
         };
         let served = tokio::select! {
-            (served, ()) = async { tokio::join!(serving, kubernetes::leave(&api)) } => served,
+            (served, ()) = async { tokio::join!(serving, control_plane::leave(&*api, &api.leaving)) } => served,
             Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("an API server background task panicked"),
         };
         daemon::notify::stopping();
@@ -195,8 +201,8 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
         if caches.is_loaded() { Ok(()) } else { Err("watch caches are not loaded yet".to_owned()) }
     });
     if api.config.store.encryption.is_some() {
-        let encryption = api.store.encryption.clone();
-        api.health.ready("kms-providers", move || encryption.health());
+        let store = api.store.clone();
+        api.health.ready("kms-providers", move || store.encryption_health());
     }
     let leaving = api.leaving.clone();
     api.health.ready("shutdown", move || {
@@ -237,7 +243,7 @@ where
 /// Fills an empty cluster and keeps what the server itself keeps.
 async fn start(api: Arc<Api>, started: Arc<Checks>) {
     api.caches.wait_loaded().await;
-    api.aggregated.refresh(&api);
+    api.aggregated.refresh(&*api);
     while let Err(error) = bootstrap(&api).await {
         tracing::warn!(%error, "failed to create the cluster's default objects at startup; retrying");
         tokio::select! {
@@ -246,9 +252,9 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
         }
     }
     // Before clients come: another service could be given its address. What fails is tried again, and told, below.
-    let _ = kubernetes::reconcile(&api).await;
+    let _ = control_plane::reconcile(&*api).await;
     let (served, customs) = tokio::sync::oneshot::channel();
-    let customs_kept = extensions::keep(api.clone(), served, api.stop.clone());
+    let customs_kept = crd::keep(api.clone(), served, api.stop.clone());
     let ready = async {
         // Custom resources that were there before are there from the start; an error means that the server ends.
         let _ = customs.await;
@@ -259,20 +265,20 @@ async fn start(api: Arc<Api>, started: Arc<Checks>) {
     let stop = api.stop.clone();
     tokio::join!(
         customs_kept,
-        flow::keep(api.clone(), stop.clone()),
+        flow_control::keep(&*api, &api.flow, stop.clone()),
         ready,
         aggregation::keep(api.clone(), stop.clone()),
-        aggregation::authentication::keep(&api, stop.clone()),
-        kubernetes::keep(&api, api.leaving.clone()),
-        crate::presence::keep(&api, stop.clone()),
-        kubernetes::keep_addresses(&api, stop)
+        authentication::keep(&*api, &api.config.client_ca, api.config.front_proxies.as_ref(), stop.clone()),
+        control_plane::keep(&*api, api.leaving.clone()),
+        identity_lease::keep(&*api, stop.clone()),
+        control_plane::keep_addresses(&*api, stop)
     );
 }
 
 async fn bootstrap(api: &Api) -> Result<(), api::ApiError> {
-    flow::bootstrap(api).await?;
-    kubernetes::bootstrap(api).await?;
-    reconcile::bootstrap(api).await
+    flow_control::bootstrap(api).await?;
+    control_plane::bootstrap(api).await?;
+    rbac::bootstrap(api).await
 }
 
 #[cfg(test)]

@@ -1,31 +1,53 @@
-//! What every request handler may use.
+//! The wiring: [`Api`] owns the parts of the server and implements the traits through which each layer reaches them.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use api::ApiError;
+use api::table::Resource;
+use apiserver_admission::chain::AdmissionContext;
+use apiserver_admission::config::AdmissionFlags;
+use apiserver_admission::dynamic::{DynamicConfig, DynamicContext};
+use apiserver_admission::metrics::AdmissionMetrics;
+use apiserver_admission::metrics::pod_security::PodSecurityMetrics;
+use apiserver_admission::plugin::PluginRuntime;
+use apiserver_admission::resource_quota::evaluator::{QuotaEvaluator, QuotaStorage};
+use apiserver_auth::authn::Authenticator;
+use apiserver_auth::authn::service_account::Tokens;
+use apiserver_auth::authz::Authorizer;
+use apiserver_extensions::aggregation::{Aggregated, AggregationContext};
+use apiserver_extensions::crd::CrdContext;
+use apiserver_model::catalog::{Catalog, Kind};
+use apiserver_model::webhook::{Clients, ServiceAddress, WebhookTransport};
+use apiserver_request::audit::Auditor;
+use apiserver_request::flow_control::Flow;
+use apiserver_rest::bootstrap::control_plane::ControlPlaneContext;
+use apiserver_rest::call::{RestContext, RestOptions};
+use apiserver_rest::proxy::Backend;
+use apiserver_rest::quota_storage;
+use apiserver_rest::write::WriteContext;
+use apiserver_rest::write::allocation::ServiceAllocator;
+use apiserver_storage::cache::{Cache, Caches};
+use apiserver_storage::keyed_mutex::KeyedMutex;
+use apiserver_storage::listers::Listers;
+use apiserver_storage::objects::{Current, Storage, Swapped};
+use apiserver_storage::service_resolver;
+use apiserver_storage::store::Store;
 use arc_swap::ArcSwap;
 use daemon::CancellationToken;
 use daemon::health::Health;
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use serde_json::Value;
 
-use crate::admission::dynamic::Registered;
-use crate::admission::ledger::Ledger;
-use crate::aggregation::Aggregated;
-use crate::audit::Auditor;
-use crate::authn::Authenticator;
-use crate::authn::service_account::Tokens;
-use crate::authz::Authorizer;
-use crate::cache::{Cache, Caches};
-use crate::catalog::{Catalog, Kind};
 use crate::config::Config;
-use crate::flow::{Ceiling, Flow};
-use crate::metrics::Metrics;
-use crate::network::Services;
-use crate::proxy::Backend;
-use crate::rest::turns::Turns;
-use crate::store::Store;
-use crate::webhook::Clients;
+use crate::memory_limit::MemoryLimit;
+use crate::server_metrics::Metrics;
 
+/// The parts of a running API server.
 pub struct Api {
+    pub(crate) this: Weak<Api>,
     pub config: Config,
     pub started: jiff::Timestamp,
     pub store: Store,
@@ -38,16 +60,16 @@ pub struct Api {
     pub authenticator: Authenticator,
     pub authorizer: Authorizer,
     pub tokens: Arc<Tokens>,
-    pub services: Services,
+    pub services: ServiceAllocator,
     pub backend: Backend,
     pub flow: Arc<Flow>,
-    pub memory: Ceiling,
+    pub memory: MemoryLimit,
     pub health: Health,
     pub metrics: Metrics,
-    pub turns: Turns,
-    pub registered: Registered,
+    pub turns: KeyedMutex,
+    pub registered: DynamicConfig,
     pub webhooks: Clients,
-    pub ledger: Ledger,
+    pub ledger: QuotaEvaluator,
     pub aggregated: Aggregated,
     /// Cancelled when the server is told to stop, which may be a while before it does.
     pub leaving: CancellationToken,
@@ -58,37 +80,194 @@ pub struct Api {
 impl Api {
     /// All kinds that are served now.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.catalogs.load_full()
+        Listers::catalog(self)
     }
 
     /// Whether custom resources are in the catalog already, as far as there are any.
     pub fn knows_customs(&self) -> bool {
-        !Arc::ptr_eq(&self.catalog(), &self.builtin)
+        Listers::knows_customs(self)
     }
 
     /// At first, what is not in the catalog may still be to come; nobody must take it for gone.
     pub fn check_customs(&self) -> Result<(), ApiError> {
-        if self.knows_customs() {
-            return Ok(());
-        }
-        Err(ApiError::service_unavailable("the server is starting: custom resources are not served yet")
-            .with_retry_after(1))
+        Listers::check_customs(self)
     }
 
     pub fn cache(&self, kind: &Kind) -> Option<Arc<Cache>> {
-        if kind.custom.is_some() {
-            self.caches.custom(&kind.storage_path)
-        } else {
-            self.caches.get(&kind.storage_path).cloned()
-        }
+        Listers::cache(self, kind)
     }
 
     /// The cache of a kind that is built in, by its storage path.
     pub fn cached(&self, storage_path: &str) -> &Arc<Cache> {
-        self.caches.get(storage_path).expect("a built-in kind has a cache")
+        Listers::cached(self, storage_path)
     }
 
     pub fn kind(&self, group: &str, version: &str, plural: &str) -> &Arc<Kind> {
-        self.builtin.find(group, version, plural).expect("a built-in kind is in the table")
+        Listers::kind(self, group, version, plural)
+    }
+}
+
+impl WebhookTransport for Api {
+    fn webhook_clients(&self) -> &Clients {
+        &self.webhooks
+    }
+
+    fn sync_services(&self) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(self.caches.own_writes(self.cached("services/specs")))
+    }
+
+    fn resolve_service(&self, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError> {
+        service_resolver::resolve(self, namespace, name, port)
+    }
+}
+
+impl Listers for Api {
+    fn caches(&self) -> &Caches {
+        &self.caches
+    }
+
+    fn builtin(&self) -> &Arc<Catalog> {
+        &self.builtin
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        self.catalogs.load_full()
+    }
+}
+
+impl Storage for Api {
+    fn store(&self) -> &Store {
+        &self.store
+    }
+
+    fn event_ttl(&self) -> Duration {
+        self.config.event_ttl
+    }
+
+    fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant) {
+        self.metrics.stored(operation, row, begun);
+    }
+}
+
+impl PluginRuntime for Api {
+    fn admission_flags(&self) -> &AdmissionFlags {
+        &self.config.admission
+    }
+
+    fn admission_metrics(&self) -> &AdmissionMetrics {
+        &self.metrics.admission
+    }
+}
+
+impl AdmissionContext for Api {
+    fn quota_evaluator(&self) -> &QuotaEvaluator {
+        &self.ledger
+    }
+
+    fn allow_privileged(&self) -> bool {
+        self.config.allow_privileged
+    }
+
+    fn pod_security_metrics(&self) -> &PodSecurityMetrics {
+        &self.metrics.pod_security
+    }
+}
+
+impl DynamicContext for Api {
+    fn dynamic_config(&self) -> &DynamicConfig {
+        &self.registered
+    }
+
+    fn authorizer(&self) -> &Authorizer {
+        &self.authorizer
+    }
+}
+
+impl QuotaStorage for Api {
+    fn get_quota<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Option<Current>, ApiError>> {
+        quota_storage::get(self, namespace, name)
+    }
+
+    fn update_quota<'a>(&'a self, quota: &'a Value, revision: u64) -> BoxFuture<'a, Result<Swapped, ApiError>> {
+        quota_storage::update(self, quota, revision)
+    }
+}
+
+impl WriteContext for Api {
+    fn write_locks(&self) -> &KeyedMutex {
+        &self.turns
+    }
+
+    fn services(&self) -> &ServiceAllocator {
+        &self.services
+    }
+
+    fn generic_workload(&self) -> bool {
+        self.config.generic_workload
+    }
+}
+
+impl RestContext for Api {
+    fn rest_options(&self) -> RestOptions<'_> {
+        RestOptions {
+            request_timeout: self.config.request_timeout,
+            min_watch_timeout: self.config.min_watch_timeout,
+            kubelet_address_types: &self.config.kubelet_address_types,
+            accounts: &self.config.accounts,
+        }
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.authenticator
+    }
+
+    fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
+    fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    fn stop(&self) -> &CancellationToken {
+        &self.stop
+    }
+
+    fn shared_storage(&self) -> Arc<dyn Storage> {
+        self.this.upgrade().expect("an Api exists only inside its Arc")
+    }
+}
+
+impl ControlPlaneContext for Api {
+    fn advertised(&self) -> SocketAddr {
+        SocketAddr::new(self.config.advertise, self.config.bind.port())
+    }
+
+    fn service_ranges(&self) -> &[IpNet] {
+        &self.config.service_ranges
+    }
+}
+
+impl CrdContext for Api {
+    fn set_catalog(&self, catalog: Arc<Catalog>) {
+        self.catalogs.store(catalog);
+    }
+
+    fn stop(&self) -> &CancellationToken {
+        &self.stop
+    }
+}
+
+impl AggregationContext for Api {
+    fn aggregated(&self) -> &Aggregated {
+        &self.aggregated
+    }
+
+    fn backend(&self) -> &Backend {
+        &self.backend
+    }
+
+    fn record_unavailable(&self, name: &str, reason: &'static str) {
+        self.metrics.unavailable(name, reason);
     }
 }

@@ -7,6 +7,7 @@ mod apply;
 mod audit;
 mod certificates;
 mod classes;
+mod compat;
 mod conversions;
 mod customs;
 mod encodings;

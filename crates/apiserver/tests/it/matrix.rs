@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use apiserver::authn::User;
-use apiserver::authz::Attributes;
+use apiserver_model::authz::Attributes;
+use apiserver_model::user::User;
 use http::Method;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-const POLICY: &str = include_str!("../../../apiserver/data/bootstrap-policy.txt");
+const POLICY: &str = include_str!("../../../apiserver-auth/data/bootstrap-policy.txt");
 
 /// Verbs and resources, without groups and names, by the last part of a role's name.
 pub static ROLES: LazyLock<BTreeMap<&str, Vec<[Vec<&str>; 2]>>> = LazyLock::new(|| {

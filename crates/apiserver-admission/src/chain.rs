@@ -1,0 +1,298 @@
+//! The admission chain: built-in plugins, then policies and webhooks, then quota.
+
+use std::ops::Deref;
+
+use api::ApiError;
+use apiserver_auth::authz::escalation;
+use apiserver_model::catalog::Kind;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::options::Deletion;
+use apiserver_request::flow_control;
+use apiserver_request::request::Writer;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+
+use crate::config::PluginId;
+use crate::dynamic::{DynamicAdmission, DynamicContext};
+use crate::metrics::Step;
+use crate::metrics::pod_security::PodSecurityMetrics;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes, PluginRuntime, run};
+use crate::plugins::{
+    admin_access, always_pull_images, certificates, claim_resize, claim_status, custom_warnings, declared_features,
+    default_classes, default_tolerations, deny_external_ips, event_rate_limit, limit_ranger, namespace_lifecycle,
+    node_restriction, node_token, pod_groups, pod_resize, pod_security, policy_parameters, priority, privileged,
+    runtime_class, service_account, storage_protection, taint_nodes, topology_labels,
+};
+use crate::resource_quota;
+use crate::resource_quota::evaluator::{Charge, QuotaEvaluator, QuotaStorage};
+
+/// Provides the dependencies of the whole admission chain.
+pub trait AdmissionContext: DynamicContext + QuotaStorage {
+    /// Returns the evaluator that batches ResourceQuota updates.
+    fn quota_evaluator(&self) -> &QuotaEvaluator;
+
+    /// Returns the value of `--allow-privileged`.
+    fn allow_privileged(&self) -> bool;
+
+    /// Returns the counters of the PodSecurity plugin.
+    fn pod_security_metrics(&self) -> &PodSecurityMetrics;
+}
+
+impl<P: Deref<Target: AdmissionContext> + Send + Sync> AdmissionContext for P {
+    fn quota_evaluator(&self) -> &QuotaEvaluator {
+        (**self).quota_evaluator()
+    }
+
+    fn allow_privileged(&self) -> bool {
+        (**self).allow_privileged()
+    }
+
+    fn pod_security_metrics(&self) -> &PodSecurityMetrics {
+        (**self).pod_security_metrics()
+    }
+}
+
+/// Runs the built-in mutating plugins in order.
+async fn mutating_plugins(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    admit::<namespace_lifecycle::NamespaceLifecycle>(api, a, object).await?;
+    admit::<limit_ranger::LimitRanger>(api, a, object).await?;
+    admit::<service_account::ServiceAccount>(api, a, object).await?;
+    // Before validation, whose errors would reveal other nodes' pods to a node.
+    admit::<node_restriction::NodeRestriction>(api, a, object).await?;
+    admit::<taint_nodes::TaintNodesByCondition>(api, a, object).await?;
+    admit::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
+    admit::<priority::Priority>(api, a, object).await?;
+    admit::<default_tolerations::DefaultTolerationSeconds>(api, a, object).await?;
+    admit::<storage_protection::StorageObjectInUseProtection>(api, a, object).await?;
+    admit::<pod_groups::PodGroupProtection>(api, a, object).await?;
+    admit::<runtime_class::RuntimeClass>(api, a, object).await?;
+    admit::<topology_labels::PodTopologyLabels>(api, a, object).await?;
+    admit::<certificates::Certificates>(api, a, object).await?;
+    admit::<default_classes::DefaultClasses>(api, a, object).await
+}
+
+/// Runs the built-in validating plugins in order.
+async fn validating_plugins(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    check::<namespace_lifecycle::NamespaceLifecycle>(api, a, object).await?;
+    check::<limit_ranger::LimitRanger>(api, a, object).await?;
+    check::<priority::Priority>(api, a, object).await?;
+    check::<service_account::ServiceAccount>(api, a, object).await?;
+    check::<privileged::Privileged>(api, a, object).await?;
+    check::<pod_security::PodSecurity>(api, a, object).await?;
+    check::<certificates::Certificates>(api, a, object).await?;
+    check::<claim_resize::PersistentVolumeClaimResize>(api, a, object).await?;
+    check::<pod_groups::PodGroupWorkloadExists>(api, a, object).await?;
+    check::<declared_features::NodeDeclaredFeatureValidator>(api, a, object).await?;
+    check::<pod_resize::PodResizeValidator>(api, a, object).await?;
+    check::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
+    check::<event_rate_limit::EventRateLimit>(api, a, object).await?;
+    check::<deny_external_ips::DenyServiceExternalIPs>(api, a, object).await?;
+    check::<admin_access::AdminAccess>(api, a, object).await?;
+    check::<claim_status::ResourceClaimStatus>(api, a, object).await?;
+    check::<policy_parameters::PolicyParameters>(api, a, object).await
+}
+
+/// Builds the attributes that plugins receive for a write.
+pub fn attributes<'a>(
+    api: &'a dyn AdmissionContext,
+    kind: &'a Kind,
+    writer: &'a Writer<'a>,
+    operation: Operation,
+    subresource: &'a str,
+    old: Option<&'a Value>,
+) -> Attributes<'a> {
+    Attributes {
+        kind,
+        writer,
+        operation,
+        subresource,
+        old,
+        options: None,
+        listers: api,
+        authorizer: api.authorizer(),
+        flags: api.admission_flags(),
+        allow_privileged: api.allow_privileged(),
+        pod_security_metrics: api.pod_security_metrics(),
+    }
+}
+
+/// Lets plugins and webhooks change the object, in upstream's order.
+pub fn mutate<'a>(
+    api: &'a dyn AdmissionContext,
+    kind: &'a Kind,
+    writer: &'a Writer<'a>,
+    operation: Operation,
+    subresource: &'a str,
+    old: Option<&'a Value>,
+    object: &'a mut Value,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let attributes = attributes(api, kind, writer, operation, subresource, old);
+        api.admission_metrics().timed(None, Step::Admit, operation, changes(api, &attributes, object)).await
+    })
+}
+
+async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    mutating_plugins(api, a, object).await?;
+    let Some(mut asking) = DynamicAdmission::of(api, *a, object).await? else { return Ok(()) };
+    if !asking.mutate(object).await? {
+        return Ok(());
+    }
+    // What was added may lack what plugins give.
+    let left = object.clone();
+    mutating_plugins(api, a, object).await?;
+    asking.mutate_again(object, left != *object).await
+}
+
+/// Runs the mutating phase of a plugin, unless the plugin is disabled.
+async fn admit<P: AdmissionPlugin>(
+    api: &dyn PluginRuntime,
+    a: &Attributes<'_>,
+    object: &mut Value,
+) -> Result<(), ApiError> {
+    match P::ID {
+        Some(id) => run(api, id, Step::Admit, a.operation, P::admit(a, object)).await,
+        None => P::admit(a, object).await,
+    }
+}
+
+/// Runs the validating phase of a plugin, unless the plugin is disabled.
+async fn check<P: AdmissionPlugin>(
+    api: &dyn PluginRuntime,
+    a: &Attributes<'_>,
+    object: &Value,
+) -> Result<(), ApiError> {
+    match P::ID {
+        Some(id) => run(api, id, Step::Validate, a.operation, P::validate(a, object)).await,
+        None => P::validate(a, object).await,
+    }
+}
+
+/// Runs what only refuses.
+pub fn validate<'a>(
+    api: &'a dyn AdmissionContext,
+    kind: &'a Kind,
+    writer: &'a Writer<'a>,
+    operation: Operation,
+    subresource: &'a str,
+    old: Option<&'a Value>,
+    object: &'a Value,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let attributes = attributes(api, kind, writer, operation, subresource, old);
+        let verdict = async {
+            flow_control::check_mandatory(kind, object)?;
+            validating_plugins(api, &attributes, object).await?;
+            custom_warnings::warn(&attributes, object);
+            escalation::check(api.authorizer(), kind, writer, old, object)?;
+            match DynamicAdmission::of(api, attributes, object).await? {
+                Some(asking) => asking.validate(Some(object)).await,
+                None => Ok(()),
+            }
+        };
+        api.admission_metrics().timed(None, Step::Validate, operation, verdict).await
+    })
+}
+
+/// The same of a deletion, with its options.
+pub fn delete<'a>(
+    api: &'a dyn AdmissionContext,
+    kind: &'a Kind,
+    writer: &'a Writer<'a>,
+    old: &'a Value,
+    options: &'a Deletion,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let (operation, options) = (Operation::Delete, Some(options));
+        let attributes = Attributes { options, ..attributes(api, kind, writer, operation, "", Some(old)) };
+        let verdict = async {
+            run(api, PluginId::NodeRestriction, Step::Admit, operation, node_restriction::check(&attributes, old))
+                .await?;
+            validating_plugins(api, &attributes, old).await?;
+            match DynamicAdmission::of(api, attributes, old).await? {
+                Some(mut asking) => asking.delete().await,
+                None => Ok(()),
+            }
+        };
+        api.admission_metrics().timed(None, Step::Validate, operation, verdict).await
+    })
+}
+
+/// What is posted to a subresource counts as new content of its namespace. `kubectl drain` knows this refusal, and waits.
+pub async fn posted(
+    api: &dyn AdmissionContext,
+    kind: &Kind,
+    info: &RequestInfo,
+    writer: &Writer<'_>,
+) -> Result<(), ApiError> {
+    let (operation, subresource) = (Operation::Create, &info.subresource);
+    let attributes = attributes(api, kind, writer, operation, subresource, None);
+    if !attributes.is_on(PluginId::NamespaceLifecycle) {
+        return Ok(());
+    }
+    let target = json!({"metadata": {"namespace": info.namespace, "name": info.name}});
+    namespace_lifecycle::open_at(&attributes, &target).await.map(drop)
+}
+
+/// The revision at which the namespace of a new object was last seen to take it, if it has one and must.
+pub async fn open_namespace(
+    api: &dyn AdmissionContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: &Value,
+) -> Result<Option<u64>, ApiError> {
+    let attributes = attributes(api, kind, writer, Operation::Create, "", None);
+    if !attributes.is_on(PluginId::NamespaceLifecycle) {
+        return Ok(None);
+    }
+    namespace_lifecycle::open_at(&attributes, object).await
+}
+
+/// What a kubelet may ask a token for.
+pub async fn token(
+    api: &dyn AdmissionContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    namespace: &str,
+    account: &str,
+    token: &Value,
+) -> Result<(), ApiError> {
+    let (operation, subresource) = (Operation::Create, "token");
+    let attributes = attributes(api, kind, writer, operation, subresource, None);
+    if !attributes.is_on(PluginId::NodeRestriction) {
+        return Ok(());
+    }
+    node_token::check(&attributes, namespace, account, token)
+}
+
+/// Lets plugins change what is posted to `pods/binding`.
+pub async fn binding(api: &dyn AdmissionContext, binding: &mut Value) -> Result<(), ApiError> {
+    if !api.admission_flags().is_on(PluginId::PodTopologyLabels) {
+        return Ok(());
+    }
+    topology_labels::admit_binding(api, binding).await
+}
+
+/// Charges a creation or a change to the quotas of its namespace. Comes last: what is refused must not have cost.
+pub fn charge<'a>(
+    api: &'a dyn AdmissionContext,
+    kind: &'a Kind,
+    writer: &'a Writer<'a>,
+    operation: Operation,
+    subresource: &'a str,
+    old: Option<&'a Value>,
+    object: &'a Value,
+) -> BoxFuture<'a, Result<Charge, ApiError>> {
+    Box::pin(async move {
+        let attributes = attributes(api, kind, writer, operation, subresource, old);
+        run(
+            api,
+            PluginId::ResourceQuota,
+            Step::Validate,
+            operation,
+            resource_quota::charge(api.quota_evaluator(), api, &attributes, object),
+        )
+        .await
+    })
+}

@@ -1,0 +1,65 @@
+//! The token buckets that configure the EventRateLimit plugin.
+
+use std::collections::HashMap;
+use std::num::NonZeroU32;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::Deserialize;
+
+const CACHE_SIZE: usize = 4096;
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) enum Type {
+    Server,
+    Namespace,
+    User,
+    SourceAndObject,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Limit {
+    pub(crate) r#type: Type,
+    qps: NonZeroU32,
+    burst: NonZeroU32,
+    #[serde(default)]
+    cache_size: usize,
+    /// By key: when its whole burst is there again.
+    #[serde(skip)]
+    rested: Mutex<HashMap<String, Instant>>,
+}
+
+impl Limit {
+    pub(crate) fn takes(&self, key: &str, now: Instant) -> bool {
+        let (mut rested, step) = (self.rested.lock(), Duration::from_secs(1) / self.qps.get());
+        let at = rested.get(key).map_or(now, |at| now.max(*at)) + step;
+        if at > now + step * self.burst.get() {
+            return false;
+        }
+        let room = if self.cache_size == 0 { CACHE_SIZE } else { self.cache_size };
+        if rested.insert(key.to_owned(), at).is_none() && rested.len() > room {
+            // Who has been quiet for longest loses least by being forgotten.
+            let quiet =
+                rested.iter().filter(|(other, _)| *other != key).min_by_key(|(_, at)| **at).map(|(key, _)| key.clone());
+            quiet.and_then(|quiet| rested.remove(&quiet));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_burst_and_then_the_rate_for_each_key() {
+        let limit = json!({"type": "User", "qps": 10, "burst": 2, "cacheSize": 2});
+        let (limit, begun): (Limit, _) = (serde_json::from_value(limit).expect("a limit"), Instant::now());
+        let asked = [("a", 0), ("a", 0), ("a", 99), ("b", 99), ("a", 100), ("a", 100), ("c", 100), ("a", 100)];
+        let taken = asked.map(|(key, millis)| limit.takes(key, begun + Duration::from_millis(millis)));
+        assert_eq!((taken, limit.rested.lock().len()), ([true, true, false, true, true, false, true, false], 2));
+    }
+}

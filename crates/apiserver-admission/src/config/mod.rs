@@ -1,0 +1,104 @@
+//! The plugins by upstream's names, and which of them are on.
+
+pub(crate) mod event_limits;
+mod file;
+
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+
+use anyhow::ensure;
+use clap::ValueEnum as _;
+
+use self::file::Settings;
+
+/// Plugins that run only if `--enable-admission-plugins` names them.
+const OFF_BY_DEFAULT: [PluginId; 3] =
+    [PluginId::AlwaysPullImages, PluginId::EventRateLimit, PluginId::DenyServiceExternalIPs];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[value(rename_all = "verbatim")]
+pub enum PluginId {
+    NamespaceLifecycle,
+    LimitRanger,
+    ServiceAccount,
+    NodeRestriction,
+    TaintNodesByCondition,
+    PodSecurity,
+    Priority,
+    DefaultTolerationSeconds,
+    DefaultStorageClass,
+    StorageObjectInUseProtection,
+    PodGroupProtection,
+    PersistentVolumeClaimResize,
+    RuntimeClass,
+    CertificateApproval,
+    CertificateSigning,
+    CertificateSubjectRestriction,
+    DefaultIngressClass,
+    PodTopologyLabels,
+    PodGroupWorkloadExists,
+    NodeDeclaredFeatureValidator,
+    PodResizeValidator,
+    MutatingAdmissionPolicy,
+    MutatingAdmissionWebhook,
+    ValidatingAdmissionPolicy,
+    ValidatingAdmissionWebhook,
+    ResourceQuota,
+    AlwaysPullImages,
+    EventRateLimit,
+    DenyServiceExternalIPs,
+}
+
+impl PluginId {
+    pub fn name(self) -> &'static str {
+        static NAMES: LazyLock<Vec<String>> =
+            LazyLock::new(|| PluginId::value_variants().iter().map(|plugin| format!("{plugin:?}")).collect());
+        &NAMES[self as usize]
+    }
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct AdmissionFlags {
+    /// Admission plugins to enable. All are enabled by default except AlwaysPullImages, EventRateLimit and
+    /// DenyServiceExternalIPs
+    #[arg(long, value_delimiter = ',', value_name = "PLUGINS")]
+    enable_admission_plugins: Vec<PluginId>,
+    /// Admission plugins to disable. Accepts the same names as --enable-admission-plugins
+    #[arg(long, value_delimiter = ',', value_name = "PLUGINS", hide_possible_values = true)]
+    disable_admission_plugins: Vec<PluginId>,
+    /// AdmissionConfiguration file with PodSecurity defaults and exemptions, EventRateLimit limits and admission
+    /// webhook credentials
+    #[arg(long)]
+    admission_control_config_file: Option<PathBuf>,
+    /// Seconds before a pod is evicted from a NotReady node, unless the pod has its own toleration
+    #[arg(long, default_value_t = 300)]
+    pub(crate) default_not_ready_toleration_seconds: i64,
+    /// Seconds before a pod is evicted from an unreachable node, unless the pod has its own toleration
+    #[arg(long, default_value_t = 300)]
+    pub(crate) default_unreachable_toleration_seconds: i64,
+    #[arg(skip)]
+    pub(crate) settings: Arc<Settings>,
+}
+
+impl AdmissionFlags {
+    pub fn checked(&self) -> anyhow::Result<Self> {
+        if let Some(both) = self.enable_admission_plugins.iter().find(|plugin| !self.is_on(**plugin)) {
+            anyhow::bail!(
+                "{both:?} is in --enable-admission-plugins and --disable-admission-plugins: remove it from one"
+            );
+        }
+        let settings =
+            self.admission_control_config_file.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
+        ensure!(
+            !self.is_on(PluginId::EventRateLimit) || !settings.event_limits.is_empty(),
+            "the EventRateLimit admission plugin requires limits: set them in --admission-control-config-file"
+        );
+        Ok(Self { settings: Arc::new(settings), ..self.clone() })
+    }
+
+    pub fn is_on(&self, plugin: PluginId) -> bool {
+        let is_default = !OFF_BY_DEFAULT.contains(&plugin);
+        (is_default || self.enable_admission_plugins.contains(&plugin))
+            && !self.disable_admission_plugins.contains(&plugin)
+    }
+}

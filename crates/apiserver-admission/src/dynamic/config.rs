@@ -1,0 +1,122 @@
+//! Every webhook and policy there is, made ready once per change and shared by all requests.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_model::blocking;
+use apiserver_storage::cache::{Cache, Caches, Entry};
+use arc_swap::ArcSwap;
+use k8s_openapi::api::admissionregistration::v1::{
+    MutatingWebhook, MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
+};
+use registry::validation::admission::webhook::as_mutating;
+use tokio::sync::Mutex;
+
+use super::policy::{self, Bound, Known, Mutation, Validation};
+use super::webhook::Webhook;
+
+/// Where configurations are kept.
+const SOURCES: [&str; 6] = [
+    "mutatingwebhookconfigurations",
+    "validatingwebhookconfigurations",
+    "mutatingadmissionpolicies",
+    "mutatingadmissionpolicybindings",
+    "validatingadmissionpolicies",
+    "validatingadmissionpolicybindings",
+];
+
+pub struct DynamicConfig {
+    sources: [Arc<Cache>; SOURCES.len()],
+    prepared: ArcSwap<Prepared>,
+    preparing: Mutex<()>,
+}
+
+/// All of one moment, in the order in which they are asked.
+#[derive(Default)]
+pub struct Prepared {
+    revisions: [u64; SOURCES.len()],
+    pub mutating: Vec<Webhook>,
+    pub validating: Vec<Webhook>,
+    pub mutating_policies: Vec<Bound<Mutation>>,
+    pub validating_policies: Vec<Bound<Validation>>,
+    /// Compiled already.
+    known: (Known<Mutation>, Known<Validation>),
+}
+
+impl DynamicConfig {
+    /// `None` when the table has no such kinds.
+    pub fn new(caches: &Caches) -> Option<Self> {
+        let found: Vec<Arc<Cache>> = SOURCES.iter().filter_map(|path| caches.get(path).cloned()).collect();
+        let sources = found.try_into().ok()?;
+        Some(Self { sources, prepared: ArcSwap::default(), preparing: Mutex::new(()) })
+    }
+
+    /// What the caches hold now, and at least what this server itself has written.
+    pub async fn current(&self, caches: &Caches) -> Result<Arc<Prepared>, ApiError> {
+        for source in &self.sources {
+            caches.own_writes(source).await?;
+        }
+        let prepared = self.prepared.load_full();
+        if prepared.revisions == self.revisions() {
+            return Ok(prepared);
+        }
+        let _one = self.preparing.lock().await;
+        let revisions = self.revisions();
+        if self.prepared.load().revisions != revisions {
+            let prepared = blocking::apart(|| self.prepare(revisions, &self.prepared.load_full()));
+            self.prepared.store(Arc::new(prepared));
+        }
+        Ok(self.prepared.load_full())
+    }
+
+    fn revisions(&self) -> [u64; SOURCES.len()] {
+        self.sources.each_ref().map(|source| source.revision())
+    }
+
+    fn prepare(&self, revisions: [u64; SOURCES.len()], last: &Prepared) -> Prepared {
+        let [mutating, validating, changing, changing_bindings, judging, judging_bindings] = &self.sources;
+        let of_mutating = |entry: &Entry| {
+            let configuration = entry.typed::<MutatingWebhookConfiguration>()?;
+            Ok(configuration.webhooks.unwrap_or_default())
+        };
+        let of_validating = |entry: &Entry| {
+            let configuration = entry.typed::<ValidatingWebhookConfiguration>()?;
+            Ok(configuration.webhooks.into_iter().flatten().map(as_mutating).collect())
+        };
+        let (mutating_policies, known_mutating) = policy::ready(changing, changing_bindings, &last.known.0);
+        let (validating_policies, known_validating) = policy::ready(judging, judging_bindings, &last.known.1);
+        Prepared {
+            revisions,
+            mutating: ready(mutating, of_mutating),
+            validating: ready(validating, of_validating),
+            mutating_policies,
+            validating_policies,
+            known: (known_mutating, known_validating),
+        }
+    }
+}
+
+impl Prepared {
+    pub fn is_empty(&self) -> bool {
+        self.mutating.is_empty()
+            && self.validating.is_empty()
+            && self.mutating_policies.is_empty()
+            && self.validating_policies.is_empty()
+    }
+}
+
+/// The configurations by name, each one's webhooks in their order.
+fn ready(cache: &Cache, webhooks: impl Fn(&Entry) -> Result<Vec<MutatingWebhook>, serde_json::Error>) -> Vec<Webhook> {
+    let of_entry = |entry: &Arc<Entry>| {
+        let hooks = webhooks(entry).unwrap_or_else(|error| {
+            tracing::error!(
+                name = entry.name(),
+                %error,
+                "failed to decode admission webhook configuration; its webhooks are not called"
+            );
+            Vec::new()
+        });
+        hooks.iter().map(|hook| Webhook::new(entry.name(), hook)).collect::<Vec<_>>()
+    };
+    cache.all().iter().flat_map(of_entry).collect()
+}

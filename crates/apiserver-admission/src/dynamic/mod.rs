@@ -1,0 +1,284 @@
+//! Admission that is configured while the server runs: webhooks and policies.
+//!
+//! Who writes an object is let through by all that are asked, or not at all. The server's own writes are nobody's
+//! business. Webhooks hear of no configuration of admission, and policies of no policy: a mistake must stay possible to mend.
+
+mod config;
+mod matching;
+mod params;
+mod policies;
+mod policy;
+mod reinvocation;
+mod review;
+mod subject;
+pub mod type_checking;
+mod webhook;
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use api::table::Sub;
+use api::{ApiError, meta};
+use apiserver_auth::authz::Authorizer;
+use apiserver_model::catalog::Kind;
+use apiserver_model::options::Deletion;
+use apiserver_model::webhook::WebhookTransport;
+use apiserver_model::{scale, validation};
+use apiserver_request::request::{Request, Writer};
+use apiserver_storage::conversion;
+use apiserver_storage::listers::Listers;
+use futures::future;
+use schema::apply::Managed;
+use serde_json::Value;
+
+use self::config::Prepared;
+use self::reinvocation::Reinvocation;
+use self::subject::{Objects, Subject};
+use self::webhook::Invocation;
+use crate::config::PluginId;
+use crate::metrics::Step;
+use crate::operation::Operation;
+use crate::plugin::{Attributes, PluginRuntime, run};
+
+pub use self::config::DynamicConfig;
+
+const GROUP: &str = "admissionregistration.k8s.io";
+
+/// Provides the dependencies of admission webhooks and policies.
+pub trait DynamicContext: PluginRuntime + Listers + WebhookTransport {
+    /// Returns the compiled webhook configurations and policies.
+    fn dynamic_config(&self) -> &DynamicConfig;
+
+    /// Returns the authorizer, which CEL expressions can query.
+    fn authorizer(&self) -> &Authorizer;
+}
+
+impl<P: Deref<Target: DynamicContext> + Send + Sync> DynamicContext for P {
+    fn dynamic_config(&self) -> &DynamicConfig {
+        (**self).dynamic_config()
+    }
+
+    fn authorizer(&self) -> &Authorizer {
+        (**self).authorizer()
+    }
+}
+
+/// A request whose object is admitted but not stored, such as an Eviction, a review or the options of `exec`.
+pub struct TransientRequest<'a> {
+    /// The dependencies of webhooks and policies.
+    pub api: &'a dyn DynamicContext,
+    /// The kind that the request's path names.
+    pub kind: &'a Arc<Kind>,
+    /// The client's request.
+    pub request: &'a Request,
+}
+
+/// One write on its way through webhooks.
+pub struct DynamicAdmission<'a> {
+    prepared: Arc<Prepared>,
+    subject: Subject<'a>,
+    attributes: Attributes<'a>,
+    rounds: Reinvocation,
+}
+
+impl<'a> DynamicAdmission<'a> {
+    /// `None` when there is nobody to ask, or nothing to ask about.
+    pub async fn of(
+        api: &'a dyn DynamicContext,
+        attributes: Attributes<'a>,
+        object: &Value,
+    ) -> Result<Option<Self>, ApiError> {
+        let Some(request) = attributes.writer.request else {
+            return Ok(None);
+        };
+        let Some(prepared) = anybody(api).await? else { return Ok(None) };
+        let info = &request.info;
+        // What a request leads to elsewhere, such as the pod of an eviction, was asked for by that request's name.
+        let named = info.subresource == attributes.subresource && info.subresource != Sub::Binding.name();
+        let kind = api.catalog().find(&info.group, &info.version, &info.resource).cloned();
+        let same = |kind: &Arc<Kind>| kind.storage_path == attributes.kind.storage_path;
+        let Some(kind) = kind.filter(|kind| named && same(kind)) else { return Ok(None) };
+        let mut subject = Subject::new(api, request, attributes.operation, kind, object);
+        subject.dry_run = attributes.writer.dry_run;
+        match attributes.operation {
+            Operation::Create => subject.take_options("CreateOptions"),
+            Operation::Update => subject.take_options("UpdateOptions"),
+            Operation::Delete | Operation::Connect => {
+                subject.options = attributes.options.map_or(Value::Null, Deletion::shown);
+            }
+        }
+        Ok(Some(Self { prepared, subject, attributes, rounds: Reinvocation::default() }))
+    }
+
+    /// An object as it is kept, as the client's version has it.
+    async fn shown(&self, kept: Option<&Value>) -> Result<Option<Value>, ApiError> {
+        let Some(kept) = kept else { return Ok(None) };
+        match self.subject.spoken {
+            Some(_) => Ok(Some(scale::to_scale(&self.attributes.kind.row, kept))),
+            None => conversion::served(self.subject.api, &self.subject.kinds[0], kept.clone()).await.map(Some),
+        }
+    }
+
+    async fn objects(&self, kept: Option<&Value>) -> Result<Objects, ApiError> {
+        Ok(Objects { object: self.shown(kept).await?, old: self.shown(self.attributes.old).await? })
+    }
+
+    /// Lets webhooks change the object; true when one has.
+    pub async fn mutate(&mut self, kept: &mut Value) -> Result<bool, ApiError> {
+        let mut objects = self.objects(Some(kept)).await?;
+        if !mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await? {
+            return Ok(false);
+        }
+        let object = objects.object.expect("a webhook changes an object and never takes it away");
+        let kind = self.attributes.kind;
+        let mut new = match self.subject.spoken {
+            Some(_) => scale::apply(&kind.row, kept, &object)?,
+            None => conversion::turned(self.subject.api, &self.subject.kinds[0], kind, object).await?,
+        };
+        kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+        // Nobody moves an object on its way.
+        validation::settle_namespace(kind, &mut new, meta::namespace(kept))?;
+        keep_readable(self.attributes.writer, kept, &mut new);
+        *kept = new;
+        Ok(true)
+    }
+
+    /// Asks those again who may want to know what has changed since.
+    pub async fn mutate_again(&mut self, kept: &mut Value, changed_here: bool) -> Result<(), ApiError> {
+        if changed_here {
+            self.rounds.changed();
+        }
+        self.rounds.begin_second();
+        self.mutate(kept).await.map(drop)
+    }
+
+    pub async fn validate(&self, kept: Option<&Value>) -> Result<(), ApiError> {
+        validate(&self.prepared, &self.subject, &self.objects(kept).await?).await
+    }
+
+    /// Asks everybody about a deletion, which nobody can change.
+    pub async fn delete(&mut self) -> Result<(), ApiError> {
+        let mut objects = self.objects(None).await?;
+        mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await?;
+        validate(&self.prepared, &self.subject, &objects).await
+    }
+}
+
+/// Whom there is to ask; mostly nobody, which is found out for next to nothing.
+async fn anybody(api: &dyn DynamicContext) -> Result<Option<Arc<Prepared>>, ApiError> {
+    let prepared = api.dynamic_config().current(api.caches()).await?;
+    if prepared.is_empty() {
+        return Ok(None);
+    }
+    // Namespaces are selected by the labels that they have now.
+    api.caches().own_writes(api.cached("namespaces")).await?;
+    Ok(Some(prepared))
+}
+
+/// Asks about an object that is kept nowhere: a binding, an eviction, the options of a stream. Comes back as it may have
+/// been changed.
+pub async fn ask(
+    call: &TransientRequest<'_>,
+    operation: Operation,
+    object: Value,
+    dry_run: bool,
+) -> Result<Value, ApiError> {
+    let object = ask_for_changes(call, operation, object, dry_run).await?;
+    ask_for_verdict(call, operation, &object, dry_run).await?;
+    Ok(object)
+}
+
+/// The first half of that.
+pub async fn ask_for_changes(
+    call: &TransientRequest<'_>,
+    operation: Operation,
+    mut object: Value,
+    dry_run: bool,
+) -> Result<Value, ApiError> {
+    if operation == Operation::Create {
+        validation::settle_namespace(call.kind, &mut object, &call.request.info.namespace)?;
+    }
+    let Some(prepared) = anybody(call.api).await? else { return Ok(object) };
+    let subject = passing(call, operation, &object, dry_run);
+    let (mut objects, mut rounds) = (Objects { object: Some(object), old: None }, Reinvocation::default());
+    if mutate(&prepared, &subject, &mut objects, &mut rounds).await? {
+        rounds.begin_second();
+        mutate(&prepared, &subject, &mut objects, &mut rounds).await?;
+    }
+    Ok(objects.object.expect("a webhook changes an object and never takes it away"))
+}
+
+/// The second half.
+pub async fn ask_for_verdict(
+    call: &TransientRequest<'_>,
+    operation: Operation,
+    object: &Value,
+    dry_run: bool,
+) -> Result<(), ApiError> {
+    let Some(prepared) = anybody(call.api).await? else { return Ok(()) };
+    let objects = Objects { object: Some(object.clone()), old: None };
+    validate(&prepared, &passing(call, operation, object, dry_run), &objects).await
+}
+
+fn passing<'a>(call: &TransientRequest<'a>, operation: Operation, object: &Value, dry_run: bool) -> Subject<'a> {
+    let mut subject = Subject::new(call.api, call.request, operation, call.kind.clone(), object);
+    subject.dry_run = dry_run;
+    if operation == Operation::Create {
+        subject.take_options("CreateOptions");
+    }
+    subject
+}
+
+/// One after the other, each on what the last has left; policies first.
+async fn mutate(
+    prepared: &Prepared,
+    subject: &Subject<'_>,
+    objects: &mut Objects,
+    rounds: &mut Reinvocation,
+) -> Result<bool, ApiError> {
+    let (api, operation) = (subject.api, subject.operation);
+    let policies = policies::mutate(&prepared.mutating_policies, subject, objects, rounds);
+    let by_policies = run(api, PluginId::MutatingAdmissionPolicy, Step::Admit, operation, policies).await?;
+    let hooks = Box::pin(async {
+        let mut any = false;
+        for (index, hook) in prepared.mutating.iter().enumerate() {
+            let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
+            let turn = Invocation { round: rounds.number(), index, version };
+            let changed = subject.request.wait_for(hook.mutate(subject, objects, turn)).await?;
+            rounds.note(&hook.id, hook.again, changed);
+            any |= changed;
+        }
+        Ok(any)
+    });
+    Ok(run(api, PluginId::MutatingAdmissionWebhook, Step::Admit, operation, hooks).await? || by_policies)
+}
+
+/// Policies, then all webhooks at once; the first refusal counts.
+async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
+    let (api, operation) = (subject.api, subject.operation);
+    let policies = policies::validate(&prepared.validating_policies, subject, objects);
+    run(api, PluginId::ValidatingAdmissionPolicy, Step::Validate, operation, policies).await?;
+    let hooks = Box::pin(async {
+        let mut asked = Vec::new();
+        for (index, hook) in prepared.validating.iter().enumerate() {
+            if let Some(version) = hook.wants(subject, objects).await? {
+                asked.push(hook.validate(subject, objects, Invocation { round: 0, index, version }));
+            }
+        }
+        subject.request.wait_for(future::join_all(asked)).await.into_iter().collect()
+    });
+    run(api, PluginId::ValidatingAdmissionWebhook, Step::Validate, operation, hooks).await
+}
+
+/// Webhooks may change the owners of fields, but not into nonsense.
+pub fn keep_readable(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
+    let owners = &before["metadata"]["managedFields"];
+    if *owners == mutated["metadata"]["managedFields"] {
+        return;
+    }
+    if let Err(error) = Managed::of(mutated) {
+        let why = "this could be caused by an outdated mutating admission controller; please fix your requests";
+        writer.warn(format!(".metadata.managedFields was in an invalid state after admission; {why}: {error}"));
+        Managed::of(before).unwrap_or_default().write(mutated);
+    }
+}

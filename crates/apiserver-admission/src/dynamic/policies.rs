@@ -1,0 +1,429 @@
+//! Putting policies to use on a write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use api::ApiError;
+use apiserver_model::blocking::apart;
+use apiserver_model::catalog::Kind;
+use apiserver_model::match_conditions;
+use apiserver_model::patch_operations::{Refused, carry_out};
+use apiserver_request::audit::AuditContext;
+use futures::future::BoxFuture;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
+use schema::cel::Variables;
+use serde_json::{Value, json};
+
+use super::params;
+use super::policy::{Binding, Body, Bound, Mutation, Policy, Validation};
+use super::reinvocation::Reinvocation;
+use super::subject::{Objects, Subject};
+
+const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
+/// As upstream.
+const MAX_FAILURES: usize = 50;
+
+/// Why a write is refused, and by the reason of which rule.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub message: String,
+    pub reason: Option<String>,
+    /// It refuses also where the binding only warns.
+    pub is_fatal: bool,
+    /// The rule has no answer.
+    pub is_error: bool,
+    /// The place of the rule.
+    pub index: usize,
+}
+
+impl Finding {
+    fn of(message: impl Into<String>) -> Self {
+        Self { message: message.into(), reason: None, is_fatal: false, is_error: true, index: 0 }
+    }
+}
+
+/// What the policies have to tell the audit of one write.
+#[derive(Default)]
+struct Notes {
+    /// A policy that is used several times may have several values for a key.
+    own: BTreeMap<String, BTreeSet<String>>,
+    failures: Vec<Value>,
+}
+
+impl Notes {
+    fn fail(&mut self, policy: &str, binding: &Binding, finding: &Finding) {
+        if !finding.is_fatal
+            && binding.actions.iter().any(|action| action == "Audit")
+            && self.failures.len() < MAX_FAILURES
+        {
+            self.failures.push(json!({
+                "message": finding.message, "policy": policy, "binding": binding.name, "expressionIndex": finding.index,
+                "validationActions": binding.actions,
+            }));
+        }
+    }
+
+    fn tell(self, trail: &mut AuditContext) {
+        self.own.into_iter().for_each(|(key, values)| trail.annotate(key, Vec::from_iter(values).join(", ")));
+        if !self.failures.is_empty() {
+            trail.annotate(FAILURES.to_owned(), Value::from(self.failures).to_string());
+        }
+    }
+}
+
+/// One policy by one binding with one parameter.
+struct Use<'a, R> {
+    body: &'a Body<R>,
+    binding: &'a Binding,
+    param: Value,
+    version: usize,
+    /// As long as the object stays as it is.
+    id: String,
+}
+
+/// What keeps a policy from being used, by one of its bindings or by any.
+struct Failure<'a> {
+    binding: Option<&'a Binding>,
+    why: String,
+}
+
+/// The uses that concern a write. A binding that cannot be used leaves the others alone.
+async fn uses<'a, R>(
+    bound: &'a Bound<R>,
+    subject: &Subject<'_>,
+    objects: &Objects,
+) -> Vec<Result<Use<'a, R>, Failure<'a>>> {
+    let row = &subject.kinds[0].row;
+    let is_policy = row.group == super::GROUP && !row.plural.ends_with("webhookconfigurations");
+    // No policy can keep anybody from being authenticated or authorized.
+    if is_policy || matches!(&*row.group, "authentication.k8s.io" | "authorization.k8s.io") {
+        return Vec::new();
+    }
+    let unusable =
+        |why: String| vec![Err(Failure { binding: None, why: format!("failed to configure policy: {why}") })];
+    let version = match subject.fits(&bound.policy.criteria, objects) {
+        Ok(Some(version)) => version,
+        Ok(None) => return Vec::new(),
+        Err(error) => return unusable(error.to_string()),
+    };
+    let body = match &bound.policy.body {
+        Ok(body) => body,
+        Err(why) => return unusable(why.clone()),
+    };
+    let param_kind = match body.param_kind.as_ref().map(|named| params::kind(subject.api, named)).transpose() {
+        Ok(kind) => kind,
+        Err(why) => return unusable(why),
+    };
+    let mut found = Vec::new();
+    for binding in &bound.bindings {
+        match params_of(binding, param_kind.as_deref(), subject, objects).await {
+            Ok(params) => found.extend(params.into_iter().enumerate().map(|(n, param)| {
+                let id = format!("{}/{}/{n}", bound.policy.name, binding.name);
+                Ok(Use { body, binding, param, version, id })
+            })),
+            Err(why) => {
+                let why = format!("failed to configure binding: {why}");
+                found.push(Err(Failure { binding: Some(binding), why }));
+            }
+        }
+    }
+    found
+}
+
+/// None, when the binding is not about the write.
+async fn params_of(
+    binding: &Binding,
+    param_kind: Option<&Kind>,
+    subject: &Subject<'_>,
+    objects: &Objects,
+) -> Result<Vec<Value>, String> {
+    if let Some(criteria) = &binding.criteria
+        && subject.fits(criteria, objects).map_err(|e| e.to_string())?.is_none()
+    {
+        return Ok(Vec::new());
+    }
+    params::collect(subject, param_kind, binding.param_ref.as_ref()).await
+}
+
+impl<R> Use<'_, R> {
+    /// Without those that the policy makes itself.
+    async fn given(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Variables, String> {
+        let variables = subject.variables(objects, self.version).await;
+        let mut variables = variables.map_err(|error| error.to_string())?;
+        variables.bind("params", &self.param);
+        Ok(variables)
+    }
+
+    fn define(&self, variables: &mut Variables) {
+        for (name, expression) in &self.body.variables {
+            variables.define(name, expression);
+        }
+    }
+}
+
+/// Holds a write against every policy; warnings are told, the first refusal counts.
+pub fn validate<'a>(
+    policies: &'a [Bound<Validation>],
+    subject: &'a Subject<'a>,
+    objects: &'a Objects,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let (mut verdict, mut notes) = (Ok(()), Notes::default());
+        for bound in policies {
+            let policy = &*bound.policy;
+            for of in uses(bound, subject, objects).await {
+                let of = match of {
+                    Ok(of) => of,
+                    Err(_) if policy.ignores_failure => continue,
+                    Err(Failure { binding, why }) => {
+                        verdict = verdict.and(Err(denied(subject, policy, binding, Finding::of(why))));
+                        continue;
+                    }
+                };
+                let (binding, begun) = (of.binding, Instant::now());
+                for finding in judge(&of, policy, subject, objects, &mut notes).await {
+                    for action in &binding.actions {
+                        subject.api.admission_metrics().finding(
+                            &policy.name,
+                            &binding.name,
+                            finding.is_error,
+                            action,
+                            begun,
+                        );
+                    }
+                    notes.fail(&policy.name, binding, &finding);
+                    if binding.warns && !finding.is_fatal {
+                        let (policy, binding, why) = (&policy.name, &binding.name, &finding.message);
+                        subject.request.warn(format!(
+                            "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {why}"
+                        ));
+                    }
+                    if binding.denies || finding.is_fatal {
+                        verdict = verdict.and(Err(denied(subject, policy, Some(binding), finding)));
+                    }
+                }
+            }
+        }
+        subject.request.audit(|trail| notes.tell(trail));
+        verdict
+    })
+}
+
+async fn judge(
+    of: &Use<'_, Validation>,
+    policy: &Policy<Validation>,
+    subject: &Subject<'_>,
+    objects: &Objects,
+    notes: &mut Notes,
+) -> Vec<Finding> {
+    let mut judge = |mut variables: Variables| {
+        if !match_conditions::hold(&of.body.conditions, &variables)? {
+            return Ok(Vec::new());
+        }
+        of.define(&mut variables);
+        let mut found = findings(&of.body.rules, &variables, policy.ignores_failure);
+        for (key, value) in &of.body.annotations {
+            match value.json(&variables) {
+                Ok(Value::String(text)) if !text.trim().is_empty() => {
+                    notes.own.entry(format!("{}/{key}", policy.name)).or_default().insert(text.trim().to_owned());
+                }
+                Err(error) if !policy.ignores_failure => {
+                    found.push(Finding { is_fatal: true, ..Finding::of(error.to_string()) })
+                }
+                _ => {}
+            }
+        }
+        Ok(found)
+    };
+    let judged = of.given(subject, objects).await.and_then(|variables| apart(|| judge(variables)));
+    judged.unwrap_or_else(|why| if policy.ignores_failure { Vec::new() } else { vec![Finding::of(why)] })
+}
+
+/// The rules that are broken, or have no answer.
+fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) -> Vec<Finding> {
+    let check = |rule: &Validation| match rule.expression.holds(variables) {
+        Ok(true) => None,
+        Ok(false) => {
+            let made = rule.message_expression.as_ref().and_then(|expression| expression.message(variables));
+            let given = || rule.message.as_deref().map(|message| message.trim().to_owned());
+            let usual = || format!("failed expression: {}", rule.expression.text().trim());
+            let message = made.or_else(given).unwrap_or_else(usual);
+            Some(Finding { reason: rule.reason.clone(), is_error: false, ..Finding::of(message) })
+        }
+        Err(_) if ignores_failure => None,
+        Err(error) => Some(Finding::of(error.to_string())),
+    };
+    rules.iter().enumerate().filter_map(|(index, rule)| Some(Finding { index, ..check(rule)? })).collect()
+}
+
+fn denied<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, finding: Finding) -> ApiError {
+    let by = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
+    let why = format!("ValidatingAdmissionPolicy '{}'{by} denied request: {}", policy.name, finding.message);
+    let mut status = subject.refuse(&why).into_status();
+    let reason = finding.reason.unwrap_or_else(|| "Invalid".to_owned());
+    status.code = Some(match reason.as_str() {
+        "Forbidden" => 403,
+        "RequestEntityTooLarge" => 413,
+        _ => 422,
+    });
+    status.reason = Some(reason);
+    let cause = StatusCause { message: Some(why), ..StatusCause::default() };
+    status.details.get_or_insert_default().causes = Some(vec![cause]);
+    ApiError::from(status)
+}
+
+/// Lets policies change the object, one after the other; true when one has.
+pub fn mutate<'a>(
+    policies: &'a [Bound<Mutation>],
+    subject: &'a Subject<'a>,
+    objects: &'a mut Objects,
+    rounds: &'a mut Reinvocation,
+) -> BoxFuture<'a, Result<bool, ApiError>> {
+    Box::pin(async move {
+        // Not even a policy for `*` is about deletions, so none can fail one.
+        if objects.object.is_none() {
+            return Ok(false);
+        }
+        let mut any = false;
+        for bound in policies {
+            let policy = &*bound.policy;
+            for of in uses(bound, subject, objects).await {
+                let failed = |binding: Option<&Binding>, why: &str| {
+                    if policy.ignores_failure { Ok(()) } else { Err(refused(subject, policy, binding, why)) }
+                };
+                match of {
+                    Ok(of) if !rounds.asks(&of.id) => {}
+                    Ok(of) => {
+                        let changed = changed(&of, subject, objects, |why| failed(Some(of.binding), why)).await?;
+                        rounds.note(&of.id, of.body.again && changed.is_some(), changed == Some(true));
+                        any |= changed == Some(true);
+                    }
+                    Err(failure) => failed(failure.binding, &failure.why)?,
+                }
+            }
+        }
+        Ok(any)
+    })
+}
+
+fn refused<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, why: &str) -> ApiError {
+    let by = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
+    let mut status = subject.refuse(why).into_status();
+    status.message = Some(format!("policy '{}'{by} denied request: {why}", policy.name));
+    status.reason = Some("Invalid".to_owned());
+    let cause = StatusCause { message: status.message.clone(), ..StatusCause::default() };
+    status.details.get_or_insert_default().causes = Some(vec![cause]);
+    ApiError::from(status)
+}
+
+/// Each mutation sees what the last has left. `failed` says whether a failure ends the request, or only that mutation.
+/// `None`: its conditions do not hold.
+async fn changed(
+    of: &Use<'_, Mutation>,
+    subject: &Subject<'_>,
+    objects: &mut Objects,
+    failed: impl Fn(&str) -> Result<(), ApiError>,
+) -> Result<Option<bool>, ApiError> {
+    match of.given(subject, objects).await.and_then(|variables| match_conditions::hold(&of.body.conditions, &variables))
+    {
+        Ok(true) => {}
+        Ok(false) => return Ok(None),
+        Err(why) => return failed(&why).map(|()| None),
+    }
+    let before = objects.object.clone();
+    for mutation in &of.body.rules {
+        let taken = match mutated(mutation, of, subject, objects).await {
+            Ok(new) => {
+                if matches!(mutation, Mutation::Patch(_)) {
+                    // As upstream, whatever the failure policy is.
+                    subject.check_patched(&new, of.version)?;
+                }
+                subject.taken(&new, of.version).await.map_err(|error| error.to_string())
+            }
+            failure => failure,
+        };
+        match taken {
+            Ok(new) => objects.object = Some(new),
+            Err(why) => failed(&why)?,
+        }
+    }
+    Ok(Some(before != objects.object))
+}
+
+/// In the version that the policy is about.
+async fn mutated(
+    mutation: &Mutation,
+    of: &Use<'_, Mutation>,
+    subject: &Subject<'_>,
+    objects: &Objects,
+) -> Result<Value, String> {
+    let shown = subject.shown_or_null(objects.object.as_ref(), of.version).await.map_err(|e| e.to_string())?;
+    let mut variables = of.given(subject, objects).await?;
+    of.define(&mut variables);
+    let (Mutation::Patch(expression) | Mutation::Configuration(expression)) = mutation;
+    let made = apart(|| expression.json(&variables)).map_err(|e| e.to_string())?;
+    if matches!(mutation, Mutation::Patch(_)) {
+        return patched(shown, made);
+    }
+    let node = subject.node(of.version).ok_or("cannot use ApplyConfiguration: the kind has no schema")?;
+    schema::apply::overlay(&shown, &made, node).map_err(|why| format!("error applying patch: {why}"))
+}
+
+/// A test that fails leaves the object as it is.
+fn patched(object: Value, operations: Value) -> Result<Value, String> {
+    let patch: json_patch::Patch = serde_json::from_value(operations).map_err(|e| format!("JSON Patch: {e}"))?;
+    let mut new = object.clone();
+    match carry_out(&mut new, &patch) {
+        Ok(()) => Ok(new),
+        Err(Refused::Test(_)) => Ok(object),
+        Err(error) => Err(format!("JSON Patch: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use schema::cel::{Expression, Scope};
+
+    use super::*;
+
+    fn rule(expression: &str, message: Option<&str>, message_expression: Option<&str>) -> Validation {
+        let compile = |text: &str| Expression::compile(text, Scope::default()).expect(text);
+        Validation {
+            expression: compile(expression),
+            message: message.map(str::to_owned),
+            message_expression: message_expression.map(compile),
+            reason: None,
+        }
+    }
+
+    #[test]
+    fn what_is_said_of_a_broken_rule() {
+        let mut variables = Variables::default();
+        variables.bind("object", &json!({"replicas": 1}));
+        let check = |rule: Validation, ignores_failure: bool, expected: &[&str]| {
+            let found = findings(&[rule], &variables, ignores_failure);
+            assert_eq!(found.iter().map(|finding| finding.message.as_str()).collect::<Vec<_>>(), expected);
+        };
+        check(rule("object.replicas == 1", None, None), false, &[]);
+        check(rule("object.replicas > 1", None, None), false, &["failed expression: object.replicas > 1"]);
+        check(rule("object.replicas > 1", Some(" more "), None), false, &["more"]);
+        let made = Some("'got ' + string(object.replicas)");
+        check(rule("object.replicas > 1", Some("more"), made), false, &["got 1"]);
+        check(rule("object.replicas > 1", Some("more"), Some("'got ' + object.replicas")), false, &["more"]);
+        let error = "expression 'object.x > 1' resulted in error: no such key: x";
+        check(rule("object.x > 1", None, None), false, &[error]);
+        check(rule("object.x > 1", None, None), true, &[]);
+    }
+
+    #[test]
+    fn patches() {
+        let check = |operations: Value, expected: Option<Value>| {
+            assert_eq!(patched(json!({"a": 1}), operations).ok(), expected);
+        };
+        check(json!([{"op": "add", "path": "/b", "value": 2}]), Some(json!({"a": 1, "b": 2})));
+        let tested = json!([{"op": "test", "path": "/a", "value": 3}, {"op": "add", "path": "/b", "value": 2}]);
+        check(tested, Some(json!({"a": 1})));
+        check(json!([{"op": "remove", "path": "/c"}]), None);
+        check(json!({}), None);
+    }
+}

@@ -1,0 +1,242 @@
+//! Admission policies made ready: a policy is compiled once per generation, and knows its bindings.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use apiserver_model::match_conditions;
+use apiserver_storage::cache::Cache;
+use k8s_openapi::api::admissionregistration::v1::{
+    self, AuditAnnotation, MatchCondition, MatchResources, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding,
+    ParamKind, ParamRef, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, Variable,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use schema::cel::{Expression, Scope};
+
+use super::matching::Criteria;
+
+/// What a policy asks of objects, or does to them.
+pub struct Policy<R> {
+    pub name: String,
+    pub ignores_failure: bool,
+    pub criteria: Criteria,
+    /// The error is why it cannot be used; who it is about is refused, if it fails closed.
+    pub body: Result<Body<R>, String>,
+}
+
+pub struct Body<R> {
+    pub param_kind: Option<ParamKind>,
+    pub conditions: Vec<Expression>,
+    pub variables: Vec<(String, Expression)>,
+    pub rules: Vec<R>,
+    /// For the audit, with their keys.
+    pub annotations: Vec<(String, Expression)>,
+    pub again: bool,
+}
+
+pub struct Validation {
+    pub expression: Expression,
+    pub message: Option<String>,
+    pub message_expression: Option<Expression>,
+    pub reason: Option<String>,
+}
+
+pub enum Mutation {
+    Patch(Expression),
+    Configuration(Expression),
+}
+
+pub struct Binding {
+    pub name: String,
+    /// `None`: everything that the policy is about.
+    pub criteria: Option<Criteria>,
+    pub param_ref: Option<ParamRef>,
+    pub denies: bool,
+    pub warns: bool,
+    /// As they are listed.
+    pub actions: Vec<String>,
+}
+
+/// A policy and where it is put to use.
+pub struct Bound<R> {
+    pub policy: Arc<Policy<R>>,
+    pub bindings: Vec<Binding>,
+}
+
+/// The policies that are known already, by their uid and generation.
+pub type Known<R> = HashMap<(String, i64), Arc<Policy<R>>>;
+
+/// A kind of policy, as the caches hold it.
+pub trait Sort: Sized {
+    type Policy: serde::de::DeserializeOwned;
+    type Binding: serde::de::DeserializeOwned;
+
+    fn metadata(policy: &Self::Policy) -> &ObjectMeta;
+    fn policy(policy: Self::Policy) -> Policy<Self>;
+    /// With the name of its policy.
+    fn binding(binding: Self::Binding) -> (String, Binding);
+}
+
+/// All policies that are bound, by name; and those that may be asked for again after the next change.
+pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (Vec<Bound<R>>, Known<R>) {
+    let mut bound: HashMap<String, Vec<Binding>> = HashMap::new();
+    for entry in bindings.all() {
+        match entry.typed::<R::Binding>() {
+            Ok(binding) => {
+                let (policy, binding) = R::binding(binding);
+                bound.entry(policy).or_default().push(binding);
+            }
+            Err(error) => {
+                tracing::error!(name = entry.name(), %error, "failed to decode admission policy binding; skipping it")
+            }
+        }
+    }
+    let (mut found, mut now_known) = (Vec::new(), Known::new());
+    for entry in policies.all() {
+        let typed = match entry.typed::<R::Policy>() {
+            Ok(typed) => typed,
+            Err(error) => {
+                tracing::error!(name = entry.name(), %error, "failed to decode admission policy; it is not enforced");
+                continue;
+            }
+        };
+        let metadata = R::metadata(&typed);
+        let key = (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default());
+        let policy = known.get(&key).cloned().unwrap_or_else(|| Arc::new(R::policy(typed)));
+        now_known.insert(key, policy.clone());
+        if let Some(bindings) = bound.remove(entry.name()) {
+            found.push(Bound { policy, bindings });
+        }
+    }
+    (found, now_known)
+}
+
+/// What both sorts of policy have.
+struct Common {
+    param_kind: Option<ParamKind>,
+    conditions: Option<Vec<MatchCondition>>,
+    variables: Option<Vec<Variable>>,
+    annotations: Vec<AuditAnnotation>,
+}
+
+impl Common {
+    fn body<R>(
+        self,
+        again: bool,
+        makes_objects: bool,
+        rules: impl FnOnce(Scope) -> Result<Vec<R>, String>,
+    ) -> Result<Body<R>, String> {
+        let plain = Scope { params: self.param_kind.is_some(), ..Scope::default() };
+        let scope = Scope { variables: true, ..plain };
+        let variable = |variable: Variable| Ok((variable.name, compile(&variable.expression, scope)?));
+        let annotation = |one: AuditAnnotation| Ok((one.key, compile(&one.value_expression, scope)?));
+        Ok(Body {
+            conditions: match_conditions::compile(&self.conditions, plain)?,
+            variables: self.variables.into_iter().flatten().map(variable).collect::<Result<_, String>>()?,
+            rules: rules(Scope { makes_objects, ..scope })?,
+            annotations: self.annotations.into_iter().map(annotation).collect::<Result<_, String>>()?,
+            param_kind: self.param_kind,
+            again,
+        })
+    }
+}
+
+fn compile(text: &str, scope: Scope) -> Result<Expression, String> {
+    Expression::compile(text, scope).map_err(|error| error.to_string())
+}
+
+fn constraints(given: &Option<MatchResources>) -> Criteria {
+    Criteria::of_policy(given.as_ref().unwrap_or(&MatchResources::default()))
+}
+
+impl Validation {
+    fn new(rule: v1::Validation, scope: Scope) -> Result<Self, String> {
+        let filled = |text: Option<String>| text.filter(|text| !text.trim().is_empty());
+        Ok(Self {
+            expression: compile(&rule.expression, scope)?,
+            message: filled(rule.message),
+            message_expression: filled(rule.message_expression).map(|text| compile(&text, scope)).transpose()?,
+            reason: rule.reason,
+        })
+    }
+}
+
+impl Sort for Validation {
+    type Policy = ValidatingAdmissionPolicy;
+    type Binding = ValidatingAdmissionPolicyBinding;
+
+    fn metadata(policy: &Self::Policy) -> &ObjectMeta {
+        &policy.metadata
+    }
+
+    fn policy(policy: Self::Policy) -> Policy<Self> {
+        let spec = policy.spec.unwrap_or_default();
+        let criteria = constraints(&spec.match_constraints);
+        let common = Common {
+            param_kind: spec.param_kind,
+            conditions: spec.match_conditions,
+            variables: spec.variables,
+            annotations: spec.audit_annotations.unwrap_or_default(),
+        };
+        let rules = spec.validations.into_iter().flatten();
+        let body = common.body(false, false, |scope| rules.map(|rule| Self::new(rule, scope)).collect());
+        let ignores_failure = spec.failure_policy.as_deref() == Some("Ignore");
+        Policy { name: policy.metadata.name.unwrap_or_default(), ignores_failure, criteria, body }
+    }
+
+    fn binding(binding: Self::Binding) -> (String, Binding) {
+        let spec = binding.spec;
+        let has = |action: &str| spec.validation_actions.iter().any(|one| one == action);
+        let (denies, warns) = (has("Deny"), has("Warn"));
+        let name = binding.metadata.name.unwrap_or_default();
+        let criteria = spec.match_resources.as_ref().map(Criteria::of_policy);
+        (
+            spec.policy_name,
+            Binding { name, criteria, param_ref: spec.param_ref, denies, warns, actions: spec.validation_actions },
+        )
+    }
+}
+
+impl Sort for Mutation {
+    type Policy = MutatingAdmissionPolicy;
+    type Binding = MutatingAdmissionPolicyBinding;
+
+    fn metadata(policy: &Self::Policy) -> &ObjectMeta {
+        &policy.metadata
+    }
+
+    fn policy(policy: Self::Policy) -> Policy<Self> {
+        let spec = policy.spec.unwrap_or_default();
+        let criteria = constraints(&spec.match_constraints);
+        let common = Common {
+            param_kind: spec.param_kind,
+            conditions: spec.match_conditions,
+            variables: spec.variables,
+            annotations: Vec::new(),
+        };
+        let again = spec.reinvocation_policy.as_deref() == Some("IfNeeded");
+        let body = common.body(again, true, |scope| {
+            let text = |text: Option<String>| text.unwrap_or_default();
+            let given = spec.mutations.into_iter().flatten();
+            given
+                .map(|rule| match (rule.json_patch, rule.apply_configuration) {
+                    (Some(patch), _) => Ok(Self::Patch(compile(&text(patch.expression), scope)?)),
+                    (None, configuration) => {
+                        let given = text(configuration.and_then(|configuration| configuration.expression));
+                        Ok(Self::Configuration(compile(&given, scope)?))
+                    }
+                })
+                .collect()
+        });
+        let ignores_failure = spec.failure_policy.as_deref() == Some("Ignore");
+        Policy { name: policy.metadata.name.unwrap_or_default(), ignores_failure, criteria, body }
+    }
+
+    fn binding(binding: Self::Binding) -> (String, Binding) {
+        let spec = binding.spec.unwrap_or_default();
+        let name = binding.metadata.name.unwrap_or_default();
+        let criteria = spec.match_resources.as_ref().map(Criteria::of_policy);
+        let binding =
+            Binding { name, criteria, param_ref: spec.param_ref, denies: true, warns: false, actions: Vec::new() };
+        (spec.policy_name.unwrap_or_default(), binding)
+    }
+}

@@ -1,0 +1,62 @@
+//! Who is asked a second time: what others have changed since may concern it.
+
+use std::collections::HashSet;
+
+/// The first round asks everybody. The second asks those who want it (`reinvocationPolicy: IfNeeded`) and were asked
+/// before somebody else changed the object.
+#[derive(Debug, Default)]
+pub struct Reinvocation {
+    second: bool,
+    asked: HashSet<String>,
+    due: HashSet<String>,
+}
+
+impl Reinvocation {
+    /// From 0.
+    pub fn number(&self) -> usize {
+        self.second.into()
+    }
+
+    pub fn asks(&self, id: &str) -> bool {
+        !self.second || self.due.contains(id)
+    }
+
+    /// Somebody was asked, and has changed the object or not.
+    pub fn note(&mut self, id: &str, again: bool, changed: bool) {
+        if changed {
+            self.changed();
+        }
+        if again {
+            self.asked.insert(id.to_owned());
+        }
+    }
+
+    /// The object is not as those saw it who were asked.
+    pub fn changed(&mut self) {
+        self.due.extend(self.asked.drain());
+    }
+
+    pub fn begin_second(&mut self) {
+        self.second = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_was_asked_before_a_change_is_asked_again() {
+        let mut rounds = Reinvocation::default();
+        rounds.note("a", true, true);
+        rounds.note("never", false, false);
+        rounds.note("b", true, true);
+        rounds.note("c", true, false);
+        assert!(rounds.asks("anybody"));
+        rounds.begin_second();
+        assert_eq!(["a", "never", "b", "c"].map(|id| rounds.asks(id)), [true, false, false, false]);
+        // The server's own plugins have changed it, too.
+        rounds.changed();
+        assert_eq!(["a", "never", "b", "c"].map(|id| rounds.asks(id)), [true, false, true, true]);
+    }
+}

@@ -1,0 +1,285 @@
+//! What webhooks and policies are asked about: a write as its client made it, in the client's version.
+
+use std::sync::Arc;
+
+use api::selector::FieldSelector;
+use api::status::GroupResource;
+use api::table::Resource;
+use api::{ApiError, meta};
+use apiserver_model::authz::Attributes;
+use apiserver_model::catalog::Kind;
+use apiserver_model::form::Form;
+use apiserver_model::user::{AUTHENTICATED, User};
+use apiserver_model::validation;
+use apiserver_request::request::Request;
+use apiserver_storage::cache::Entry;
+use apiserver_storage::conversion;
+use schema::cel::{Check, Decision, Variables};
+use schema::{FieldValidation, Node, Schemas};
+use serde_json::{Map, Value, json};
+
+use super::DynamicContext;
+use super::matching::{Asked, Criteria, Gvr};
+use crate::operation::Operation;
+
+const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
+
+pub struct Subject<'a> {
+    pub api: &'a dyn DynamicContext,
+    pub request: &'a Request,
+    pub operation: Operation,
+    /// The version of the request, then the others.
+    pub kinds: Vec<Arc<Kind>>,
+    resources: Vec<Gvr>,
+    /// The kind of the objects, where a subresource has its own.
+    pub spoken: Option<Resource>,
+    pub namespace: String,
+    pub name: String,
+    pub dry_run: bool,
+    pub options: Value,
+}
+
+/// Before and after, in the version of the request.
+#[derive(Clone, Debug, Default)]
+pub struct Objects {
+    pub object: Option<Value>,
+    pub old: Option<Value>,
+}
+
+impl<'a> Subject<'a> {
+    pub fn new(
+        api: &'a dyn DynamicContext,
+        request: &'a Request,
+        operation: Operation,
+        kind: Arc<Kind>,
+        named: &Value,
+    ) -> Self {
+        let others = api.catalog().versions(&kind).iter().filter(|other| !Arc::ptr_eq(other, &kind)).cloned().collect();
+        let kinds: Vec<Arc<Kind>> = [vec![kind], others].concat();
+        let gvr = |kind: &Arc<Kind>| Gvr {
+            group: kind.row.group.to_string(),
+            version: kind.row.version.to_string(),
+            resource: kind.row.plural.to_string(),
+        };
+        let row = &kinds[0].row;
+        let spoken = row.subresource(&request.info.subresource).map(|sub| sub.kind(row));
+        let spoken = spoken.filter(|(group, _, kind)| (group, kind) != (&row.group, &row.kind));
+        let spoken = spoken.map(|(group, version, kind)| Resource { group, version, kind, ..(**row).clone() });
+        let name = if request.info.name.is_empty() { meta::name(named) } else { &request.info.name };
+        // A Namespace is in itself.
+        let itself = kinds[0].is("", "namespaces");
+        let namespace = if itself { name } else { &request.info.namespace };
+        Self {
+            api,
+            request,
+            operation,
+            resources: kinds.iter().map(gvr).collect(),
+            spoken,
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            dry_run: false,
+            options: Value::Null,
+            kinds,
+        }
+    }
+
+    pub fn asked(&self) -> Asked<'_> {
+        Asked {
+            operation: self.operation.name(),
+            resources: &self.resources,
+            subresource: &self.request.info.subresource,
+            namespace: &self.namespace,
+            name: &self.name,
+        }
+    }
+
+    /// In which version the criteria are about this, if they are.
+    pub fn fits(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
+        let Some(version) = criteria.version(&self.asked()) else { return Ok(None) };
+        let labelled = |object: &Value| criteria.objects.matches_by(|key| meta::label(object, key));
+        // The options of a stream cannot have labels, and so do not lack any either.
+        let selected =
+            self.operation != Operation::Connect && [&objects.object, &objects.old].into_iter().flatten().any(labelled);
+        if !criteria.objects.is_everything() && !selected {
+            return Ok(None);
+        }
+        Ok(self.in_selected_namespace(criteria, objects)?.then_some(version))
+    }
+
+    fn in_selected_namespace(&self, criteria: &Criteria, objects: &Objects) -> Result<bool, ApiError> {
+        if criteria.namespaces.is_everything() || self.namespace.is_empty() {
+            return Ok(true);
+        }
+        let itself = self.kinds[0].is("", "namespaces") && self.request.info.subresource.is_empty();
+        if let Some(object) = objects.object.as_ref().filter(|_| itself) {
+            return Ok(criteria.namespaces.matches_by(|key| meta::label(object, key)));
+        }
+        let namespace = self.namespace_entry().ok_or_else(|| ApiError::not_found(NAMESPACES, &self.namespace))?;
+        Ok(criteria.namespaces.matches_by(|key| namespace.label(key)))
+    }
+
+    fn namespace_entry(&self) -> Option<Arc<Entry>> {
+        self.api.cached("namespaces").get(&self.namespace)
+    }
+
+    /// An object of the request's version in another.
+    pub async fn shown(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
+        if version == 0 || self.spoken.is_some() {
+            return Ok(object.clone());
+        }
+        conversion::turned(self.api, &self.kinds[0], &self.kinds[version], object.clone()).await
+    }
+
+    /// The same for one that there may not be.
+    pub async fn shown_or_null(&self, object: Option<&Value>, version: usize) -> Result<Value, ApiError> {
+        match object {
+            Some(object) => self.shown(object, version).await,
+            None => Ok(Value::Null),
+        }
+    }
+
+    /// The way back, for an object that somebody has changed: read and defaulted as if a client had sent it.
+    pub async fn taken(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
+        if let Some(row) = &self.spoken {
+            return Ok(Form::builtin(row).decode_value(object, FieldValidation::Ignore)?.0);
+        }
+        let kind = &self.kinds[version];
+        let (mut object, _) = kind.form().decode_value(object, FieldValidation::Ignore)?;
+        kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
+        meta::set_type(&mut object, &kind.row);
+        if version == 0 { Ok(object) } else { conversion::turned(self.api, kind, &self.kinds[0], object).await }
+    }
+
+    /// A policy may not patch into a built-in kind what its type has no room for. Custom resources are pruned instead.
+    pub fn check_patched(&self, object: &Value, version: usize) -> Result<(), ApiError> {
+        let form = match &self.spoken {
+            Some(row) => Form::builtin(row),
+            None if self.kinds[version].custom.is_some() => return Ok(()),
+            None => self.kinds[version].form(),
+        };
+        form.decode_value(object, FieldValidation::Strict).map(drop).map_err(|error| ApiError::internal(error.cause()))
+    }
+
+    /// By which a configuration is laid over an object.
+    pub fn node(&self, version: usize) -> Option<&Node> {
+        match &self.spoken {
+            Some(row) => Schemas::builtin().kind(&row.group, &row.version, &row.kind),
+            None => self.kinds[version].form().node(),
+        }
+    }
+
+    /// Sets the options of a create or an update, as the query has them.
+    pub fn take_options(&mut self, kind: &str) {
+        let mut options = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
+        if self.dry_run {
+            options["dryRun"] = json!(["All"]);
+        }
+        for field in ["fieldManager", "fieldValidation"] {
+            if let Some(value) = self.request.query.filled(field) {
+                options[field] = value.into();
+            }
+        }
+        self.options = options;
+    }
+
+    pub fn refuse(&self, why: &str) -> ApiError {
+        ApiError::forbidden(self.kinds[0].row.group_resource(), &self.name, why)
+    }
+
+    /// The `request` of a review and of an expression, without its objects.
+    pub fn describe(&self, version: usize, uid: &str) -> Map<String, Value> {
+        let resource =
+            |kind: &Kind| json!({"group": kind.row.group, "version": kind.row.version, "resource": kind.row.plural});
+        let spoken = |kind: &Kind| {
+            let row = self.spoken.as_ref().unwrap_or(&kind.row);
+            json!({"group": row.group, "version": row.version, "kind": row.kind})
+        };
+        let (shown, own) = (&self.kinds[version], &self.kinds[0]);
+        let sub = self.request.info.subresource.as_str();
+        let members = [
+            ("uid", uid.into()),
+            ("kind", spoken(shown)),
+            ("resource", resource(shown)),
+            ("subResource", sub.into()),
+            ("requestKind", spoken(own)),
+            ("requestResource", resource(own)),
+            ("requestSubResource", sub.into()),
+            ("name", self.name.as_str().into()),
+            ("namespace", self.namespace.as_str().into()),
+            ("operation", self.operation.name().into()),
+            ("userInfo", user_info(&self.request.user)),
+            ("dryRun", self.dry_run.into()),
+            ("options", self.options.clone()),
+        ];
+        members.into_iter().filter(|(_, value)| value != "").map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// What expressions may name.
+    pub async fn variables(&self, objects: &Objects, version: usize) -> Result<Variables, ApiError> {
+        let object = self.shown_or_null(objects.object.as_ref(), version).await?;
+        let old = self.shown_or_null(objects.old.as_ref(), version).await?;
+        let mut variables = Variables::default();
+        variables.bind("object", &object);
+        variables.bind("oldObject", &old);
+        variables.bind("request", &Value::Object(self.describe(version, "")));
+        let cluster = self.kinds[0].is("", "namespaces");
+        let namespace = if cluster { None } else { self.namespace_entry() };
+        variables.bind("namespaceObject", &namespace.map_or(Value::Null, |entry| entry.value()));
+        self.authorize(&mut variables);
+        Ok(variables)
+    }
+
+    fn authorize(&self, variables: &mut Variables) {
+        let (decide, user) = (self.api.authorizer().decider(), self.request.user.clone());
+        let answer = move |check: &Check| {
+            let account = check.service_account.as_ref().map(|(namespace, name)| {
+                let mut account = User::service_account(namespace, name);
+                // Nobody has authenticated as it.
+                account.groups.retain(|group| group != AUTHENTICATED);
+                account
+            });
+            let decision = decide(account.as_ref().unwrap_or(&user), &attributes(check));
+            Decision { allowed: decision.allowed, reason: decision.reason }
+        };
+        let row = &self.kinds[0].row;
+        let written = Check {
+            group: row.group.to_string(),
+            resource: row.plural.to_string(),
+            subresource: self.request.info.subresource.clone(),
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+            ..Check::default()
+        };
+        variables.authorize(Arc::new(answer), written);
+    }
+}
+
+fn attributes(check: &Check) -> Attributes {
+    if !check.path.is_empty() {
+        return Attributes { verb: check.verb.clone(), path: check.path.clone(), ..Attributes::default() };
+    }
+    let Check { verb, group, resource, namespace, name, .. } = check;
+    let selector = FieldSelector::parse(&check.field_selector).unwrap_or_default();
+    let equal = selector.terms().iter().filter(|term| !term.negated);
+    Attributes {
+        fields: equal.map(|term| (term.field.clone(), term.value.clone())).collect(),
+        subresource: check.subresource.clone(),
+        ..Attributes::resource(verb, group, resource, namespace, name)
+    }
+}
+
+fn user_info(user: &User) -> Value {
+    let mut info = Map::new();
+    for (field, value) in [("username", &user.name), ("uid", &user.uid)] {
+        if !value.is_empty() {
+            info.insert(field.to_owned(), value.as_str().into());
+        }
+    }
+    if !user.groups.is_empty() {
+        info.insert("groups".to_owned(), user.groups.clone().into());
+    }
+    if !user.extra.is_empty() {
+        info.insert("extra".to_owned(), json!(user.extra));
+    }
+    Value::Object(info)
+}

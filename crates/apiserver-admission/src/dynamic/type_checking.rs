@@ -1,0 +1,153 @@
+//! What the expressions of a policy get wrong about the kinds that it is for. It is told in the policy's status and refuses
+//! nothing: `status.typeChecking` is there once a generation has been looked at.
+
+use std::sync::Arc;
+
+use api::meta;
+use apiserver_model::blocking;
+use apiserver_model::catalog::{Catalog, Kind};
+use schema::cel::{Models, Wanted};
+use serde_json::{Value, json};
+
+use super::GROUP;
+
+/// As upstream: a policy for more kinds is checked against the first.
+const MAX_KINDS: usize = 10;
+
+pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
+    let generation = meta::generation(policy);
+    let checked = policy["status"]["observedGeneration"].as_i64();
+    if !kind.is(GROUP, "validatingadmissionpolicies") || checked == Some(generation) {
+        return;
+    }
+    let warnings = blocking::apart(|| warnings(catalog, &policy["spec"]));
+    let checking = if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
+    if !policy["status"].is_object() {
+        policy["status"] = json!({});
+    }
+    policy["status"]["observedGeneration"] = generation.into();
+    policy["status"]["typeChecking"] = checking;
+}
+
+/// What a policy's names stand for when it is about one kind.
+struct About<'n> {
+    kind: String,
+    models: Models<'n>,
+}
+
+fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
+    let kinds = matched(catalog, &spec["matchConstraints"]);
+    let params = params(catalog, &spec["paramKind"]);
+    let mut about: Vec<About> = kinds.iter().filter_map(|kind| about(kind, params.as_deref())).collect();
+    let mut warnings = Vec::new();
+    let mut tell = |field: String, found: Vec<(&str, Vec<String>)>| {
+        let wrong = found.into_iter().filter(|(_, errors)| !errors.is_empty());
+        let words: String =
+            wrong.map(|(kind, errors)| format!("{kind}: ERROR: {}\n", errors.join("\nERROR: "))).collect();
+        if !words.is_empty() {
+            warnings.push(json!({"fieldRef": field, "warning": words}));
+        }
+    };
+    for (at, variable) in items(&spec["variables"]).enumerate() {
+        let define = |about: &mut About| about.models.define(text(variable, "name"), text(variable, "expression"));
+        let errors: Vec<Vec<String>> = about.iter_mut().map(define).collect();
+        let found = about.iter().map(|about| &*about.kind).zip(errors).collect();
+        tell(format!("spec.variables[{at}].expression"), found);
+    }
+    for (at, validation) in items(&spec["validations"]).enumerate() {
+        for (field, wanted) in [("expression", Wanted::Bool), ("messageExpression", Wanted::String)] {
+            let given = text(validation, field);
+            let found = about.iter().filter(|_| !given.is_empty());
+            let found = found.map(|about| (&*about.kind, about.models.check(given, wanted))).collect();
+            tell(format!("spec.validations[{at}].{field}"), found);
+        }
+    }
+    warnings
+}
+
+fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<About<'n>> {
+    let model = kind.form().node()?;
+    let mut models = Models::of_admission();
+    models.name("object", model);
+    models.name("oldObject", model);
+    if let Some(model) = params.and_then(|kind| kind.form().node()) {
+        models.name("params", model);
+    }
+    let row = &kind.row;
+    Some(About { kind: format!("{}/{}, Kind={}", row.group, row.version, row.kind), models })
+}
+
+/// The kinds that a policy names; what stands for any number of them is left out.
+fn matched(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
+    let mut kinds: Vec<Arc<Kind>> = Vec::new();
+    for rule in items(&constraints["resourceRules"]) {
+        for (group, version) in pairs(&rule["apiGroups"], &rule["apiVersions"]) {
+            let found = items(&rule["resources"]).filter_map(Value::as_str);
+            let found = found.filter_map(|plural| catalog.find(group, version, plural)).cloned();
+            for kind in found {
+                if !kinds.iter().any(|known| Arc::ptr_eq(known, &kind)) {
+                    kinds.push(kind);
+                }
+            }
+        }
+    }
+    kinds.truncate(MAX_KINDS);
+    kinds
+}
+
+fn params(catalog: &Catalog, param_kind: &Value) -> Option<Arc<Kind>> {
+    let version = text(param_kind, "apiVersion");
+    let (group, version) = version.split_once('/').unwrap_or(("", version));
+    let row = catalog.table.by_kind(group, version, text(param_kind, "kind"))?;
+    catalog.find(group, version, &row.plural).cloned()
+}
+
+fn pairs<'v>(a: &'v Value, b: &'v Value) -> impl Iterator<Item = (&'v str, &'v str)> {
+    let texts = |list: &'v Value| items(list).filter_map(Value::as_str);
+    texts(a).flat_map(move |a| texts(b).map(move |b| (a, b)))
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text<'v>(object: &'v Value, field: &str) -> &'v str {
+    object[field].as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn told_once_for_each_expression() {
+        let rule = |resources: Value| json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "resources": resources});
+        let spec = json!({
+            "matchConstraints": {"resourceRules": [rule(json!(["deployments", "statefulsets", "*", "nothing"]))]},
+            "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
+            "variables": [{"name": "n", "expression": "object.spec.replicas"}],
+            "validations": [
+                {"expression": "variables.n > 1", "messageExpression": "'got ' + variables.n"},
+                {"expression": "object.spec.strategy.type == params.data.type"},
+            ],
+        });
+        let overload = "ERROR: found no matching overload for '_+_' applied to '(string, int)'\n";
+        let told = |at: &str, warning: String| json!({"fieldRef": format!("spec.validations{at}"), "warning": warning});
+        let both = format!("apps/v1, Kind=Deployment: {overload}apps/v1, Kind=StatefulSet: {overload}");
+        let one = "apps/v1, Kind=StatefulSet: ERROR: undefined field 'strategy'\n".to_owned();
+        let expected = vec![told("[0].messageExpression", both), told("[1].expression", one)];
+        assert_eq!(warnings(&Catalog::builtin(), &spec), expected);
+    }
+
+    #[test]
+    fn a_generation_is_looked_at_once() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find(GROUP, "v1", "validatingadmissionpolicies").expect("built in");
+        let mut policy = json!({"metadata": {"generation": 1}, "spec": {}});
+        settle(&catalog, kind, &mut policy);
+        assert_eq!(policy["status"], json!({"observedGeneration": 1, "typeChecking": {}}));
+        policy["status"]["typeChecking"] = Value::Null;
+        settle(&catalog, kind, &mut policy);
+        assert_eq!(policy["status"]["typeChecking"], Value::Null);
+    }
+}

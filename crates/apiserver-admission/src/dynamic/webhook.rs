@@ -1,0 +1,224 @@
+//! A webhook made ready, and asking it.
+
+use std::time::{Duration, Instant};
+
+use api::ApiError;
+use apiserver_model::webhook::Endpoint;
+use apiserver_model::{match_conditions, patch_operations};
+use k8s_openapi::api::admissionregistration::v1::MutatingWebhook;
+use schema::cel::{Expression, Scope};
+use serde_json::{Value, json};
+
+use super::matching::Criteria;
+use super::review::{self, Answer};
+use super::subject::{Objects, Subject};
+use crate::metrics::{Step, WebhookOutcome};
+
+const DEFAULT_TIMEOUT_SECONDS: i32 = 10;
+
+pub struct Webhook {
+    /// Unlike its name, no other webhook's.
+    pub id: String,
+    pub name: String,
+    /// It is asked again when others have changed the object since.
+    pub again: bool,
+    criteria: Criteria,
+    /// The error is why they cannot be evaluated, and counts as their answer.
+    conditions: Result<Vec<Expression>, String>,
+    /// The error is why it cannot be asked.
+    endpoint: Result<Endpoint, String>,
+    /// `None`: it speaks none that this server does.
+    version: Option<review::Version>,
+    timeout: Duration,
+    ignores_failure: bool,
+    bears_dry_run: bool,
+}
+
+/// One call of a webhook.
+#[derive(Clone, Copy)]
+pub struct Invocation {
+    pub round: usize,
+    /// Its place among all webhooks of its kind.
+    pub index: usize,
+    /// Of the object, as it is asked.
+    pub version: usize,
+}
+
+impl Invocation {
+    fn annotate(self, subject: &Subject<'_>, what: &str, value: impl FnOnce() -> String) {
+        let key = || format!("{what}.webhook.admission.k8s.io/round_{}_index_{}", self.round, self.index);
+        subject.request.audit(|trail| {
+            if what != "patch" || trail.shows_requests() {
+                trail.annotate(key(), value());
+            }
+        });
+    }
+}
+
+/// What a webhook that was asked led to, other than an answer.
+enum Failure {
+    Call(String),
+    Refused(ApiError),
+}
+
+impl Webhook {
+    pub fn new(configuration: &str, hook: &MutatingWebhook) -> Self {
+        let client_config = serde_json::to_value(&hook.client_config).unwrap_or_default();
+        let seconds = hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+        Self {
+            id: format!("{configuration}/{}", hook.name),
+            name: hook.name.clone(),
+            again: hook.reinvocation_policy.as_deref() == Some("IfNeeded"),
+            criteria: Criteria::of_webhook(hook),
+            conditions: match_conditions::compile(&hook.match_conditions, Scope::default()),
+            endpoint: Endpoint::new(&client_config).map_err(|error| format!("invalid webhook clientConfig: {error}")),
+            version: review::Version::of(&hook.admission_review_versions),
+            timeout: Duration::from_secs(u64::try_from(seconds).unwrap_or_default()),
+            ignores_failure: hook.failure_policy.as_deref() == Some("Ignore"),
+            bears_dry_run: matches!(hook.side_effects.as_str(), "None" | "NoneOnDryRun"),
+        }
+    }
+
+    /// In which version it wants to be asked, if it does.
+    pub async fn wants(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Option<usize>, ApiError> {
+        if subject.kinds[0].row.group == super::GROUP {
+            return Ok(None);
+        }
+        let Some(version) = subject.fits(&self.criteria, objects)? else { return Ok(None) };
+        let answer = match &self.conditions {
+            Ok(conditions) if conditions.is_empty() => return Ok(Some(version)),
+            Ok(conditions) => match subject.variables(objects, version).await {
+                Ok(variables) => match_conditions::hold(conditions, &variables),
+                Err(error) => Err(error.to_string()),
+            },
+            Err(why) => Err(why.clone()),
+        };
+        match answer {
+            Ok(hold) => Ok(hold.then_some(version)),
+            Err(_) if self.ignores_failure => Ok(None),
+            Err(why) => Err(subject.refuse(&why)),
+        }
+    }
+
+    /// Asks for a verdict.
+    pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, turn: Invocation) -> Result<(), ApiError> {
+        self.answer(subject, objects, turn, false).await.map(drop)
+    }
+
+    /// Asks for changes; true when there were some.
+    pub async fn mutate(
+        &self,
+        subject: &Subject<'_>,
+        objects: &mut Objects,
+        turn: Invocation,
+    ) -> Result<bool, ApiError> {
+        let changed = self.change(subject, objects, turn).await;
+        let mutated = matches!(changed, Ok(true));
+        let told =
+            || json!({"configuration": self.configuration(), "webhook": self.name, "mutated": mutated}).to_string();
+        turn.annotate(subject, "mutation", told);
+        changed
+    }
+
+    fn configuration(&self) -> &str {
+        self.id.split('/').next().unwrap_or_default()
+    }
+
+    async fn change(&self, subject: &Subject<'_>, objects: &mut Objects, turn: Invocation) -> Result<bool, ApiError> {
+        let (answer, version) = (self.answer(subject, objects, turn, true).await?, turn.version);
+        let Some(answer) = answer.filter(|answer| !answer.patch.is_empty()) else { return Ok(false) };
+        turn.annotate(subject, "patch", || {
+            let (configuration, patch) = (self.configuration(), &answer.patch);
+            json!({"configuration": configuration, "webhook": self.name, "patch": patch, "patchType": "JSONPatch"})
+                .to_string()
+        });
+        let Some(object) = &mut objects.object else {
+            let why = "attempted to modify the object, which is not supported for this operation";
+            return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
+        };
+        let mut patched = subject.shown(object, version).await?;
+        let patch = patch_operations::read(answer.patch.into()).map_err(ApiError::internal)?;
+        patch_operations::carry_out(&mut patched, &patch).map_err(ApiError::internal)?;
+        let new = subject.taken(&patched, version).await.map_err(ApiError::internal)?;
+        let changed = new != *object;
+        *object = new;
+        Ok(changed)
+    }
+
+    /// `None`: it failed, and may.
+    async fn answer(
+        &self,
+        subject: &Subject<'_>,
+        objects: &Objects,
+        turn: Invocation,
+        mutating: bool,
+    ) -> Result<Option<Answer>, ApiError> {
+        let begun = Instant::now();
+        let answer = self.ask(subject, objects, turn.version, mutating).await;
+        let answered = match &answer {
+            Ok(_) => WebhookOutcome::Allowed,
+            Err(Failure::Refused(error)) => WebhookOutcome::Refused(error.code()),
+            Err(Failure::Call(_)) => WebhookOutcome::Failed { is_ignored: self.ignores_failure },
+        };
+        let step = if mutating { Step::Admit } else { Step::Validate };
+        subject.api.admission_metrics().webhook(&self.name, step, subject.operation, answered, begun);
+        let answer = answer.map(Some).or_else(|failure| self.bear(failure).map(|()| None));
+        if matches!(answer, Ok(None)) {
+            turn.annotate(subject, if mutating { "failed-open.mutation" } else { "failed-open.validating" }, || {
+                self.name.clone()
+            });
+        }
+        answer
+    }
+
+    fn bear(&self, failure: Failure) -> Result<(), ApiError> {
+        match failure {
+            Failure::Refused(error) => Err(error),
+            Failure::Call(why) if self.ignores_failure => {
+                tracing::warn!(
+                    webhook = self.name,
+                    why,
+                    "failed calling admission webhook; ignored because failurePolicy is Ignore"
+                );
+                Ok(())
+            }
+            Failure::Call(why) => Err(ApiError::internal(format!("failed calling webhook {:?}: {why}", self.name))),
+        }
+    }
+
+    async fn ask(
+        &self,
+        subject: &Subject<'_>,
+        objects: &Objects,
+        version: usize,
+        mutating: bool,
+    ) -> Result<Answer, Failure> {
+        if subject.dry_run && !self.bears_dry_run {
+            let why = format!("admission webhook {:?} does not support dry run", self.name);
+            return Err(Failure::Refused(ApiError::bad_request(why)));
+        }
+        let none = || Failure::Call("admissionReviewVersions lists no supported version".to_owned());
+        let spoken = self.version.ok_or_else(none)?;
+        let endpoint = self.endpoint.as_ref().map_err(|why| Failure::Call(why.clone()))?;
+        let uid = uuid::Uuid::new_v4().to_string();
+        let mut request = subject.describe(version, &uid);
+        for (field, object) in [("object", &objects.object), ("oldObject", &objects.old)] {
+            let shown = subject.shown_or_null(object.as_ref(), version).await.map_err(Failure::Refused)?;
+            request.insert(field.to_owned(), shown);
+        }
+        let body = review::encode(spoken, &Value::Object(request));
+        let settings = &subject.api.admission_flags().settings;
+        let users = if mutating { &settings.for_mutating } else { &settings.for_validating };
+        let left = subject.request.deadline.map(|end| end.saturating_duration_since(Instant::now()));
+        let answer = endpoint.post(subject.api, users, body, self.timeout, left).await;
+        let answer = answer.map_err(|e| Failure::Call(format!("failed to call webhook: {e}")))?;
+        let answer = review::decode(&answer, spoken, &uid, mutating)
+            .map_err(|e| Failure::Call(format!("received invalid webhook response: {e}")))?;
+        answer.warnings.iter().for_each(|warning| subject.request.warn(warning));
+        for (key, value) in &answer.audit_annotations {
+            let value = value.as_str().unwrap_or_default();
+            subject.request.audit(|trail| trail.annotate(format!("{}/{key}", self.name), value.to_owned()));
+        }
+        if answer.allowed { Ok(answer) } else { Err(Failure::Refused(review::denied(&self.name, answer.status))) }
+    }
+}

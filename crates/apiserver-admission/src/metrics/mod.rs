@@ -1,0 +1,153 @@
+//! Admission: its two steps, each plugin, each webhook and each policy.
+
+pub mod pod_security;
+
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use api::table::Text;
+use apiserver_model::metrics::{Counters, Gauges, Histograms, histograms, plain, truth};
+use clap::ValueEnum as _;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+
+const PLUGINS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
+const WEBHOOKS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
+const POLICIES: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Admit,
+    Validate,
+}
+
+/// What came of asking a webhook.
+#[derive(Clone, Copy, Debug)]
+pub enum WebhookOutcome {
+    Allowed,
+    /// With this code.
+    Refused(u16),
+    /// It could not be asked, and the write goes on without it or not.
+    Failed {
+        is_ignored: bool,
+    },
+}
+
+pub struct AdmissionMetrics {
+    steps: Histograms<3>,
+    plugins: Histograms<4>,
+    /// Those of them that tell of no refusal, by plugin, step and operation: every write counts into twenty.
+    passed: Vec<[[OnceLock<Histogram>; 4]; 2]>,
+    webhooks: Histograms<4>,
+    // Upstream's names of these two do not end as a counter's must here.
+    rejections: Gauges<5>,
+    passed_over: Gauges<2>,
+    checks: Counters<4>,
+    check_duration: Histograms<4>,
+}
+
+impl AdmissionMetrics {
+    /// Registers these metrics.
+    pub fn register(r: &mut Registry) -> Self {
+        let name = |what: &str| format!("apiserver_admission_{what}_admission_duration_seconds");
+        let named = ["name", "type", "operation", "rejected"];
+        let refusal = ["name", "type", "operation", "error_type", "rejection_code"];
+        let failure = ["name", "type"];
+        let check = "apiserver_validating_admission_policy_check";
+        let finding = ["policy", "policy_binding", "error_type", "enforcement_action"];
+        let (help, took) = ("Number of failed ValidatingAdmissionPolicy checks", format!("{check}_duration_seconds"));
+        Self {
+            steps: histograms(
+                r,
+                &name("step"),
+                "Admission step latency in seconds",
+                ["type", "operation", "rejected"],
+                PLUGINS,
+            ),
+            plugins: histograms(r, &name("controller"), "Admission plugin latency in seconds", named, PLUGINS),
+            passed: PluginId::value_variants().iter().map(|_| Default::default()).collect(),
+            webhooks: histograms(r, &name("webhook"), "Admission webhook latency in seconds", named, WEBHOOKS),
+            rejections: plain(
+                r,
+                "apiserver_admission_webhook_rejection_count",
+                "Number of requests rejected by an admission webhook",
+                refusal,
+            ),
+            passed_over: plain(
+                r,
+                "apiserver_admission_webhook_fail_open_count",
+                "Number of admission webhook failures ignored because of failurePolicy",
+                failure,
+            ),
+            checks: plain(r, check, help, finding),
+            check_duration: histograms(
+                r,
+                &took,
+                "Latency of failed ValidatingAdmissionPolicy checks in seconds",
+                finding,
+                POLICIES,
+            ),
+        }
+    }
+
+    /// Does a whole step, or what one plugin has of it.
+    pub async fn timed<T, E>(
+        &self,
+        plugin: Option<PluginId>,
+        step: Step,
+        operation: Operation,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let begun = Instant::now();
+        let result = work.await;
+        let (took, find) = (begun.elapsed().as_secs_f64(), || self.series(plugin, step, operation, result.is_err()));
+        match plugin.filter(|_| result.is_ok()) {
+            Some(plugin) => {
+                self.passed[plugin as usize][step as usize][operation as usize].get_or_init(find).observe(took)
+            }
+            None => find().observe(took),
+        }
+        result
+    }
+
+    fn series(&self, plugin: Option<PluginId>, step: Step, operation: Operation, is_refused: bool) -> Histogram {
+        let step = Text::from(if step == Step::Admit { "admit" } else { "validate" });
+        let (operation, rejected) = (operation.name().into(), truth(is_refused));
+        match plugin {
+            Some(plugin) => self.plugins.of([plugin.name().into(), step, operation, rejected]),
+            None => self.steps.of([step, operation, rejected]),
+        }
+    }
+
+    pub fn webhook(&self, name: &str, step: Step, operation: Operation, answered: WebhookOutcome, begun: Instant) {
+        let name = || Text::from(name.to_owned());
+        let step = || Text::from(if step == Step::Admit { "admit" } else { "validating" });
+        let refusal = match answered {
+            WebhookOutcome::Allowed => None,
+            WebhookOutcome::Refused(code) => Some(("no_error", code.min(600))),
+            WebhookOutcome::Failed { is_ignored: false } => Some(("calling_webhook_error", 500)),
+            WebhookOutcome::Failed { is_ignored: true } => {
+                self.passed_over.of([name(), step()]).inc();
+                None
+            }
+        };
+        let operation = || Text::from(operation.name());
+        if let Some((error, code)) = refusal {
+            self.rejections.of([name(), step(), operation(), error.into(), code.to_string().into()]).inc();
+        }
+        let series = self.webhooks.of([name(), step(), operation(), truth(refusal.is_some())]);
+        series.observe(begun.elapsed().as_secs_f64());
+    }
+
+    /// A rule of a policy is broken or has no answer; `action` is `Deny`, `Warn` or `Audit`.
+    pub fn finding(&self, policy: &str, binding: &str, is_error: bool, action: &str, begun: Instant) {
+        let error = if is_error { "invalid_error" } else { "no_error" };
+        let values =
+            || [policy.to_owned().into(), binding.to_owned().into(), error.into(), action.to_lowercase().into()];
+        self.checks.of(values()).inc();
+        self.check_duration.of(values()).observe(begun.elapsed().as_secs_f64());
+    }
+}

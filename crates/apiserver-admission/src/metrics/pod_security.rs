@@ -1,0 +1,51 @@
+//! What PodSecurity makes of pods and their templates.
+
+use api::table::Text;
+use apiserver_model::metrics::{Counters, plain};
+use prometheus_client::registry::Registry;
+use registry::pod_security::{Level, Standard, Version};
+
+/// Later versions share a series: a label may name any.
+const OWN_MINOR: u64 = 36;
+
+/// Its operation, `pod` or `controller`, and its subresource.
+type Write = [&'static str; 3];
+
+pub struct PodSecurityMetrics {
+    evaluations: Counters<7>,
+    exemptions: Counters<3>,
+}
+
+impl PodSecurityMetrics {
+    /// Registers these metrics.
+    pub fn register(r: &mut Registry) -> Self {
+        let all =
+            ["decision", "policy_level", "policy_version", "mode", "request_operation", "resource", "subresource"];
+        let [.., operation, resource, subresource] = all;
+        Self {
+            evaluations: plain(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
+            exemptions: plain(
+                r,
+                "pod_security_exemptions",
+                "Number of requests exempt from PodSecurity admission",
+                [operation, resource, subresource],
+            ),
+        }
+    }
+
+    pub fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {
+        let version: Text = match (standard.level, standard.version) {
+            (Level::Privileged, _) | (_, Version::Latest) => "latest".into(),
+            (_, Version::Minor(minor)) if minor <= OWN_MINOR => format!("v1.{minor}").into(),
+            _ => "future".into(),
+        };
+        let [decision, level, mode] =
+            [if is_met { "allow" } else { "deny" }, standard.level.name(), mode].map(Text::from);
+        let [operation, resource, subresource] = write.map(Text::from);
+        self.evaluations.of([decision, level, version, mode, operation, resource, subresource]).inc();
+    }
+
+    pub fn exempted(&self, write: Write) {
+        self.exemptions.of(write.map(Text::from)).inc();
+    }
+}

@@ -1,0 +1,55 @@
+//! Admin access reaches devices that others are using, so only namespaces that are labelled for it may claim it.
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const GROUP: &str = "resource.k8s.io";
+const LABEL: &str = "resource.kubernetes.io/admin-access";
+
+/// Restricts admin access to devices to labelled namespaces.
+pub struct AdminAccess;
+
+impl AdmissionPlugin for AdminAccess {
+    const ID: Option<PluginId> = None;
+
+    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+        let Some(path) = gained(a, object) else { return Ok(()) };
+        // The label may have been given or taken a moment ago, through another server.
+        a.listers.caches().fresh().await?;
+        let namespace = a.listers.cached("namespaces").get(meta::namespace(object));
+        if namespace.is_some_and(|namespace| namespace.value()["metadata"]["labels"][LABEL] == "true") {
+            return Ok(());
+        }
+        let why = format!("admin access to devices requires the `{LABEL}: true` label on the containing namespace");
+        let errors = ErrorList::from_iter([Error::forbidden(&path.child("adminAccess"), &why)]);
+        Err(ApiError::invalid(GROUP, &a.kind.row.kind, meta::name(object), &errors))
+    }
+}
+
+/// Where this write brings admin access in. Specs and allocations never change, so what has it keeps it.
+fn gained(a: &Attributes<'_>, object: &Value) -> Option<Path> {
+    let is_claim = a.kind.is(GROUP, "resourceclaims");
+    match a.operation {
+        Operation::Create if is_claim => requested(&object["spec"]),
+        Operation::Create if a.kind.is(GROUP, "resourceclaimtemplates") => requested(&object["spec"]["spec"]),
+        Operation::Update if is_claim && a.old.and_then(allocated).is_none() => allocated(object),
+        _ => None,
+    }
+}
+
+fn requested(spec: &Value) -> Option<Path> {
+    let requests = spec["devices"]["requests"].as_array()?;
+    let at = requests.iter().position(|request| request["exactly"]["adminAccess"] == true)?;
+    Some(Path::new("spec.devices.requests").index(at))
+}
+
+fn allocated(claim: &Value) -> Option<Path> {
+    let results = claim.pointer("/status/allocation/devices/results")?.as_array()?;
+    let at = results.iter().position(|result| result["adminAccess"] == true)?;
+    Some(Path::new("status.allocation.devices.results").index(at))
+}

@@ -1,0 +1,68 @@
+//! AlwaysPullImages: nobody uses an image that is on a node without being allowed to pull it.
+
+use std::collections::HashSet;
+
+use api::{ApiError, meta};
+use serde_json::Value;
+
+use super::items;
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// A list in the spec; within an item, where the image is named and where its policy.
+const PLACES: [(&str, &str, &str); 4] = [
+    ("initContainers", "/image", "/imagePullPolicy"),
+    ("containers", "/image", "/imagePullPolicy"),
+    ("ephemeralContainers", "/image", "/imagePullPolicy"),
+    ("volumes", "/image/reference", "/image/pullPolicy"),
+];
+
+/// Forces `imagePullPolicy: Always`.
+pub struct AlwaysPullImages;
+
+impl AdmissionPlugin for AlwaysPullImages {
+    const ID: Option<PluginId> = Some(PluginId::AlwaysPullImages);
+
+    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+        for (list, nth, policy) in lax(a, pod) {
+            pod["spec"][list][nth].pointer_mut(policy).into_iter().for_each(|policy| *policy = "Always".into());
+        }
+        Ok(())
+    }
+
+    /// A webhook may have changed it since.
+    async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+        let Some((list, nth, policy)) = lax(a, pod).into_iter().next() else { return Ok(()) };
+        let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
+        Err(a.refuse(
+            meta::name(pod),
+            &format!("spec.{list}[{nth}]{field}: Unsupported value: {given}: supported values: \"Always\""),
+        ))
+    }
+}
+
+/// Where the pod has an image that it has not had before, with another policy.
+fn lax(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usize, &'static str)> {
+    if !a.kind.is("", "pods")
+        || a.operation == Operation::Delete
+        || !matches!(a.subresource, "" | "ephemeralcontainers")
+    {
+        return Vec::new();
+    }
+    let (old, mut had) = (a.old.unwrap_or(&Value::Null), HashSet::<&Value>::new());
+    for (list, image, _) in PLACES {
+        had.extend(items(&old["spec"][list]).filter_map(|item| item.pointer(image)));
+    }
+    let mut found = Vec::new();
+    for (list, image, policy) in PLACES {
+        let is_lax = |item: &Value| {
+            item.pointer(image).is_some_and(|name| !had.contains(name))
+                && item.pointer(policy).is_none_or(|policy| policy != "Always")
+        };
+        found.extend(
+            items(&pod["spec"][list]).enumerate().filter(|(_, item)| is_lax(item)).map(|(nth, _)| (list, nth, policy)),
+        );
+    }
+    found
+}

@@ -1,0 +1,115 @@
+//! Who asks for a certificate, and who may approve and sign it: CertificateApproval, CertificateSigning and
+//! CertificateSubjectRestriction.
+
+use api::{ApiError, meta};
+use apiserver_model::authz;
+use apiserver_model::user::MASTERS;
+use base64::Engine as _;
+use serde_json::{Value, json};
+use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer as _, X509Name};
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const GROUP: &str = "certificates.k8s.io";
+const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
+
+/// Records the requester of a CSR, and runs the enabled certificate checks.
+pub struct Certificates;
+
+impl AdmissionPlugin for Certificates {
+    const ID: Option<PluginId> = None;
+
+    /// A request is its creator's.
+    async fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
+        if !is_request(a, "") || a.operation != Operation::Create {
+            return Ok(());
+        }
+        let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
+        let user = a.writer.user;
+        for (field, value) in [("username", &user.name), ("uid", &user.uid)] {
+            spec.remove(field);
+            if !value.is_empty() {
+                spec.insert(field.to_owned(), json!(value));
+            }
+        }
+        spec.insert("groups".to_owned(), json!(user.groups));
+        spec.remove("extra");
+        if !user.extra.is_empty() {
+            spec.insert("extra".to_owned(), json!(user.extra));
+        }
+        Ok(())
+    }
+
+    async fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+        let signer = request.pointer("/spec/signerName").and_then(Value::as_str).unwrap_or_default();
+        let old = a.old.unwrap_or(&Value::Null);
+        match a.operation {
+            Operation::Create
+                if is_request(a, "") && signer == CLIENT_SIGNER && a.is_on(PluginId::CertificateSubjectRestriction) =>
+            {
+                subject(a, request)
+            }
+            Operation::Update if is_request(a, "approval") && a.is_on(PluginId::CertificateApproval) => {
+                permitted(a, request, signer, "approve")
+            }
+            Operation::Update
+                if is_request(a, "status") && is_signed(old, request) && a.is_on(PluginId::CertificateSigning) =>
+            {
+                permitted(a, request, signer, "sign")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_request(a: &Attributes<'_>, subresource: &str) -> bool {
+    a.subresource == subresource && a.kind.is(GROUP, "certificatesigningrequests")
+}
+
+/// A signer's work is the certificate, or that there will be none.
+fn is_signed(old: &Value, new: &Value) -> bool {
+    ["certificate", "conditions"].iter().any(|field| old["status"][field] != new["status"][field])
+}
+
+/// For the signer itself, or for all of its domain.
+fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
+    let domain = signer.split_once('/').map_or(signer, |(domain, _)| domain);
+    let allowed = [signer, &format!("{domain}/*")].iter().any(|name| {
+        let asked = authz::Attributes::resource(verb, GROUP, "signers", "", name);
+        a.authorizer.decide(a.writer.user, &asked).allowed
+    });
+    if allowed {
+        return Ok(());
+    }
+    let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
+    Err(a.refuse(meta::name(request), &why))
+}
+
+/// Whether that holds of whom a certificate is asked for.
+pub fn subject_is(
+    a: &Attributes<'_>,
+    request: &Value,
+    holds: impl Fn(&X509Name<'_>) -> bool,
+) -> Result<bool, ApiError> {
+    let encoded = request.pointer("/spec/request").and_then(Value::as_str).unwrap_or_default();
+    let pem = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
+    let block = Pem::iter_from_buffer(&pem).next().and_then(Result::ok);
+    let parsed = block.as_ref().and_then(|block| X509CertificationRequest::from_der(&block.contents).ok());
+    let (_, parsed) = parsed.ok_or_else(|| a.refuse(meta::name(request), "could not parse CSR"))?;
+    Ok(holds(&parsed.certification_request_info.subject))
+}
+
+/// Nobody becomes an administrator by a request.
+fn subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+    let refuse = |why: &str| Err(a.refuse(meta::name(request), why));
+    // In any of the string types of ASN.1, some of which have several bytes for a letter.
+    let is_masters = |group: &[u8]| group.iter().filter(|byte| **byte != 0).eq(MASTERS.as_bytes());
+    if subject_is(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {
+        return refuse(&format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"));
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! The status of a ResourceClaim has two kinds of writers, and the right to `/status` is not enough for either: who
+//! allocates needs `resourceclaims/binding`, who reports on devices `resourceclaims/driver` with their driver's name.
+
+use std::collections::BTreeSet;
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use apiserver_model::authz;
+use serde_json::{Value, json};
+
+use super::items;
+use crate::config::PluginId;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const GROUP: &str = "resource.k8s.io";
+const CLAIMS: &str = "resourceclaims";
+
+/// Authorizes changes to each part of a ResourceClaim's status.
+pub struct ResourceClaimStatus;
+
+impl AdmissionPlugin for ResourceClaimStatus {
+    const ID: Option<PluginId> = None;
+
+    async fn validate(a: &Attributes<'_>, claim: &Value) -> Result<(), ApiError> {
+        let Some(old) = a.old.filter(|_| a.subresource == "status" && a.kind.is(GROUP, CLAIMS)) else { return Ok(()) };
+        let verb = a.writer.request.map_or("update", |request| &request.info.verb);
+        let (now, before) = (&claim["status"], &old["status"]);
+        let mut errors = ErrorList::new();
+        if ["allocation", "reservedFor"].iter().any(|field| !is_same(&now[field], &before[field])) {
+            binding(a, verb, &mut errors);
+        }
+        // Reports go with the allocation, whoever made them.
+        if !now["allocation"].is_null() {
+            for name in changed_drivers(&now["devices"], &before["devices"]) {
+                driver(a, verb, claim, name, &mut errors);
+            }
+        }
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(ApiError::invalid(GROUP, &a.kind.row.kind, meta::name(claim), &errors))
+        }
+    }
+}
+
+/// Devices belong to no namespace, so a right within one does not count.
+fn binding(a: &Attributes<'_>, verb: &str, errors: &mut ErrorList) {
+    if let Err(refusal) = ask(a, verb, "binding", "", "") {
+        let why = format!(
+            "changing status.allocation or status.reservedFor requires resource=\"{CLAIMS}/binding\", verb={verb:?} \
+             permission: {refusal}"
+        );
+        errors.push(Error::forbidden(&Path::new("status.allocation"), &why));
+    }
+}
+
+fn driver(a: &Attributes<'_>, verb: &str, claim: &Value, name: &str, errors: &mut ErrorList) {
+    let is_near = a.writer.user.associated_node().is_some_and(|node| is_on_node(&claim["status"]["allocation"], node));
+    let modes: &[&str] = if is_near { &["associated-node", "arbitrary-node"] } else { &["arbitrary-node"] };
+    let verbs: Vec<String> = modes.iter().map(|mode| format!("{mode}:{verb}")).collect();
+    let refusals: Option<Vec<ApiError>> =
+        verbs.iter().map(|verb| ask(a, verb, "driver", meta::namespace(claim), name).err()).collect();
+    if let Some([refusal, ..]) = refusals.as_deref() {
+        let verbs = verbs.join(" ");
+        let why = format!(
+            "changing status.devices requires resource=\"{CLAIMS}/driver\", verb=\"[{verbs}]\" permission: {refusal}"
+        );
+        errors.push(Error::forbidden(&Path::new("status.devices"), &why));
+    }
+}
+
+fn ask(a: &Attributes<'_>, verb: &str, subresource: &str, namespace: &str, name: &str) -> Result<(), ApiError> {
+    let claims = authz::Attributes::resource(verb, GROUP, CLAIMS, namespace, name);
+    a.authorizer.authorize(a.writer.user, &authz::Attributes { subresource: subresource.to_owned(), ..claims })
+}
+
+/// Whether an allocation names this one node, as the scheduler writes that.
+fn is_on_node(allocation: &Value, node: &str) -> bool {
+    let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
+    is_same(&allocation["nodeSelector"]["nodeSelectorTerms"], &terms)
+}
+
+/// Those with a report that is added, changed or removed.
+fn changed_drivers<'a>(now: &'a Value, before: &'a Value) -> BTreeSet<&'a str> {
+    let only_in =
+        |one: &'a Value, other: &'a Value| items(one).filter(move |own| !items(other).any(|its| is_same(own, its)));
+    only_in(now, before)
+        .chain(only_in(before, now))
+        .map(|device| device["driver"].as_str().unwrap_or_default())
+        .collect()
+}
+
+/// A client that sends back what it has read may write an empty list as none.
+fn is_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Object(a), Value::Object(b)) => {
+            a.keys().chain(b.keys().filter(|key| !a.contains_key(*key))).all(|key| is_same(&one[key], &other[key]))
+        }
+        (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
+        (Value::Array(list), Value::Null) | (Value::Null, Value::Array(list)) => list.is_empty(),
+        _ => one == other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whose_reports_change() {
+        let before = json!([{"driver": "a", "device": "1", "conditions": []}, {"driver": "b", "device": "1"}]);
+        let check = |now: Value, expected: &[&str]| {
+            assert_eq!(Vec::from_iter(changed_drivers(&now, &before)), expected, "{now}");
+        };
+        check(json!([{"driver": "b", "device": "1"}, {"driver": "a", "device": "1"}]), &[]);
+        check(json!([before[0], {"driver": "b", "device": "1", "data": {}}]), &["b"]);
+        check(json!([before[1], {"driver": "c", "device": "1"}]), &["a", "c"]);
+        check(Value::Null, &["a", "b"]);
+    }
+}

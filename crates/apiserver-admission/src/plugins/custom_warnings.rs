@@ -1,0 +1,25 @@
+//! What the writer of a custom resource is warned of, given what the object was before.
+
+use api::meta;
+use api::objectmeta::STANDARD_FINALIZERS;
+use apiserver_model::blocking::apart;
+use serde_json::Value;
+
+use crate::plugin::Attributes;
+
+pub fn warn(a: &Attributes<'_>, object: &Value) {
+    let Some(custom) = &a.kind.custom else { return };
+    if let Some(old) = a.old.filter(|_| custom.has_excused()) {
+        apart(|| custom.excused(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
+    }
+    let before = a.old.map(meta::finalizers).unwrap_or_default();
+    for name in meta::finalizers(object) {
+        if !name.contains('/') && !STANDARD_FINALIZERS.contains(&name) && !before.contains(&name) {
+            let path = if name.contains('.') { " including a path (/)" } else { "" };
+            a.writer.warn(format!(
+                "metadata.finalizers: {name:?}: prefer a domain-qualified finalizer name{path} to avoid accidental \
+                 conflicts with other finalizer writers"
+            ));
+        }
+    }
+}

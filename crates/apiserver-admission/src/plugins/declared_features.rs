@@ -1,0 +1,39 @@
+//! NodeDeclaredFeatureValidator: a pod is not changed in a way that its kubelet, being older, would pass over.
+
+use api::{ApiError, meta, node_features};
+use serde_json::Value;
+
+use super::items;
+use crate::config::PluginId;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Rejects pod updates that need a feature the node does not declare.
+pub struct NodeDeclaredFeatureValidator;
+
+impl AdmissionPlugin for NodeDeclaredFeatureValidator {
+    const ID: Option<PluginId> = Some(PluginId::NodeDeclaredFeatureValidator);
+
+    async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+        let mut missing = a.resized(pod).map(|old| needed(&pod["spec"], &old["spec"])).unwrap_or_default();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let Some(node) = a.node_of(pod).await? else { return Ok(()) };
+        let declared = node.status.and_then(|status| status.declared_features).unwrap_or_default();
+        missing.retain(|feature| !declared.iter().any(|has| has == feature));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let (missing, node) = (missing.join(", "), node.metadata.name.unwrap_or_default());
+        let why = format!("pod update requires features {missing} which are not available on node {node:?}");
+        Err(a.refuse(meta::name(pod), &why))
+    }
+}
+
+fn needed(new: &Value, old: &Value) -> Vec<&'static str> {
+    let differs = |new: &Value, old: &Value| new["resources"] != old["resources"];
+    let mut init = items(&new["initContainers"]).zip(items(&old["initContainers"]));
+    let init = init.any(|(new, old)| old["restartPolicy"] != "Always" && differs(new, old));
+    let features = [(node_features::POD_RESIZE, differs(new, old)), (node_features::INIT_CONTAINER_RESIZE, init)];
+    features.into_iter().filter_map(|(feature, is_needed)| is_needed.then_some(feature)).collect()
+}

@@ -1,0 +1,123 @@
+//! DefaultStorageClass and DefaultIngressClass: who does not name a class gets the one that its annotation makes the
+//! default.
+
+use std::cmp::Reverse;
+
+use api::{ApiError, meta};
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Of one plugin.
+struct Rule {
+    plugin: PluginId,
+    group: &'static str,
+    plural: &'static str,
+    /// Which classes there are.
+    classes: &'static str,
+    /// `true` on a class makes it the default.
+    marks: &'static [&'static str],
+    /// Of the object's spec.
+    field: &'static str,
+    /// Where older clients name the class.
+    annotation: &'static str,
+}
+
+const RULES: [Rule; 2] = [
+    Rule {
+        plugin: PluginId::DefaultStorageClass,
+        group: "",
+        plural: "persistentvolumeclaims",
+        classes: "storageclasses",
+        marks: &api::volumes::DEFAULT_MARKS,
+        field: "storageClassName",
+        annotation: "volume.beta.kubernetes.io/storage-class",
+    },
+    Rule {
+        plugin: PluginId::DefaultIngressClass,
+        group: "networking.k8s.io",
+        plural: "ingresses",
+        classes: "ingressclasses",
+        marks: &["ingressclass.kubernetes.io/is-default-class"],
+        field: "ingressClassName",
+        annotation: "kubernetes.io/ingress.class",
+    },
+];
+
+/// Runs DefaultStorageClass and DefaultIngressClass, if enabled.
+pub struct DefaultClasses;
+
+impl AdmissionPlugin for DefaultClasses {
+    const ID: Option<PluginId> = None;
+
+    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+        let here = |rule: &&Rule| a.kind.is(rule.group, rule.plural) && a.is_on(rule.plugin);
+        let Some(rule) =
+            RULES.iter().find(here).filter(|_| a.operation == Operation::Create && a.subresource.is_empty())
+        else {
+            return Ok(());
+        };
+        if names_class(rule, object) {
+            return Ok(());
+        }
+        let classes = a.listers.cached(rule.classes);
+        a.listers.caches().own_writes(classes).await?;
+        let classes: Vec<Value> = classes.all().into_iter().map(|class| class.value()).collect();
+        if let (Some(class), Some(spec)) = (default_of(rule, &classes), object["spec"].as_object_mut()) {
+            spec.insert(rule.field.to_owned(), class.into());
+        }
+        Ok(())
+    }
+}
+
+/// The empty name is one, too: no class at all is wanted.
+fn names_class(rule: &Rule, object: &Value) -> bool {
+    !object["spec"][rule.field].is_null() || meta::annotation(object, rule.annotation).is_some()
+}
+
+/// Of several defaults the newest counts, and of those the first by name.
+fn default_of<'a>(rule: &Rule, classes: &'a [Value]) -> Option<&'a str> {
+    let marked = |class: &&Value| rule.marks.iter().any(|mark| meta::annotation(class, mark) == Some("true"));
+    let first = |class: &&Value| (Reverse(meta::creation_timestamp(class)), meta::name(class).to_owned());
+    classes.iter().filter(marked).min_by_key(first).map(meta::name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn class(name: &str, day: u32, mark: &str, value: &str) -> Value {
+        let created = format!("2026-01-{day:02}T00:00:00Z");
+        json!({"metadata": {"name": name, "creationTimestamp": created, "annotations": {mark: value}}})
+    }
+
+    #[test]
+    fn the_newest_default_counts() {
+        let [storage, ingress] = &RULES;
+        let check = |rule: &Rule, classes: &[Value], expected: Option<&str>| {
+            assert_eq!(default_of(rule, classes), expected, "{classes:?}");
+        };
+        let [mark, beta] = [storage.marks[0], storage.marks[1]];
+        check(storage, &[], None);
+        check(storage, &[class("a", 1, mark, "false"), class("b", 1, ingress.marks[0], "true")], None);
+        check(storage, &[class("a", 1, mark, "true"), class("b", 2, beta, "true"), class("c", 3, mark, "")], Some("b"));
+        check(storage, &[class("b", 1, mark, "true"), class("a", 1, mark, "true")], Some("a"));
+    }
+
+    #[test]
+    fn who_names_a_class_keeps_it() {
+        let [storage, ingress] = &RULES;
+        let check = |rule: &Rule, object: Value, expected: bool| {
+            assert_eq!(names_class(rule, &object), expected, "{object}");
+        };
+        check(storage, json!({"spec": {}}), false);
+        check(storage, json!({"spec": {"storageClassName": ""}}), true);
+        check(storage, json!({"metadata": {"annotations": {storage.annotation: "slow"}}, "spec": {}}), true);
+        check(ingress, json!({"spec": {"ingressClassName": "web"}}), true);
+        check(ingress, json!({"metadata": {"annotations": {ingress.annotation: "web"}}, "spec": {}}), true);
+    }
+}

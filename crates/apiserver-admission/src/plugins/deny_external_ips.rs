@@ -1,0 +1,27 @@
+//! DenyServiceExternalIPs: who may make a Service could draw the traffic of any address to it. Those that are there may stay.
+
+use std::collections::HashSet;
+
+use api::{ApiError, meta};
+use serde_json::Value;
+
+use super::items;
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Rejects new external IPs on Services.
+pub struct DenyServiceExternalIPs;
+
+impl AdmissionPlugin for DenyServiceExternalIPs {
+    const ID: Option<PluginId> = Some(PluginId::DenyServiceExternalIPs);
+
+    async fn validate(a: &Attributes<'_>, service: &Value) -> Result<(), ApiError> {
+        let is_written = a.is(Operation::Create, "services") || a.is(Operation::Update, "services");
+        let had: HashSet<&Value> = a.old.into_iter().flat_map(|old| items(&old["spec"]["externalIPs"])).collect();
+        if is_written && items(&service["spec"]["externalIPs"]).any(|ip| !had.contains(ip)) {
+            return Err(a.refuse(meta::name(service), "Use of external IPs is denied by admission control"));
+        }
+        Ok(())
+    }
+}

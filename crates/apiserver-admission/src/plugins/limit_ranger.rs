@@ -1,0 +1,66 @@
+//! LimitRanger: the LimitRanges of a namespace give its pods defaults, and bound pods and claims.
+
+use api::{ApiError, meta};
+use k8s_openapi::api::core::v1::{LimitRange, Pod};
+use registry::limits;
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Applies the defaults and limits of LimitRanges.
+pub struct LimitRanger;
+
+impl AdmissionPlugin for LimitRanger {
+    const ID: Option<PluginId> = Some(PluginId::LimitRanger);
+
+    /// Gives containers what they do not ask for.
+    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+        if !is_pod(a) {
+            return Ok(());
+        }
+        let ranges = ranges(a, object).await?;
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
+        if limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))? {
+            *object = codec::to_value(&pod).map_err(ApiError::internal)?;
+        }
+        Ok(())
+    }
+
+    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+        let claims =
+            a.kind.is("", "persistentvolumeclaims") && a.subresource.is_empty() && a.operation != Operation::Delete;
+        if !(claims || is_pod(a)) || a.old.is_some_and(meta::is_deleting) {
+            return Ok(());
+        }
+        for range in ranges(a, object).await? {
+            let checked = if claims {
+                limits::check_claim(&range, &codec::from_value(object).map_err(ApiError::internal)?)
+            } else {
+                limits::check_pod(&range, &codec::from_value(object).map_err(ApiError::internal)?)
+            };
+            checked.map_err(|why| a.refuse(meta::name(object), &why))?;
+        }
+        Ok(())
+    }
+}
+
+/// A pod's resources change when it is made and when it is resized, and never else.
+fn is_pod(a: &Attributes<'_>) -> bool {
+    let resized = a.operation == Operation::Update && a.subresource == "resize";
+    a.is(Operation::Create, "pods") || (resized && a.kind.is("", "pods"))
+}
+
+async fn ranges(a: &Attributes<'_>, object: &Value) -> Result<Vec<LimitRange>, ApiError> {
+    let cache = a.listers.cached("limitranges");
+    a.listers.caches().own_writes(cache).await?;
+    if cache.is_empty() {
+        return Ok(Vec::new());
+    }
+    let entries = cache.whole(meta::namespace(object))?;
+    entries.iter().map(|entry| entry.typed().map_err(ApiError::internal)).collect()
+}

@@ -1,0 +1,36 @@
+//! The built-in plugins. The `chain` module lists the order in which they run.
+
+pub(crate) mod admin_access;
+pub(crate) mod always_pull_images;
+pub(crate) mod certificates;
+pub(crate) mod claim_resize;
+pub(crate) mod claim_status;
+pub(crate) mod custom_warnings;
+pub(crate) mod declared_features;
+pub(crate) mod default_classes;
+pub(crate) mod default_tolerations;
+pub(crate) mod deny_external_ips;
+pub(crate) mod event_rate_limit;
+pub(crate) mod limit_ranger;
+mod mountable_secrets;
+pub(crate) mod namespace_lifecycle;
+pub(crate) mod node_restriction;
+pub(crate) mod node_token;
+pub(crate) mod pod_groups;
+pub(crate) mod pod_resize;
+pub(crate) mod pod_security;
+pub(crate) mod policy_parameters;
+pub(crate) mod priority;
+pub(crate) mod privileged;
+pub(crate) mod runtime_class;
+pub(crate) mod service_account;
+pub(crate) mod storage_protection;
+pub(crate) mod taint_nodes;
+pub(crate) mod topology_labels;
+
+use serde_json::Value;
+
+/// Of a list that may not be there.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

@@ -1,0 +1,77 @@
+//! NamespaceLifecycle: nothing is created in a namespace that is missing or on its way out, and the namespaces that a
+//! cluster cannot do without are not deleted.
+
+use api::status::GroupResource;
+use api::{ApiError, meta};
+use apiserver_storage::cache::Entry;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
+const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
+
+/// Rejects new objects in missing or terminating namespaces, and protects the system namespaces.
+pub struct NamespaceLifecycle;
+
+impl AdmissionPlugin for NamespaceLifecycle {
+    const ID: Option<PluginId> = Some(PluginId::NamespaceLifecycle);
+
+    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+        open_at(a, object).await.map(drop)
+    }
+
+    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+        let name = meta::name(object);
+        if a.is(Operation::Delete, "namespaces") && IMMORTAL.contains(&name) {
+            return Err(a.refuse(name, "this namespace may not be deleted"));
+        }
+        Ok(())
+    }
+}
+
+/// The revision at which the namespace of a new object takes it; `None` for one that needs none.
+pub async fn open_at(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
+    let namespace = meta::namespace(object);
+    if a.operation != Operation::Create || namespace.is_empty() || is_access_review(a) {
+        return Ok(None);
+    }
+    let cache = a.listers.cached("namespaces");
+    a.listers.caches().own_writes(cache).await?;
+    let found = match cache.get(namespace) {
+        Some(found) => Some(found),
+        None => {
+            // It may have been made a moment ago.
+            a.listers.caches().fresh().await?;
+            cache.get(namespace)
+        }
+    };
+    let found = found.ok_or_else(|| ApiError::not_found(NAMESPACES, namespace))?;
+    if is_going(&found) { Err(terminating(a, object, namespace)) } else { Ok(Some(found.revision)) }
+}
+
+fn is_going(namespace: &Entry) -> bool {
+    if !namespace.mentions("Terminating") && !namespace.mentions("deletionTimestamp") {
+        return false;
+    }
+    let namespace = namespace.outline();
+    namespace["status"]["phase"] == "Terminating" || meta::is_deleting(&namespace)
+}
+
+/// Whether someone may do something can be asked for any namespace.
+fn is_access_review(a: &Attributes<'_>) -> bool {
+    a.kind.is("authorization.k8s.io", "localsubjectaccessreviews")
+}
+
+fn terminating(a: &Attributes<'_>, object: &Value, namespace: &str) -> ApiError {
+    let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
+    let cause = StatusCause {
+        reason: Some("NamespaceTerminating".to_owned()),
+        message: Some(format!("namespace {namespace} is being terminated")),
+        field: Some("metadata.namespace".to_owned()),
+    };
+    a.refuse(meta::name_or_prefix(object), &why).with_causes(vec![cause])
+}

@@ -1,0 +1,68 @@
+//! The part of NodeRestriction about tokens: a kubelet gets one for a pod that it runs, and for an audience that this pod
+//! asks for (KEP-4412). Whose the pod is, is seen where the token is bound.
+
+use api::{ApiError, meta};
+use apiserver_model::authz;
+use apiserver_storage::listers::Listers;
+use serde_json::Value;
+
+use super::items;
+use crate::plugin::Attributes;
+
+/// By which a role allows further audiences, named as resources.
+const VERB: &str = "request-serviceaccounts-token-audience";
+
+pub fn check(a: &Attributes<'_>, namespace: &str, account: &str, token: &Value) -> Result<(), ApiError> {
+    if a.writer.user.node_name().is_none() {
+        return Ok(());
+    }
+    let reference = &token["spec"]["boundObjectRef"];
+    if reference["apiVersion"] != "v1" || reference["kind"] != "Pod" || text(&reference["name"]).is_empty() {
+        return Err(a.refuse(account, "node requested token not bound to a pod"));
+    }
+    if text(&reference["uid"]).is_empty() {
+        return Err(a.refuse(account, "node requested token with a pod binding without a uid"));
+    }
+    if items(&token["spec"]["audiences"]).count() > 1 {
+        return Err(a.refuse(account, "node may only request 0 or 1 audiences"));
+    }
+    let audience = text(&token["spec"]["audiences"][0]);
+    let pod = cached(a.listers, "pods", &format!("{namespace}/{}", text(&reference["name"])));
+    let asked = authz::Attributes::resource(VERB, "", audience, namespace, account);
+    if asks_for(a.listers, &pod, audience) || a.authorizer.decide(a.writer.user, &asked).allowed {
+        return Ok(());
+    }
+    let user = &a.writer.user.name;
+    let why = format!(
+        "audience {audience:?} not found in pod spec volume, {user} is not authorized to request tokens for this audience"
+    );
+    Err(a.refuse(account, &why))
+}
+
+/// In a projected volume, or through the CSI driver of a volume.
+fn asks_for(listers: &dyn Listers, pod: &Value, audience: &str) -> bool {
+    items(&pod["spec"]["volumes"]).any(|volume| {
+        let driver = driver(listers, pod, volume);
+        let projected = items(&volume["projected"]["sources"]).filter_map(|source| source.get("serviceAccountToken"));
+        projected.chain(items(&driver["spec"]["tokenRequests"])).any(|request| text(&request["audience"]) == audience)
+    })
+}
+
+fn driver(listers: &dyn Listers, pod: &Value, volume: &Value) -> Value {
+    let claim = match volume.get("ephemeral") {
+        Some(_) => format!("{}-{}", meta::name(pod), text(&volume["name"])),
+        None => text(&volume["persistentVolumeClaim"]["claimName"]).to_owned(),
+    };
+    let claim = cached(listers, "persistentvolumeclaims", &format!("{}/{claim}", meta::namespace(pod)));
+    let bound = cached(listers, "persistentvolumes", text(&claim["spec"]["volumeName"]));
+    cached(listers, "csidrivers", text(&volume.get("csi").unwrap_or(&bound["spec"]["csi"])["driver"]))
+}
+
+/// Null when there is none.
+fn cached(listers: &dyn Listers, resource: &str, key: &str) -> Value {
+    listers.cached(resource).get(key).map(|entry| entry.value()).unwrap_or_default()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

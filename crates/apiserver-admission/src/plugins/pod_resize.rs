@@ -1,0 +1,55 @@
+//! PodResizeValidator: a resize that its node could never carry out is refused, not left pending.
+
+use api::quantity::Quantity;
+use api::{ApiError, meta};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
+use registry::amounts::Amounts;
+use registry::pod_amounts::{self, Count};
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Rejects resizes that the pod's node cannot perform.
+pub struct PodResizeValidator;
+
+impl AdmissionPlugin for PodResizeValidator {
+    const ID: Option<PluginId> = Some(PluginId::PodResizeValidator);
+
+    async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+        if a.resized(pod).is_none() {
+            return Ok(());
+        }
+        let Some(node) = a.node_of(pod).await? else { return Ok(()) };
+        let typed = codec::from_value::<Pod>(pod).map_err(ApiError::internal)?;
+        let (reason, why) = match (other_system(&node), shortage(&typed, &node)) {
+            (Some(why), _) => ("UnsupportedPlatform", why),
+            (_, Some(why)) => ("NodeCapacity", why),
+            _ => return Ok(()),
+        };
+        // Autoscalers go by the cause.
+        let cause = StatusCause { reason: Some(reason.to_owned()), ..StatusCause::default() };
+        Err(a.refuse(meta::name(pod), &why).with_causes(vec![cause]))
+    }
+}
+
+fn other_system(node: &Node) -> Option<String> {
+    let system = node.metadata.labels.as_ref()?.get("kubernetes.io/os").filter(|system| *system != "linux")?;
+    let name = node.metadata.name.as_deref().unwrap_or_default();
+    Some(format!("pod resize is only supported on linux nodes, node {name:?} is {system:?}"))
+}
+
+/// What the node lacks even without other pods; those may go.
+fn shortage(pod: &Pod, node: &Node) -> Option<String> {
+    let mut requests = pod_amounts::of(pod, Count::Asked).requests;
+    requests.add(&Amounts::of(pod.spec.as_ref()?.overhead.as_ref()));
+    let allocatable = Amounts::of(node.status.as_ref().and_then(|status| status.allocatable.as_ref()));
+    let short = |name: &str, unit: fn(&Quantity) -> i64| {
+        let [wants, has] = [&requests, &allocatable].map(|amounts| amounts.get(name).as_ref().map_or(0, unit));
+        (wants > has).then(|| format!("{name}, requested: {wants}, allocatable: {has}"))
+    };
+    let short: Vec<_> =
+        short("cpu", Quantity::milli_value).into_iter().chain(short("memory", Quantity::value)).collect();
+    (!short.is_empty()).then(|| format!("node didn't have enough allocatable resources: {}", short.join("; ")))
+}

@@ -1,0 +1,180 @@
+//! PodSecurity: pods meet the standard that their namespace's labels ask for. Whoever makes a workload is warned when its
+//! pods will not.
+
+use api::{ApiError, meta};
+use apiserver_model::blocking::apart;
+use apiserver_storage::cache::Entry;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use registry::pod_security::{self, Level, PREFIX, Policy, Standard};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Where the pods of workloads are described.
+pub(super) const TEMPLATES: [(&str, &str, &str); 8] = [
+    ("", "replicationcontrollers", "/spec/template"),
+    ("", "podtemplates", "/template"),
+    ("apps", "replicasets", "/spec/template"),
+    ("apps", "deployments", "/spec/template"),
+    ("apps", "statefulsets", "/spec/template"),
+    ("apps", "daemonsets", "/spec/template"),
+    ("batch", "jobs", "/spec/template"),
+    ("batch", "cronjobs", "/spec/jobTemplate/spec/template"),
+];
+
+/// Enforces the Pod Security Standards.
+pub struct PodSecurity;
+
+impl AdmissionPlugin for PodSecurity {
+    const ID: Option<PluginId> = Some(PluginId::PodSecurity);
+
+    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+        if a.operation == Operation::Delete {
+            return Ok(());
+        }
+        if a.kind.is("", "namespaces") && a.subresource.is_empty() {
+            return check_namespace(a, object);
+        }
+        if a.kind.is("", "pods") {
+            return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
+        }
+        let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());
+        if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
+            && let Some(policy) = policy(a, object, template)
+        {
+            advise(a, policy, template)?;
+        }
+        Ok(())
+    }
+}
+
+/// The policy of the object's namespace; none for a pod that is exempt.
+fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
+    let (settings, name) = (&a.flags.settings.pod_security, meta::namespace(object));
+    if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
+        note(a, "exempt", || why.to_owned());
+        a.pod_security_metrics.exempted(counted_as(a));
+        return None;
+    }
+    let namespace = a.listers.cached("namespaces").get(name);
+    Some(settings.defaults.under(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0)
+}
+
+fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
+    [
+        if a.old.is_none() { "create" } else { "update" },
+        if a.kind.is("", "pods") { "pod" } else { "controller" },
+        if a.subresource == "ephemeralcontainers" { "ephemeralcontainers" } else { "" },
+    ]
+}
+
+fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
+    if let Some(request) = a.writer.request {
+        request.audit(|trail| trail.annotate(format!("{PREFIX}{key}"), value()));
+    }
+}
+
+fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
+    let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
+    note(a, "enforce-policy", || policy.enforce.to_string());
+    let found = findings(policy.enforce, pod)?;
+    a.pod_security_metrics.evaluated(counted_as(a), "enforce", policy.enforce, found.is_empty());
+    if found.is_empty() {
+        return advise(a, policy, pod);
+    }
+    advise(a, Policy { audit: policy.audit, ..Policy::default() }, pod)?;
+    Err(a.refuse(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
+}
+
+/// Tells the audit and the client.
+fn advise(a: &Attributes<'_>, policy: Policy, pod: &Value) -> Result<(), ApiError> {
+    let words = |mode: &'static str, standard: Standard| {
+        let found = findings(standard, pod)?;
+        if found.is_empty() {
+            return Ok(None);
+        }
+        a.pod_security_metrics.evaluated(counted_as(a), mode, standard, false);
+        Ok::<_, ApiError>(Some(format!("would violate PodSecurity \"{standard}\": {found}")))
+    };
+    words("audit", policy.audit)?.into_iter().for_each(|words| note(a, "audit-violations", || words));
+    words("warn", policy.warn)?.into_iter().for_each(|words| a.writer.warn(words));
+    Ok(())
+}
+
+/// Where a pod, or a template of one, falls short, in words.
+fn findings(standard: Standard, pod: &Value) -> Result<String, ApiError> {
+    if standard.level == Level::Privileged || !pod["spec"].is_object() {
+        return Ok(String::new());
+    }
+    let metadata = Option::<ObjectMeta>::deserialize(&pod["metadata"]).map_err(ApiError::internal)?;
+    let spec = codec::from_value::<PodSpec>(&pod["spec"]).map_err(ApiError::internal)?;
+    Ok(pod_security::details(&pod_security::check(standard, &metadata.unwrap_or_default(), &spec)))
+}
+
+/// Of what the checks look at, an update can only change images and add ephemeral containers.
+fn changes_pod(a: &Attributes<'_>, pod: &Value) -> bool {
+    let images = |pod: &Value| {
+        let lists = ["initContainers", "containers", "ephemeralContainers"];
+        let all = lists.iter().flat_map(|list| pod["spec"][list].as_array().into_iter().flatten());
+        all.map(|c| (c["name"].clone(), c["image"].clone())).collect::<Vec<_>>()
+    };
+    match a.subresource {
+        "" | "ephemeralcontainers" | "resize" => a.old.is_none_or(|old| images(old) != images(pod)),
+        _ => false,
+    }
+}
+
+/// New labels have to make sense. Pods that are there already stay, and whoever asks for more than they meet is told.
+fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError> {
+    let settings = &a.flags.settings.pod_security;
+    let read = |namespace: &Value| settings.defaults.under(|key| meta::label(namespace, key));
+    let ((policy, errors), before, name) = (read(namespace), a.old.map(read), meta::name(namespace));
+    if !errors.is_empty() && before.as_ref().is_none_or(|(_, before)| *before != errors) {
+        return Err(ApiError::invalid("", "Namespace", name, &errors));
+    }
+    let enforce = policy.enforce;
+    let is_stricter = before.is_some_and(|(Policy { enforce: before, .. }, _)| {
+        enforce.level != Level::Privileged && (enforce.level > before.level || enforce.version != before.version)
+    });
+    let is_exempt = settings.exempts(name, "", None).is_some();
+    if is_exempt && (is_stricter || a.old.is_none()) && policy != settings.defaults {
+        warn_of_exemption(a, namespace, policy);
+    } else if !is_exempt && is_stricter {
+        warn_of_pods(a, name, enforce);
+    }
+    Ok(())
+}
+
+fn warn_of_exemption(a: &Attributes<'_>, namespace: &Value, policy: Policy) {
+    let has = |label: &str| meta::label(namespace, &format!("{PREFIX}{label}")).is_some();
+    let asked: Vec<String> = [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)]
+        .into_iter()
+        .filter(|(mode, standard)| {
+            standard.level != Level::Privileged && (has(mode) || has(&format!("{mode}-version")))
+        })
+        .map(|(mode, standard)| format!("{mode}={standard}"))
+        .collect();
+    if !asked.is_empty() {
+        let (name, asked) = (meta::name(namespace), asked.join(", "));
+        a.writer
+            .warn(format!("namespace {name:?} is exempt from Pod Security, and the policy ({asked}) will be ignored"));
+    }
+}
+
+/// One pod is decoded at a time.
+fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
+    let settings = &a.flags.settings.pod_security;
+    let counts = |pod: &Pod| {
+        let class = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
+        settings.exempts(namespace, "", class).is_none()
+    };
+    let entries = a.listers.cached("pods").in_namespace(namespace);
+    let unchecked =
+        |error| a.writer.warn(format!("an existing pod in namespace {namespace:?} was not checked: {error}"));
+    let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().map_err(unchecked).ok()).filter(counts);
+    apart(|| pod_security::warnings(namespace, enforce, pods)).into_iter().for_each(|warning| a.writer.warn(warning));
+}

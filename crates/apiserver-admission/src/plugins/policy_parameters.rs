@@ -1,0 +1,86 @@
+//! Who gives a policy parameters must be able to read them: its messages could tell them to anybody.
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use apiserver_model::authz;
+use serde_json::{Value, json};
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const GROUP: &str = "admissionregistration.k8s.io";
+const ALL: &str = "*";
+
+/// Requires permission to read the parameters of an admission policy.
+pub struct PolicyParameters;
+
+impl AdmissionPlugin for PolicyParameters {
+    const ID: Option<PluginId> = None;
+
+    async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+        let row = &a.kind.row;
+        let policies = match &*row.plural {
+            "validatingadmissionpolicies" | "validatingadmissionpolicybindings" => "validatingadmissionpolicies",
+            "mutatingadmissionpolicies" | "mutatingadmissionpolicybindings" => "mutatingadmissionpolicies",
+            _ => return Ok(()),
+        };
+        let unchanged = a.old.is_some_and(|old| old["spec"] == object["spec"]);
+        if row.group != GROUP || a.operation == Operation::Delete || unchanged {
+            return Ok(());
+        }
+        let (field, kind, asked) = if row.plural == policies {
+            ("paramKind", object["spec"]["paramKind"].clone(), ["get", ALL, ALL])
+        } else {
+            let policy = a.listers.cached(policies).get(text(&object["spec"], "policyName")).map(|entry| entry.value());
+            let kind = policy.and_then(|policy| policy["spec"].get("paramKind").cloned());
+            // The policy may yet be given any kind.
+            let kind = kind.unwrap_or_else(|| json!({"apiVersion": "*/*", "kind": ALL}));
+            ("paramRef", kind, of_reference(&object["spec"]["paramRef"]))
+        };
+        if object["spec"][field].is_null() || may_read(a, &kind, asked) {
+            return Ok(());
+        }
+        let [verb, ..] = asked;
+        let (user, name, version) = (&a.writer.user.name, text(&kind, "kind"), text(&kind, "apiVersion"));
+        let why = format!(
+            "user {user} must have {verb:?} permission on all objects of the referenced paramKind (kind={name}, \
+         apiVersion={version})"
+        );
+        let errors = ErrorList::from_iter([Error::forbidden(&Path::new("spec").child(field), &why)]);
+        Err(ApiError::invalid(&row.group, &row.kind, meta::name(object), &errors))
+    }
+}
+
+fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap_or_default()
+}
+
+/// The verb, the namespace and the name.
+fn of_reference(reference: &Value) -> [&str; 3] {
+    let or_all = |given: &'static str| Some(text(reference, given)).filter(|given| !given.is_empty()).unwrap_or(ALL);
+    let verb = if reference["selector"].is_null() { "get" } else { "list" };
+    [verb, or_all("namespace"), or_all("name")]
+}
+
+fn may_read(a: &Attributes<'_>, kind: &Value, [verb, namespace, name]: [&str; 3]) -> bool {
+    let version = text(kind, "apiVersion");
+    let (group, number) = version.split_once('/').unwrap_or(("", version));
+    let catalog = a.listers.catalog();
+    let row = catalog.table.by_kind(group, number, text(kind, "kind"));
+    // A kind that is yet to come may be any of its group.
+    let resource = row.map_or(ALL, |row| &*row.plural);
+    a.authorizer.decide(a.writer.user, &authz::Attributes::resource(verb, group, resource, namespace, name)).allowed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_reference_reads() {
+        assert_eq!(of_reference(&json!({"name": "a", "namespace": "n"})), ["get", "n", "a"]);
+        assert_eq!(of_reference(&json!({"name": "a"})), ["get", "*", "a"]);
+        assert_eq!(of_reference(&json!({"selector": {}})), ["list", "*", "*"]);
+    }
+}

@@ -1,0 +1,145 @@
+//! Priority: a pod's priority class becomes its priority.
+
+use api::{ApiError, meta};
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+/// Without them no pod of the system's could be made.
+const OF_THE_SYSTEM: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
+const LOWER_PRIORITY: &str = "PreemptLowerPriority";
+
+/// Resolves a pod's PriorityClass, and allows only one default class.
+pub struct Priority;
+
+impl AdmissionPlugin for Priority {
+    const ID: Option<PluginId> = Some(PluginId::Priority);
+
+    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+        if let Some(old) = a.old.filter(|_| a.is(Operation::Update, "pods")) {
+            keep(pod, old);
+        }
+        if !a.is(Operation::Create, "pods") || !pod.get("spec").is_some_and(Value::is_object) {
+            return Ok(());
+        }
+        a.listers.caches().own_writes(a.listers.cached("priorityclasses")).await?;
+        let given = pod.pointer("/spec/priorityClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
+        let class = if given.is_empty() { default_class(a) } else { Some(named(a, pod, &given)?) };
+        let value = class.as_ref().and_then(|c| c["value"].as_i64()).unwrap_or(0);
+        let policy = class.as_ref().and_then(|c| c["preemptionPolicy"].as_str()).unwrap_or(LOWER_PRIORITY).to_owned();
+        if let (Some(class), true) = (&class, given.is_empty()) {
+            pod["spec"]["priorityClassName"] = meta::name(class).into();
+        }
+        set(
+            a,
+            pod,
+            "priority",
+            "the integer value of priority",
+            value.into(),
+            "must not be provided in pod spec; priority admission controller computed",
+        )?;
+        set(
+            a,
+            pod,
+            "preemptionPolicy",
+            "the string value of PreemptionPolicy",
+            policy.into(),
+            "must not be provided in pod spec; priority admission controller computed",
+        )
+    }
+
+    async fn validate(a: &Attributes<'_>, class: &Value) -> Result<(), ApiError> {
+        let name = meta::name(class);
+        let deleted = a.operation == Operation::Delete && a.kind.is("scheduling.k8s.io", "priorityclasses");
+        if deleted && OF_THE_SYSTEM.contains(&name) {
+            return Err(a.refuse(name, "this is a system priority class and cannot be deleted"));
+        }
+        let changes = matches!(a.operation, Operation::Create | Operation::Update);
+        if changes && a.kind.is("scheduling.k8s.io", "priorityclasses") && is_default(class) {
+            let other = default_class(a).filter(|other| meta::name(other) != name);
+            if let Some(other) = other {
+                let other = meta::name(&other);
+                let why = format!("PriorityClass {other} is already marked as default. Only one default can exist");
+                return Err(a.refuse(name, &why));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The manifest that made a pod may replace it, though it lacks what was added here.
+fn keep(pod: &mut Value, old: &Value) {
+    let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return };
+    for field in ["priority", "preemptionPolicy"] {
+        if let Some(value) = old["spec"].get(field) {
+            spec.entry(field).or_insert_with(|| value.clone());
+        }
+    }
+}
+
+/// Sets what the class says; a pod that already says something else is refused.
+fn set(a: &Attributes<'_>, pod: &mut Value, field: &str, what: &str, value: Value, why: &str) -> Result<(), ApiError> {
+    let given = &pod["spec"][field];
+    if !given.is_null() && *given != value {
+        let shown = |v: &Value| v.as_str().map_or_else(|| v.to_string(), str::to_owned);
+        let why = format!("{what} ({}) {why} {} from the given PriorityClass name", shown(given), shown(&value));
+        return Err(a.refuse(meta::name_or_prefix(pod), &why));
+    }
+    pod["spec"][field] = value;
+    Ok(())
+}
+
+fn named(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
+    let found = a.listers.cached("priorityclasses").get(name).map(|c| c.value());
+    found.ok_or_else(|| a.refuse(meta::name_or_prefix(pod), &format!("no PriorityClass with name {name} was found")))
+}
+
+fn is_default(class: &Value) -> bool {
+    class["globalDefault"] == Value::Bool(true)
+}
+
+/// Of several global defaults the lowest counts.
+fn default_class(a: &Attributes<'_>) -> Option<Value> {
+    let classes = a.listers.cached("priorityclasses").all().into_iter().filter(|c| c.mentions("globalDefault"));
+    classes.map(|c| c.outline()).filter(is_default).min_by_key(|c| c["value"].as_i64().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_storage::listers::StaticListers;
+    use serde_json::json;
+
+    use super::*;
+    use crate::plugin::testing::create;
+
+    fn class(name: &str, value: i64, is_default: bool) -> Value {
+        json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": name},
+            "value": value, "globalDefault": is_default})
+    }
+
+    fn pod(class: &str) -> Value {
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"priorityClassName": class}})
+    }
+
+    #[tokio::test]
+    async fn a_pod_gets_the_priority_of_its_class_or_the_default() {
+        let listers = StaticListers::new(&[class("high", 1000, false), class("normal", 10, true)]);
+        for (requested, name, priority) in [("high", "high", 1000), ("", "normal", 10)] {
+            let admitted = create::<Priority>(&listers, pod(requested)).await.expect("admitted");
+            assert_eq!(admitted["spec"]["priorityClassName"], name);
+            assert_eq!(admitted["spec"]["priority"], priority);
+        }
+        let error = create::<Priority>(&listers, pod("missing")).await.expect_err("rejected");
+        assert!(error.to_string().contains("no PriorityClass with name missing was found"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_second_default_class_is_rejected() {
+        let listers = StaticListers::new(&[class("normal", 10, true)]);
+        create::<Priority>(&listers, class("other", 20, false)).await.expect("admitted");
+        let error = create::<Priority>(&listers, class("other", 20, true)).await.expect_err("rejected");
+        assert_eq!(error.code(), 403);
+    }
+}

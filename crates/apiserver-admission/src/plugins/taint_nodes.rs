@@ -1,0 +1,51 @@
+//! TaintNodesByCondition: a node that registers itself is not ready until the node controller has seen it ready.
+
+use api::ApiError;
+use serde_json::{Value, json};
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const NOT_READY: &str = "node.kubernetes.io/not-ready";
+
+/// Taints new nodes as not ready.
+pub struct TaintNodesByCondition;
+
+impl AdmissionPlugin for TaintNodesByCondition {
+    const ID: Option<PluginId> = Some(PluginId::TaintNodesByCondition);
+
+    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+        if a.is(Operation::Create, "nodes") {
+            taint(object);
+        }
+        Ok(())
+    }
+}
+
+fn taint(node: &mut Value) {
+    if !node.get("spec").is_some_and(Value::is_object) {
+        node["spec"] = json!({});
+    }
+    let taints = &mut node["spec"]["taints"];
+    if !taints.is_array() {
+        *taints = json!([]);
+    }
+    let Some(taints) = taints.as_array_mut() else { return };
+    if !taints.iter().any(|t| t["key"] == NOT_READY && t["effect"] == "NoSchedule") {
+        taints.push(json!({"key": NOT_READY, "effect": "NoSchedule"}));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_tainted_once() {
+        let mut node = json!({"metadata": {"name": "a"}});
+        taint(&mut node);
+        taint(&mut node);
+        assert_eq!(node["spec"]["taints"], json!([{"key": NOT_READY, "effect": "NoSchedule"}]));
+    }
+}

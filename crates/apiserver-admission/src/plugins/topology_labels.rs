@@ -1,0 +1,50 @@
+//! PodTopologyLabels: a pod is labelled with the zone and region of its node, which it can then read by the downward API
+//! without a right to nodes.
+
+use api::ApiError;
+use apiserver_storage::listers::Listers;
+use serde_json::Value;
+
+use crate::config::PluginId;
+use crate::operation::Operation;
+use crate::plugin::{AdmissionPlugin, Attributes};
+
+const LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
+
+/// Copies the node's zone and region labels to a pod.
+pub struct PodTopologyLabels;
+
+impl AdmissionPlugin for PodTopologyLabels {
+    const ID: Option<PluginId> = Some(PluginId::PodTopologyLabels);
+
+    /// A pod that is made with its node.
+    async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
+        if !a.is(Operation::Create, "pods") {
+            return Ok(());
+        }
+        let node = pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned();
+        if node.is_empty() { Ok(()) } else { label(a.listers, &node, pod).await }
+    }
+}
+
+/// The labels of a Binding become its pod's.
+pub async fn admit_binding(listers: &dyn Listers, binding: &mut Value) -> Result<(), ApiError> {
+    let target = binding["target"].clone();
+    match target["name"].as_str().filter(|_| target["kind"] == "Node") {
+        Some(node) => label(listers, node, binding).await,
+        None => Ok(()),
+    }
+}
+
+async fn label(listers: &dyn Listers, node: &str, object: &mut Value) -> Result<(), ApiError> {
+    let nodes = listers.cached("minions");
+    // Nodes are written all the time, and scheduling must not wait for each of those writes.
+    if nodes.get(node).is_none() {
+        listers.caches().own_writes(nodes).await?;
+    }
+    let Some(node) = nodes.get(node) else { return Ok(()) };
+    for (key, value) in LABELS.iter().filter_map(|key| Some((key, node.label(key)?))) {
+        object["metadata"]["labels"][key] = value.into();
+    }
+    Ok(())
+}

@@ -1,0 +1,327 @@
+//! The quotas of a namespace are written by one request at a time, for all that wait.
+//!
+//! A quota's status is swapped before the object is written, so that two API servers cannot give the same room away
+//! twice. Requests that come while a swap is under way are judged together afterwards, in the order in which they came,
+//! and share the next one. Whoever gets the turn first answers for all:
+//!
+//! ```text
+//! a asks, has the turn, swaps     b, c and d ask     b has the turn, swaps for b, c and d     c and d are answered
+//! ```
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use api::{ApiError, meta};
+use apiserver_storage::listers::Listers;
+use apiserver_storage::objects::{Current, Swapped};
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ResourceQuota;
+use registry::amounts::Amounts;
+use registry::quota::{self, Demand};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::{Mutex, oneshot};
+
+/// Namespaces share shards by their hash.
+const SHARDS: usize = 256;
+
+/// Reads and writes ResourceQuotas in the store, bypassing admission.
+pub trait QuotaStorage: Listers {
+    /// Reads a quota from the store rather than the cache.
+    fn get_quota<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Option<Current>, ApiError>>;
+
+    /// Writes a quota if it is still at `revision`.
+    fn update_quota<'a>(&'a self, quota: &'a Value, revision: u64) -> BoxFuture<'a, Result<Swapped, ApiError>>;
+}
+
+impl<P: Deref<Target: QuotaStorage> + Send + Sync> QuotaStorage for P {
+    fn get_quota<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Option<Current>, ApiError>> {
+        (**self).get_quota(namespace, name)
+    }
+
+    fn update_quota<'a>(&'a self, quota: &'a Value, revision: u64) -> BoxFuture<'a, Result<Swapped, ApiError>> {
+        (**self).update_quota(quota, revision)
+    }
+}
+
+pub struct QuotaEvaluator(Box<[Shard]>);
+
+#[derive(Default)]
+struct Shard {
+    turn: Mutex<()>,
+    waiting: parking_lot::Mutex<Vec<PendingCharge>>,
+}
+
+struct PendingCharge {
+    namespace: Arc<str>,
+    demand: Arc<Demand>,
+    now: Timestamp,
+    dry_run: bool,
+    answer: oneshot::Sender<Result<Charge, Refusal>>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Refusal {
+    /// A quota has no room, or the object does not say how much it wants.
+    Exceeded(String),
+    Failed(ApiError),
+}
+
+/// What a write was charged. It stands unless it is given back.
+#[derive(Debug, Default)]
+pub struct Charge(Vec<(Arc<Quota>, Amounts)>);
+
+/// A quota as it is in the store.
+#[derive(Clone, Debug)]
+struct Quota {
+    value: Value,
+    revision: u64,
+    typed: ResourceQuota,
+}
+
+impl Default for QuotaEvaluator {
+    fn default() -> Self {
+        Self((0..SHARDS).map(|_| Shard::default()).collect())
+    }
+}
+
+impl QuotaEvaluator {
+    pub async fn charge(
+        &self,
+        api: &dyn QuotaStorage,
+        namespace: &str,
+        demand: Demand,
+        now: Timestamp,
+        dry_run: bool,
+    ) -> Result<Charge, Refusal> {
+        let (shard, namespace, demand) = (self.shard(namespace), Arc::<str>::from(namespace), Arc::new(demand));
+        loop {
+            let (answer, mut answered) = oneshot::channel();
+            let asked = PendingCharge { namespace: namespace.clone(), demand: demand.clone(), now, dry_run, answer };
+            shard.waiting.lock().push(asked);
+            let turn = tokio::select! {
+                biased;
+                answer = &mut answered => match answer {
+                    Ok(answer) => return answer,
+                    // Whoever was to answer went away in the middle.
+                    Err(_) => continue,
+                },
+                turn = shard.turn.lock() => turn,
+            };
+            settle(api, &namespace, shard.take(&namespace)).await;
+            drop(turn);
+            if let Ok(answer) = answered.await {
+                return answer;
+            }
+        }
+    }
+
+    fn shard(&self, namespace: &str) -> &Shard {
+        let mut hasher = DefaultHasher::new();
+        namespace.hash(&mut hasher);
+        &self.0[usize::try_from(hasher.finish() % SHARDS as u64).expect("less than the shards")]
+    }
+}
+
+impl Shard {
+    /// All who wait for a namespace and are still there.
+    fn take(&self, namespace: &str) -> Vec<PendingCharge> {
+        let mut waiting = self.waiting.lock();
+        let (taken, left) = std::mem::take(&mut *waiting).into_iter().partition(|asked| &*asked.namespace == namespace);
+        *waiting = left;
+        let taken: Vec<PendingCharge> = taken;
+        taken.into_iter().filter(|asked| !asked.answer.is_closed()).collect()
+    }
+}
+
+impl Charge {
+    /// Of charges that were written together, only the first to be given back would still find its revision.
+    fn join(&mut self, other: Self) {
+        for (quota, added) in other.0 {
+            match self.0.iter_mut().find(|(own, _)| Arc::ptr_eq(own, &quota)) {
+                Some((_, sum)) => sum.add(&added),
+                None => self.0.push((quota, added)),
+            }
+        }
+    }
+
+    /// The write did not happen. A quota that has changed since may have been counted anew, without this charge: it is
+    /// left alone, and the controller puts it right.
+    pub async fn give_back(self, api: &dyn QuotaStorage) {
+        for (charged, added) in self.0 {
+            let mut typed = charged.typed.clone();
+            quota::give_back(&mut typed, &added);
+            if let Err(error) = api.update_quota(&charged.with_used(&typed), charged.revision).await {
+                tracing::debug!(%error, "failed to roll back ResourceQuota usage");
+            }
+        }
+    }
+}
+
+impl Quota {
+    fn new(value: Value, revision: u64) -> Result<Self, ApiError> {
+        let typed = ResourceQuota::deserialize(&value).map_err(ApiError::internal)?;
+        Ok(Self { value, revision, typed })
+    }
+
+    fn of(current: Current) -> Result<Self, ApiError> {
+        Self::new(current.value, current.revision)
+    }
+
+    fn read(bytes: &[u8]) -> Result<Self, ApiError> {
+        let value: Value = serde_json::from_slice(bytes).map_err(ApiError::internal)?;
+        let revision = meta::resource_version(&value).parse().map_err(ApiError::internal)?;
+        Self::new(value, revision)
+    }
+
+    fn with_used(&self, changed: &ResourceQuota) -> Value {
+        let mut value = self.value.clone();
+        let used = changed.status.as_ref().and_then(|s| s.used.as_ref());
+        value["status"]["used"] = serde_json::to_value(used).expect("amounts have string keys");
+        value
+    }
+}
+
+/// A request under judgement: what it adds to each quota, and what has been written of that.
+struct Case {
+    asked: PendingCharge,
+    verdict: Result<Vec<Amounts>, Refusal>,
+    written: Vec<(Arc<Quota>, Amounts)>,
+}
+
+impl Case {
+    fn part(&self, of: usize) -> Option<&Amounts> {
+        self.verdict.as_ref().ok().map(|parts| &parts[of]).filter(|part| !part.is_empty())
+    }
+}
+
+/// Judges all, writes what they cost, and answers them.
+async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharge>) {
+    if asked.is_empty() {
+        return;
+    }
+    let (mut quotas, verdicts) = match judged(api, namespace, &asked).await {
+        Ok(judged) => judged,
+        Err(error) => (Vec::new(), asked.iter().map(|_| Err(Refusal::Failed(error.clone()))).collect()),
+    };
+    let cases = asked.into_iter().zip(verdicts);
+    let mut cases: Vec<Case> = cases.map(|(asked, verdict)| Case { asked, verdict, written: Vec::new() }).collect();
+    for (at, quota) in quotas.iter_mut().enumerate() {
+        write_one(api, quota, at, &mut cases).await;
+    }
+    let mut unused = Charge::default();
+    for case in cases {
+        let charge = Charge(case.written);
+        match case.verdict {
+            // Whoever asked may have gone.
+            Ok(_) => {
+                case.asked.answer.send(Ok(charge)).err().and_then(Result::ok).into_iter().for_each(|c| unused.join(c))
+            }
+            Err(why) => {
+                // One quota may have been charged before another one refused.
+                unused.join(charge);
+                let _ = case.asked.answer.send(Err(why));
+            }
+        }
+    }
+    unused.give_back(api).await;
+}
+
+type Verdicts = Vec<Result<Vec<Amounts>, Refusal>>;
+
+/// The cache may lag behind, so it never has the last word against anyone.
+async fn judged(
+    api: &dyn QuotaStorage,
+    namespace: &str,
+    asked: &[PendingCharge],
+) -> Result<(Vec<Quota>, Verdicts), ApiError> {
+    let cache = api.cached("resourcequotas");
+    api.caches().own_writes(cache).await?;
+    let entries = cache.in_namespace(namespace);
+    let cached = entries.iter().map(|e| Quota::new(e.value(), e.revision));
+    let quotas: Vec<Quota> = cached.collect::<Result<_, _>>()?;
+    let verdicts = judge(&quotas, asked);
+    if verdicts.iter().all(Result::is_ok) {
+        return Ok((quotas, verdicts));
+    }
+    let mut live = Vec::new();
+    for quota in &quotas {
+        let found = api.get_quota(namespace, meta::name(&quota.value)).await?;
+        live.extend(found.map(Quota::of).transpose()?);
+    }
+    let verdicts = judge(&live, asked);
+    Ok((live, verdicts))
+}
+
+/// In turn; each finds what those before it have left.
+fn judge(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
+    let mut running: Vec<ResourceQuota> = quotas.iter().map(|q| q.typed.clone()).collect();
+    let mut one = |asked: &PendingCharge| -> Result<Vec<Amounts>, Refusal> {
+        let parts = quota::admit(&running, &asked.demand, asked.now).map_err(Refusal::Exceeded)?;
+        if asked.dry_run {
+            return Ok(vec![Amounts::default(); parts.len()]);
+        }
+        running.iter_mut().zip(&parts).for_each(|(quota, part)| quota::add(quota, part));
+        Ok(parts)
+    };
+    asked.iter().map(&mut one).collect()
+}
+
+/// Writes one quota for all. When somebody else has changed it, those who still fit stay.
+async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: &mut [Case]) {
+    loop {
+        let mut typed = quota.typed.clone();
+        let parts: Vec<&Amounts> = cases.iter().filter_map(|case| case.part(at)).collect();
+        if parts.is_empty() {
+            return;
+        }
+        parts.into_iter().for_each(|part| quota::add(&mut typed, part));
+        let swapped = api.update_quota(&quota.with_used(&typed), quota.revision).await;
+        let newer = match swapped {
+            Ok(Swapped::Done(bytes)) => Quota::read(&bytes).map(Ok),
+            Ok(Swapped::Clash(newer)) => newer.map(Quota::of).transpose().map(Err),
+            Err(error) => Err(error),
+        };
+        match newer {
+            Ok(Ok(written)) => {
+                let written = Arc::new(written);
+                for case in cases.iter_mut() {
+                    let part = case.part(at).cloned();
+                    case.written.extend(part.map(|part| (written.clone(), part)));
+                }
+                return;
+            }
+            Ok(Err(Some(newer))) => {
+                *quota = newer;
+                judge_again(&quota.typed, at, cases);
+            }
+            // Deleted meanwhile: it limits nobody.
+            Ok(Err(None)) => return,
+            Err(error) => {
+                for case in cases.iter_mut().filter(|case| case.part(at).is_some()) {
+                    case.verdict = Err(Refusal::Failed(error.clone()));
+                }
+                return;
+            }
+        }
+    }
+}
+
+fn judge_again(quota: &ResourceQuota, at: usize, cases: &mut [Case]) {
+    let mut running = quota.clone();
+    for case in cases {
+        let Ok(parts) = &mut case.verdict else { continue };
+        if parts[at].is_empty() {
+            continue;
+        }
+        match quota::charge(&running, &case.asked.demand, case.asked.now) {
+            Ok(part) => {
+                quota::add(&mut running, &part);
+                parts[at] = part;
+            }
+            Err(why) => case.verdict = Err(Refusal::Exceeded(why)),
+        }
+    }
+}

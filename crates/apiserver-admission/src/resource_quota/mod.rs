@@ -1,0 +1,81 @@
+//! ResourceQuota: what is made or changed is charged to the quotas of its namespace.
+
+pub mod evaluator;
+
+use api::table::Verbs;
+use api::{ApiError, meta};
+use k8s_openapi::api::core::v1::ResourceQuota;
+use k8s_openapi::api::resource::v1::DeviceClass;
+use registry::quota::{self, Demand, Subject};
+use serde_json::Value;
+
+use self::evaluator::{Charge, QuotaEvaluator, QuotaStorage, Refusal};
+use crate::operation::Operation;
+use crate::plugin::Attributes;
+
+/// Costs next to nothing where no quota counts such objects, and no write where the counts stay as they are.
+pub async fn charge(
+    evaluator: &QuotaEvaluator,
+    storage: &dyn QuotaStorage,
+    a: &Attributes<'_>,
+    object: &Value,
+) -> Result<Charge, ApiError> {
+    let (cache, namespace) = (a.listers.cached("resourcequotas"), meta::namespace(object));
+    if namespace.is_empty() || !may_count(a, object) {
+        return Ok(Charge::default());
+    }
+    a.listers.caches().own_writes(cache).await?;
+    if cache.is_empty() {
+        return Ok(Charge::default());
+    }
+    let resource = quota::resource_name(&a.kind.row.group, &a.kind.row.plural);
+    let quotas = cache.whole(namespace)?;
+    let mut quotas: Vec<ResourceQuota> =
+        quotas.iter().map(|entry| entry.typed()).collect::<Result<_, _>>().map_err(ApiError::internal)?;
+    quotas.retain(|q| quota::concerns(q, &resource));
+    if quotas.is_empty() {
+        return Ok(Charge::default());
+    }
+    let read = |object: &Value| subject(a, &resource, object).map_err(ApiError::internal);
+    let demand = Demand { new: read(object)?, old: a.old.map(read).transpose()?, lenient: a.subresource == "status" };
+    let now = a.writer.now;
+    if quota::admit(&quotas, &demand, now).is_ok_and(|added| added.iter().all(|amounts| amounts.is_empty())) {
+        return Ok(Charge::default());
+    }
+    // Else every write would carry room for it, and copy that from call to call.
+    let charged = Box::pin(evaluator.charge(storage, namespace, demand, now, a.writer.dry_run)).await;
+    charged.map_err(|refusal| match refusal {
+        Refusal::Exceeded(why) => a.refuse(meta::name(object), &why),
+        Refusal::Failed(error) => error,
+    })
+}
+
+fn subject(a: &Attributes<'_>, resource: &str, object: &Value) -> Result<Subject<'static>, serde_json::Error> {
+    let mut subject = Subject::read(resource, object)?;
+    if let Subject::DeviceClaim(claim, extended) = &mut subject {
+        let cache = |group, plural| a.listers.cached(&a.listers.kind(group, "v1", plural).storage_path);
+        let classes = cache("resource.k8s.io", "deviceclasses").all();
+        let classes: Vec<DeviceClass> = classes.iter().map(|class| class.typed()).collect::<Result<_, _>>()?;
+        let owner = meta::controller(object).and_then(|owner| owner["name"].as_str());
+        let pod = owner.and_then(|name| cache("", "pods").get(&format!("{}/{name}", meta::namespace(object))));
+        let pod = pod.map(|pod| pod.typed()).transpose()?;
+        *extended = quota::as_extended(claim, &Vec::from_iter(&classes), pod.as_ref(), a.writer.now);
+    }
+    Ok(subject)
+}
+
+/// All that is made counts, except for what is not kept and events. Few changes can cost anything.
+fn may_count(a: &Attributes<'_>, object: &Value) -> bool {
+    let deadline = |pod: &Value| pod.pointer("/spec/activeDeadlineSeconds").is_some_and(Value::is_number);
+    let is = |plural: &str| a.kind.is("", plural);
+    match (a.operation, a.subresource) {
+        (Operation::Create, "") => {
+            a.kind.row.verbs == Verbs::Stored && (a.kind.custom.is_some() || a.kind.row.plural != "events")
+        }
+        (Operation::Update, "") if is("pods") => a.old.is_some_and(|old| deadline(old) != deadline(object)),
+        (Operation::Update, "") => is("services") || is("persistentvolumeclaims"),
+        (Operation::Update, "resize") => is("pods"),
+        (Operation::Update, "status") => is("persistentvolumeclaims"),
+        _ => false,
+    }
+}

@@ -1,0 +1,154 @@
+//! Impersonation: who may may act as someone else, by header; every part of the other identity is authorized.
+
+mod mode;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use api::{ApiError, names};
+use apiserver_model::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User};
+use apiserver_request::request::Request;
+use http::HeaderMap;
+use percent_encoding::percent_decode_str;
+
+use self::mode::Mode;
+use super::header_text;
+use crate::authz::Authorizer;
+use crate::metrics::AuthMetrics;
+
+const USER: &str = "impersonate-user";
+const UID: &str = "impersonate-uid";
+const GROUP: &str = "impersonate-group";
+const EXTRA: &str = "impersonate-extra-";
+const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
+
+/// The other user that a request is to be carried out as, and the constrained mode that allows it, if one does.
+pub async fn apply(
+    authorizer: &Authorizer,
+    metrics: &AuthMetrics,
+    request: &Request,
+) -> Result<Option<(User, Option<&'static str>)>, ApiError> {
+    let Some(wanted) = wanted(&request.headers)? else { return Ok(None) };
+    let (attempts, begun) = (&metrics.impersonations, Instant::now());
+    let mut refusals = Vec::new();
+    for mode in Mode::all(&request.user, &wanted) {
+        match Box::pin(allows(authorizer, metrics, request, mode, &wanted)).await {
+            Ok(()) => {
+                attempts.note(mode.label(), true, begun);
+                return Ok(Some((complete(mode.identity(wanted)), mode.name())));
+            }
+            Err(refusal) => refusals.push(refusal),
+        }
+    }
+    attempts.note("", false, begun);
+    // Where the user got furthest is most likely what they were meant to have.
+    let furthest = refusals.into_iter().min_by_key(|(passed, _)| Reverse(*passed));
+    Err(furthest.expect("the unconstrained mode is always tried").1)
+}
+
+/// A refusal comes with how many steps were passed.
+async fn allows(
+    authorizer: &Authorizer,
+    metrics: &AuthMetrics,
+    request: &Request,
+    mode: Mode,
+    wanted: &User,
+) -> Result<(), (usize, ApiError)> {
+    for (passed, step) in mode.steps(wanted, &request.info).into_iter().enumerate() {
+        let (asked, begun) = (step.map_err(|refusal| (passed, refusal))?, Instant::now());
+        let decision = authorizer.ask(&request.user, &asked).await;
+        metrics.impersonation_questions.note(mode.label(), decision.allowed, begun);
+        decision.enforce(&request.user, &asked).map_err(|refusal| (passed, refusal))?;
+    }
+    Ok(())
+}
+
+fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
+    let text = |name: &str| headers.get(name).map(header_text).unwrap_or_default();
+    let groups = headers.get_all(GROUP).iter().map(header_text).collect();
+    let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, value) in headers {
+        if let Some(key) = name.as_str().strip_prefix(EXTRA) {
+            let key = percent_decode_str(key).decode_utf8_lossy().into_owned();
+            extra.entry(key).or_default().push(header_text(value));
+        }
+    }
+    let user = User { name: text(USER), uid: text(UID), groups, extra };
+    if user == User::default() {
+        return Ok(None);
+    }
+    if user.name.is_empty() {
+        return Err(ApiError::bad_request("requested groups, a uid or extras without impersonating a user name"));
+    }
+    Ok(Some(user))
+}
+
+/// The namespace and the name, if it is one.
+fn account(user: &str) -> Option<(&str, &str)> {
+    let parts = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':');
+    parts.filter(|(namespace, name)| {
+        names::dns_1123_label(namespace).is_empty() && names::dns_1123_subdomain(name).is_empty()
+    })
+}
+
+/// Groups that the identity has by itself.
+fn complete(mut user: User) -> User {
+    let account = account(&user.name);
+    if let Some((namespace, _)) = account.filter(|_| user.groups.is_empty()) {
+        user.groups = vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
+    }
+    let group = if user.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
+    if !user.in_group(group) && !user.in_group(UNAUTHENTICATED) {
+        user.groups.push(group.to_owned());
+    }
+    user
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::authz::Attributes;
+    use apiserver_model::http::info::RequestInfo;
+    use http::HeaderValue;
+
+    use super::*;
+
+    fn asked(wanted: &User) -> Vec<Attributes> {
+        Mode::Unconstrained.steps(wanted, &RequestInfo::default()).into_iter().flatten().collect()
+    }
+
+    #[test]
+    fn every_part_is_asked_for() {
+        let mut headers = HeaderMap::new();
+        headers.insert(USER, HeaderValue::from_static("system:serviceaccount:ns:sa"));
+        headers.append(GROUP, HeaderValue::from_static("g1"));
+        headers.append(GROUP, HeaderValue::from_static("g2"));
+        headers.append("impersonate-extra-scopes%2fa", HeaderValue::from_static("x"));
+        let wanted = wanted(&headers).expect("a user").expect("impersonates");
+        let asked: Vec<String> = asked(&wanted)
+            .iter()
+            .map(|a| format!("{}/{} {} {}", a.resource, a.subresource, a.namespace, a.name))
+            .collect();
+        assert_eq!(asked, ["serviceaccounts/ ns sa", "groups/  g1", "groups/  g2", "userextras/scopes/a  x"]);
+        assert_eq!(complete(wanted).groups, ["g1", "g2", AUTHENTICATED]);
+    }
+
+    #[test]
+    fn a_group_without_a_user_is_refused() {
+        let mut headers = HeaderMap::new();
+        assert!(wanted(&headers).expect("none").is_none());
+        headers.insert(GROUP, HeaderValue::from_static("g"));
+        assert!(wanted(&headers).is_err());
+        headers.insert(USER, "jürgen".parse().expect("a value"));
+        assert_eq!(wanted(&headers).expect("a user").expect("impersonates").name, "jürgen");
+    }
+
+    #[test]
+    fn nobody_is_more_than_was_asked_for() {
+        let user =
+            User { name: format!("{SERVICE_ACCOUNT}a:b:c"), groups: vec![UNAUTHENTICATED.into()], ..User::default() };
+        assert_eq!(asked(&user)[0].resource, "users");
+        assert_eq!(complete(user).groups, [UNAUTHENTICATED]);
+        assert_eq!([account("system:serviceaccount:A_:b"), account("system:serviceaccount:a:B_")], [None, None]);
+    }
+}

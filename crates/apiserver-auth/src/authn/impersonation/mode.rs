@@ -1,0 +1,157 @@
+//! The ways to be allowed to impersonate (KEP-5284). A constrained one takes two rights: `impersonate:MODE` of the
+//! identity, and `impersonate-on:MODE:VERB` of what the request does. The verb `impersonate` holds for all requests.
+
+use api::status::GroupResource;
+use api::{ApiError, names};
+use apiserver_model::authz::Attributes;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::user::{MASTERS, User};
+
+use super::account;
+
+const AUTHENTICATION: &str = "authentication.k8s.io";
+
+/// A question for the authorizer, or a refusal whatever the roles say.
+pub type Step = Result<Attributes, ApiError>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// A service account acts as the node that it runs on.
+    AssociatedNode,
+    ArbitraryNode,
+    ServiceAccount,
+    /// Anybody who is neither a node nor a service account.
+    UserInfo,
+    Unconstrained,
+}
+
+impl Mode {
+    /// Those that can lead from one user to the other, the narrowest first.
+    pub fn all(user: &User, wanted: &User) -> impl Iterator<Item = Self> + use<> {
+        let is_bare = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
+        let (node, is_account) = (node(&wanted.name), account(&wanted.name).is_some());
+        let modes = [
+            (Self::AssociatedNode, is_bare && node.is_some() && node == user.associated_node()),
+            (Self::ArbitraryNode, is_bare && node.is_some()),
+            (Self::ServiceAccount, is_bare && is_account),
+            (Self::UserInfo, node.is_none() && !is_account),
+            (Self::Unconstrained, true),
+        ];
+        modes.into_iter().filter_map(|(mode, applies)| applies.then_some(mode))
+    }
+
+    /// All that must pass: the request, then each part of the identity.
+    pub fn steps(self, wanted: &User, info: &RequestInfo) -> Vec<Step> {
+        let Some(mode) = self.name() else {
+            return self.parts(wanted, "impersonate", "").into_iter().map(Ok).collect();
+        };
+        let request = Attributes { verb: format!("impersonate-on:{mode}:{}", info.verb), ..Attributes::from(info) };
+        let parts = self.parts(wanted, &format!("impersonate:{mode}"), AUTHENTICATION);
+        std::iter::once(Ok(request)).chain(parts.into_iter().map(constrained)).collect()
+    }
+
+    /// A node is asked for by its name alone.
+    pub fn identity(self, mut wanted: User) -> User {
+        if matches!(self, Self::AssociatedNode | Self::ArbitraryNode) {
+            wanted.groups = vec!["system:nodes".to_owned()];
+        }
+        wanted
+    }
+
+    /// In metrics.
+    pub fn label(self) -> &'static str {
+        self.name().unwrap_or("legacy")
+    }
+
+    /// Of those that are constrained.
+    pub fn name(self) -> Option<&'static str> {
+        match self {
+            Self::AssociatedNode => Some("associated-node"),
+            Self::ArbitraryNode => Some("arbitrary-node"),
+            Self::ServiceAccount => Some("serviceaccount"),
+            Self::UserInfo => Some("user-info"),
+            Self::Unconstrained => None,
+        }
+    }
+
+    /// `group` is the API group of names and groups.
+    fn parts(self, wanted: &User, verb: &str, group: &str) -> Vec<Attributes> {
+        let ask = |group: &str, resource: &str, name: &str| Attributes::resource(verb, group, resource, "", name);
+        let mut asked = vec![match (self, node(&wanted.name), account(&wanted.name)) {
+            // The right is to one's own node, whichever that is.
+            (Self::AssociatedNode, ..) => ask(group, "nodes", "*"),
+            (Self::ArbitraryNode, Some(node), _) => ask(group, "nodes", node),
+            (.., Some((namespace, name))) => Attributes::resource(verb, group, "serviceaccounts", namespace, name),
+            _ => ask(group, "users", &wanted.name),
+        }];
+        asked.extend(wanted.groups.iter().map(|name| ask(group, "groups", name)));
+        if !wanted.uid.is_empty() {
+            asked.push(ask(AUTHENTICATION, "uids", &wanted.uid));
+        }
+        for (key, values) in &wanted.extra {
+            let extra =
+                |value: &String| Attributes { subresource: key.clone(), ..ask(AUTHENTICATION, "userextras", value) };
+            asked.extend(values.iter().map(extra));
+        }
+        asked
+    }
+}
+
+fn node(user: &str) -> Option<&str> {
+    user.strip_prefix("system:node:").filter(|name| names::dns_1123_subdomain(name).is_empty())
+}
+
+/// Refuses what no constrained right can give.
+fn constrained(part: Attributes) -> Step {
+    let what = match (part.resource.as_str(), part.name.as_str()) {
+        ("groups", "") => "the empty string group",
+        ("groups", MASTERS) => "the system:masters group",
+        ("userextras", _) if !is_extra_key(&part.subresource) => "an invalid key in extra",
+        ("userextras", "") => "the empty string value in extra",
+        _ => return Ok(part),
+    };
+    let why = format!("impersonating {what} is not allowed");
+    Err(ApiError::forbidden(GroupResource { group: &part.group, resource: &part.resource }, &part.name, &why))
+}
+
+/// A path below a domain, in lower case.
+fn is_extra_key(key: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "/-._~%!$&'()*+,;=:".contains(c);
+    key.split_once('/').is_some_and(|(domain, path)| {
+        names::dns_1123_subdomain(domain).is_empty() && !path.is_empty() && path.chars().all(is_plain)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_and_accounts_take_no_groups() {
+        let check = |name: &str, groups: &[&str], expected: &[Mode]| {
+            let groups = groups.iter().map(|group| (*group).to_owned()).collect();
+            let wanted = User { name: name.to_owned(), groups, ..User::default() };
+            assert_eq!(
+                Vec::from_iter(Mode::all(&User::default(), &wanted)),
+                [expected, &[Mode::Unconstrained]].concat()
+            );
+        };
+        check("system:node:n", &[], &[Mode::ArbitraryNode]);
+        check("system:node:n", &["g"], &[]);
+        check("system:serviceaccount:a:b", &[], &[Mode::ServiceAccount]);
+        check("system:serviceaccount:a:b", &["g"], &[]);
+        check("joe", &["g"], &[Mode::UserInfo]);
+    }
+
+    #[test]
+    fn extras_that_are_refused() {
+        for (key, value, expected) in
+            [("a.io/k", "v", true), ("a.io/k", "", false), ("k", "v", false), ("a.io/K", "v", false)]
+        {
+            let wanted =
+                User { name: "joe".into(), extra: [(key.into(), vec![value.into()])].into(), ..User::default() };
+            let steps = Mode::UserInfo.steps(&wanted, &RequestInfo::default());
+            assert_eq!(steps.iter().all(Result::is_ok), expected, "{key}={value}");
+        }
+    }
+}

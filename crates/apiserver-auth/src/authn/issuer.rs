@@ -1,0 +1,224 @@
+//! An issuer of JSON web tokens, whose keys are found by OpenID Connect's discovery: when its first token comes, when one
+//! comes of a key that is not known, and when they are an hour old.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use apiserver_model::user::User;
+use apiserver_model::webhook::Remote;
+use arc_swap::ArcSwap;
+use base64::Engine as _;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::mapping::{self, Mapping};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const KEYS_HOLD: Duration = Duration::from_secs(3600);
+/// Anybody can make up the id of a key; the issuer is not asked more often for that.
+const ASK_AGAIN: Duration = Duration::from_secs(2);
+/// Of a token that is not valid yet, as upstream.
+const LEEWAY_SECONDS: u64 = 300;
+/// None whose key would be the public one.
+const ALGORITHMS: [&str; 8] = ["RS256", "RS384", "RS512", "ES256", "ES384", "PS256", "PS384", "PS512"];
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Given {
+    issuer: Place,
+    #[serde(default)]
+    claim_validation_rules: Vec<mapping::Rule>,
+    claim_mappings: mapping::Claims,
+    #[serde(default)]
+    user_validation_rules: Vec<mapping::Rule>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Place {
+    url: String,
+    #[serde(rename = "discoveryURL")]
+    discovery_url: Option<String>,
+    #[serde(default)]
+    certificate_authority: String,
+    audiences: Vec<String>,
+    audience_match_policy: Option<String>,
+}
+
+pub struct Issuer {
+    pub url: String,
+    audiences: Vec<String>,
+    algorithms: Vec<Algorithm>,
+    mapping: Mapping,
+    source: Arc<Source>,
+}
+
+/// Where keys come from, and those that have come.
+struct Source {
+    issuer: String,
+    discovery: String,
+    remote: Remote,
+    keys: ArcSwap<Keys>,
+    /// When the issuer was last asked.
+    asked: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+#[derive(Default)]
+struct Keys {
+    all: Vec<(Option<String>, DecodingKey)>,
+    fetched: Option<Instant>,
+}
+
+/// Who a token says has made it.
+pub fn named_by(token: &str) -> Option<String> {
+    let claims = base64::prelude::BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice::<Value>(&claims).ok()?["iss"].as_str().map(str::to_owned)
+}
+
+impl Issuer {
+    /// Without `algorithms`, all are taken. `own` are the issuers of service account tokens.
+    pub fn new(given: Given, algorithms: &[String], own: &[String]) -> anyhow::Result<Self> {
+        let Place { url, discovery_url, certificate_authority, audiences, audience_match_policy } = given.issuer;
+        let discovery =
+            discovery_url.unwrap_or_else(|| format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')));
+        ensure!(url.starts_with("https://") && discovery.starts_with("https://"), "issuer: URL scheme must be https");
+        ensure!(!own.contains(&url), "issuer.url: {url} must differ from every --service-account-issuer");
+        ensure!(!audiences.is_empty(), "issuer.audiences: at least one is required");
+        let policy = audience_match_policy.unwrap_or_default();
+        ensure!(
+            policy == "MatchAny" || policy.is_empty() && audiences.len() == 1,
+            "issuer.audienceMatchPolicy must be MatchAny"
+        );
+        ensure!(
+            algorithms.iter().all(|name| ALGORITHMS.contains(&&**name)),
+            "signing algorithms must be among {ALGORITHMS:?}"
+        );
+        let taken =
+            ALGORITHMS.iter().filter(|name| algorithms.is_empty() || algorithms.iter().any(|given| given == *name));
+        let remote = Remote::anybody(&certificate_authority, TIMEOUT).context("issuer.certificateAuthority")?;
+        let source = Source { issuer: url.clone(), discovery, remote, keys: ArcSwap::default(), asked: Arc::default() };
+        Ok(Self {
+            url,
+            source: source.into(),
+            audiences,
+            algorithms: taken.filter_map(|name| name.parse().ok()).collect(),
+            mapping: Mapping::new(given.claim_validation_rules, given.claim_mappings, given.user_validation_rules)?,
+        })
+    }
+
+    pub async fn user(&self, token: &str) -> Result<User, String> {
+        let claims = self.verified(token).await.map_err(|why| format!("oidc: verify token: {why}"))?;
+        self.mapping.user(&claims).map_err(|why| format!("oidc: {why}"))
+    }
+
+    async fn verified(&self, token: &str) -> Result<Value, String> {
+        let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
+        if !self.algorithms.contains(&header.alg) {
+            return Err(format!("signing algorithm {:?} is not allowed", header.alg));
+        }
+        // RFC 7515, section 4.1.11; no extension is known here.
+        if header.crit.is_some() {
+            return Err("the JWT header \"crit\" is not supported".to_owned());
+        }
+        if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_HOLD) {
+            self.source.refresh();
+        }
+        if let Some(verdict) = self.by_known_keys(token, &header) {
+            return verdict;
+        }
+        // A new key may have the id of an old one, or none.
+        self.source.refresh();
+        drop(self.source.asked.lock().await);
+        self.by_known_keys(token, &header).ok_or("signature matches none of the issuer's keys")?
+    }
+
+    /// `None` if none of them has signed it.
+    fn by_known_keys(&self, token: &str, header: &Header) -> Option<Result<Value, String>> {
+        let mut validation = Validation::new(header.alg);
+        validation.set_issuer(&[&self.url]);
+        validation.set_audience(&self.audiences);
+        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
+        (validation.validate_nbf, validation.leeway) = (true, LEEWAY_SECONDS);
+        // There is no leeway for its end.
+        validation.reject_tokens_expiring_in_less_than = LEEWAY_SECONDS;
+        let keys = self.source.keys.load_full();
+        for (_, key) in keys.all.iter().filter(|(id, _)| header.kid.is_none() || *id == header.kid) {
+            match jsonwebtoken::decode::<Value>(token, key, &validation) {
+                Ok(data) => return Some(Ok(data.claims)),
+                Err(error) if is_of_claims(error.kind()) => return Some(Err(error.to_string())),
+                Err(_) => {}
+            }
+        }
+        None
+    }
+}
+
+/// These are looked at only when the signature holds.
+fn is_of_claims(fault: &ErrorKind) -> bool {
+    matches!(
+        fault,
+        ErrorKind::ExpiredSignature
+            | ErrorKind::ImmatureSignature
+            | ErrorKind::InvalidAudience
+            | ErrorKind::InvalidClaimFormat(_)
+            | ErrorKind::MissingRequiredClaim(_)
+    )
+}
+
+impl Source {
+    /// Holds `asked` until it is done, in a task of its own: who has caused it may hang up, and others wait for it. An issuer
+    /// that does not answer keeps the keys that it had.
+    fn refresh(self: &Arc<Self>) {
+        let free = self.asked.clone().try_lock_owned().ok();
+        let Some(mut asked) = free.filter(|asked| asked.is_none_or(|at| at.elapsed() > ASK_AGAIN)) else { return };
+        let this = self.clone();
+        tokio::spawn(async move {
+            match this.fetch().await {
+                Ok(keys) => this.keys.store(keys.into()),
+                Err(error) => {
+                    tracing::warn!(issuer = this.issuer, error, "failed to fetch signing keys (JWKS) of OIDC issuer")
+                }
+            }
+            *asked = Some(Instant::now());
+        });
+    }
+
+    async fn fetch(&self) -> Result<Keys, String> {
+        let found = self.remote.get(&self.discovery).await?;
+        let place =
+            found["jwks_uri"].as_str().filter(|url| url.starts_with("https://") && found["issuer"] == *self.issuer);
+        let set =
+            self.remote.get(place.ok_or("discovery document has a different issuer or no https jwks_uri")?).await?;
+        let signing =
+            set["keys"].as_array().ok_or("JWKS has no \"keys\" array")?.iter().filter(|key| key["use"] != "enc");
+        let usable = signing.filter_map(|key| Jwk::deserialize(key).ok());
+        let all =
+            usable.filter_map(|key| Some((key.common.key_id.clone(), DecodingKey::from_jwk(&key).ok()?))).collect();
+        Ok(Keys { all, fetched: Some(Instant::now()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keys_are_fetched_also_for_a_client_that_hangs_up() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("bound"));
+        let ca = pki::Authority::create("ca", jiff::Timestamp::now()).expect("made").cert_pem;
+        let given = serde_json::json!({
+            "issuer": {"url": url, "audiences": ["k8s"], "certificateAuthority": ca},
+            "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
+        });
+        let issuer = Issuer::new(serde_json::from_value(given).expect("read"), &[], &[]).expect("an issuer");
+        let token = base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"ES256"}"#) + ".e30.AA";
+        assert!(futures::FutureExt::now_or_never(issuer.user(&token)).is_none());
+        assert!(issuer.source.asked.try_lock().is_err(), "others can wait for it");
+        listener.accept().await.expect("the issuer is asked");
+    }
+}

@@ -1,0 +1,386 @@
+//! Service account tokens: signed here (the one place that signs), verified here, and checked against the cache every
+//! time, so that a token dies with the account, pod, secret or node it is bound to.
+
+mod flags;
+mod keys;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use apiserver_model::user::{User, service_account_groups};
+use apiserver_storage::cache::{Cache, Caches, Entry};
+use daemon::metrics::Metrics;
+use jiff::Timestamp;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Header, Validation};
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use self::keys::{SigningKey, VerifyingKey};
+use super::legacy_token;
+
+pub use self::flags::Flags;
+
+pub(super) const PREFIX: &str = "system:serviceaccount:";
+/// Clocks of token issuers and users may differ by this.
+const LEEWAY_SECONDS: u64 = 60;
+/// Tokens remembered as verified; all are forgotten when there are more.
+const MAX_KNOWN: usize = 4096;
+/// Longer than any token that we or upstream make.
+pub(super) const MAX_TOKEN: usize = 16 << 10;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("failed to sign ServiceAccount token")]
+    Sign(#[source] jsonwebtoken::errors::Error),
+    #[error("the token is not valid: {0}")]
+    Token(#[source] jsonwebtoken::errors::Error),
+    #[error("the token is not a ServiceAccount token of this cluster")]
+    Foreign,
+    #[error("service account token has expired")]
+    Expired,
+    #[error("service account token is not valid yet")]
+    Early,
+    #[error("service account token is issued in the future")]
+    Postdated,
+    #[error("service account token has been invalidated")]
+    Invalidated,
+    #[error("token audiences [{}] is invalid for the target audiences [{}]", quoted(.given), quoted(.wanted))]
+    Audience { given: Vec<String>, wanted: Vec<String> },
+    #[error("{0} has been deleted")]
+    Gone(String),
+    #[error("the token does not match the server's copy")]
+    Replaced,
+    /// By an issuer of others, or by the webhook.
+    #[error("{0}")]
+    Refused(String),
+    #[error(
+        "the token in secret {secret} has been marked invalid. Use tokens from the TokenRequest API or manually created \
+         secret-based tokens, or remove the 'kubernetes.io/legacy-token-invalid-since' label from the secret to \
+         temporarily allow use of this token"
+    )]
+    Withdrawn { secret: String },
+}
+
+pub struct Tokens {
+    issuers: Vec<String>,
+    audiences: Vec<String>,
+    verifying: Vec<VerifyingKey>,
+    signing: SigningKey,
+    caches: Arc<Caches>,
+    known: Known<Claims>,
+    known_legacy: Known<legacy_token::Claims>,
+    stale: Counter,
+}
+
+/// What tokens say whose signatures have been verified. Verifying costs more than most requests, and a client shows the same
+/// token again and again.
+struct Known<C>(Mutex<HashMap<[u8; 32], C>>);
+
+impl<C: Clone> Known<C> {
+    fn new() -> Self {
+        Self(Mutex::new(HashMap::new()))
+    }
+
+    fn get_or(&self, token: &str, verify: impl FnOnce() -> Result<C, Error>) -> Result<C, Error> {
+        let digest = Sha256::digest(token).into();
+        if let Some(claims) = self.0.lock().get(&digest) {
+            return Ok(claims.clone());
+        }
+        let claims = verify()?;
+        let mut known = self.0.lock();
+        if known.len() >= MAX_KNOWN {
+            known.clear();
+        }
+        known.insert(digest, claims.clone());
+        Ok(claims)
+    }
+}
+
+/// An object that a token is bound to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ref {
+    pub name: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub uid: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Private {
+    pub namespace: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Ref>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<Ref>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Ref>,
+    pub serviceaccount: Ref,
+    /// Of a token that holds longer than was asked for: when it would have ended, in seconds of Unix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnafter: Option<i64>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Claims {
+    #[serde(default)]
+    pub aud: Vec<String>,
+    pub exp: i64,
+    pub iat: i64,
+    pub iss: String,
+    #[serde(default)]
+    pub jti: String,
+    #[serde(rename = "kubernetes.io")]
+    pub private: Private,
+    pub nbf: i64,
+    pub sub: String,
+}
+
+/// A token that holds: whose it is, and for which of the asked audiences.
+#[derive(Debug)]
+pub struct Authenticated {
+    pub user: User,
+    pub audiences: Vec<String>,
+}
+
+impl Tokens {
+    /// Fails on unusable keys; call before anything is served.
+    pub fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
+        let verifying = keys::verifying(&flags.key_files)?;
+        let signing = keys::signing(&flags.signing_key_file, &verifying)?;
+        let audiences = if flags.audiences.is_empty() { &flags.issuers } else { &flags.audiences }.clone();
+        let (known, known_legacy, stale) = (Known::new(), Known::new(), Counter::default());
+        let help = "Number of uses of ServiceAccount tokens that are valid only because their expiration was extended";
+        metrics.register(|all| all.register("serviceaccount_stale_tokens", help, stale.clone()));
+        Ok(Self { issuers: flags.issuers.clone(), audiences, verifying, signing, caches, known, known_legacy, stale })
+    }
+
+    /// The first is named in new tokens.
+    pub fn issuers(&self) -> &[String] {
+        &self.issuers
+    }
+
+    pub fn audiences(&self) -> &[String] {
+        &self.audiences
+    }
+
+    pub fn jwks(&self) -> Value {
+        json!({"keys": self.verifying.iter().map(|k| k.jwk.clone()).collect::<Vec<_>>()})
+    }
+
+    pub fn algorithms(&self) -> Vec<String> {
+        let mut names: Vec<String> = self.verifying.iter().map(|k| format!("{:?}", k.algorithm)).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// The one place that signs. Returns the token and its id.
+    pub fn sign(
+        &self,
+        private: Private,
+        audiences: Vec<String>,
+        now: Timestamp,
+        seconds: i64,
+    ) -> Result<(String, String), Error> {
+        let issued = now.as_second();
+        let claims = Claims {
+            aud: audiences,
+            exp: issued + seconds,
+            iat: issued,
+            iss: self.issuers[0].clone(),
+            jti: uuid::Uuid::new_v4().to_string(),
+            nbf: issued,
+            sub: format!("{PREFIX}{}:{}", private.namespace, private.serviceaccount.name),
+            private,
+        };
+        let header = Header { kid: Some(self.signing.kid.clone()), typ: None, ..Header::new(self.signing.algorithm) };
+        Ok((jsonwebtoken::encode(&header, &claims, &self.signing.key).map_err(Error::Sign)?, claims.jti))
+    }
+
+    /// Whose token this is. `audiences`: those that the asker serves; empty means the API server's own.
+    pub async fn authenticate(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
+        if token.len() > MAX_TOKEN {
+            return Err(Error::Foreign);
+        }
+        if legacy_token::is_claimed(token) {
+            return self.authenticate_legacy(token, audiences).await;
+        }
+        let verify = || self.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
+        let claims = self.known.get_or(token, verify)?;
+        if claims.exp.saturating_add(LEEWAY_SECONDS.cast_signed()) < Timestamp::now().as_second() {
+            return Err(Error::Expired);
+        }
+        if claims.iat.saturating_sub(LEEWAY_SECONDS.cast_signed()) > Timestamp::now().as_second() {
+            return Err(Error::Postdated);
+        }
+        if !claims.sub.starts_with(PREFIX) {
+            return Err(Error::Foreign);
+        }
+        let audiences = self.common(&claims.aud, audiences)?;
+        if self.check_bound(&claims).is_err() {
+            // What it is bound to may be newer than the cache.
+            drop(self.caches.fresh().await);
+            self.check_bound(&claims)?;
+        }
+        if claims.private.warnafter.is_some_and(|end| end < Timestamp::now().as_second()) {
+            self.stale.inc();
+        }
+        Ok(Authenticated { user: user(&claims), audiences })
+    }
+
+    /// A token kept in a Secret is for the API server, and for nobody else.
+    async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
+        let verify = || self.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()], &["iss", "sub"]);
+        let claims = self.known_legacy.get_or(token, verify)?;
+        let audiences = self.common(&self.audiences, audiences)?;
+        if self.check_legacy(&claims, token).is_err() {
+            drop(self.caches.fresh().await);
+            self.check_legacy(&claims, token)?;
+        }
+        let groups = service_account_groups(&claims.namespace);
+        let user = User { name: claims.sub, uid: claims.account_uid, groups, extra: BTreeMap::new() };
+        Ok(Authenticated { user, audiences })
+    }
+
+    fn check_legacy(&self, claims: &legacy_token::Claims, token: &str) -> Result<(), Error> {
+        let read = |path: &str, name: &str| {
+            let entry = self.caches.get(path)?.get(&format!("{}/{name}", claims.namespace))?;
+            Some(entry.value())
+        };
+        let (secret, account) = (read("secrets", &claims.secret), read("serviceaccounts", &claims.account));
+        legacy_token::check(claims, token, secret.as_ref(), account.as_ref())
+    }
+
+    /// The audiences of a token among those that the asker serves.
+    pub(super) fn common(&self, given: &[String], wanted: &[String]) -> Result<Vec<String>, Error> {
+        let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
+        let common: Vec<String> = wanted.iter().filter(|a| given.contains(a)).cloned().collect();
+        if common.is_empty() {
+            return Err(Error::Audience { given: given.to_vec(), wanted: wanted.to_vec() });
+        }
+        Ok(common)
+    }
+
+    fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String], required: &[&str]) -> Result<C, Error> {
+        let header = jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(Error::Foreign)?;
+        let mut last = Error::Foreign;
+        for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
+            if header.kid.as_ref().is_some_and(|kid| *kid != key.kid) {
+                continue;
+            }
+            // The algorithm is the key's, never the token's.
+            let mut validation = Validation::new(key.algorithm);
+            validation.set_issuer(issuers);
+            validation.set_required_spec_claims(required);
+            validation.validate_nbf = true;
+            validation.validate_aud = false;
+            validation.leeway = LEEWAY_SECONDS;
+            match jsonwebtoken::decode::<C>(token, &key.key, &validation) {
+                Ok(data) => return Ok(data.claims),
+                Err(error) => match error.kind() {
+                    ErrorKind::ExpiredSignature => return Err(Error::Expired),
+                    ErrorKind::ImmatureSignature => return Err(Error::Early),
+                    ErrorKind::InvalidIssuer => return Err(Error::Foreign),
+                    _ => last = Error::Token(error),
+                },
+            }
+        }
+        Err(last)
+    }
+
+    /// Everything that the token names must still be there, and be the same.
+    fn check_bound(&self, claims: &Claims) -> Result<(), Error> {
+        let private = &claims.private;
+        let within = |name: &str| format!("{}/{name}", private.namespace);
+        self.check("serviceaccounts", &within(&private.serviceaccount.name), &private.serviceaccount)?;
+        if let Some(pod) = &private.pod {
+            self.check("pods", &within(&pod.name), pod)?;
+        }
+        if let Some(secret) = &private.secret {
+            self.check("secrets", &within(&secret.name), secret)?;
+        }
+        match &private.node {
+            // A pod's token names the node for information; only a token bound to the node alone dies with it.
+            Some(node) if private.pod.is_none() => self.check("minions", &node.name, node),
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, path: &str, key: &str, wanted: &Ref) -> Result<(), Error> {
+        let cache: Option<&Arc<Cache>> = self.caches.get(path);
+        match cache.and_then(|c| c.get(key)) {
+            Some(found) if *found.uid == *wanted.uid && !is_overdue(&found, Timestamp::now()) => Ok(()),
+            _ if path != "serviceaccounts" => Err(Error::Invalidated),
+            _ => Err(Error::Gone(format!("{path} {key} ({})", wanted.uid))),
+        }
+    }
+}
+
+fn quoted(all: &[String]) -> String {
+    Vec::from_iter(all.iter().map(|one| format!("{one:?}"))).join(" ")
+}
+
+/// It was deleted a while ago, and only finalizers hold it.
+fn is_overdue(entry: &Entry, now: Timestamp) -> bool {
+    const GRACE_SECONDS: i64 = 60;
+    let deleted =
+        entry.mentions("deletionTimestamp").then(|| api::meta::deletion_timestamp(&entry.outline())).flatten();
+    deleted.is_some_and(|deleted| now.duration_since(deleted).as_secs() > GRACE_SECONDS)
+}
+
+fn user(claims: &Claims) -> User {
+    let private = &claims.private;
+    let namespace = &private.namespace;
+    let mut extra = BTreeMap::new();
+    let mut add = |key: &str, value: &str| {
+        if !value.is_empty() {
+            extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value.to_owned()]);
+        }
+    };
+    if !claims.jti.is_empty() {
+        add("credential-id", &format!("JTI={}", claims.jti));
+    }
+    for (kind, bound) in [("pod", &private.pod), ("node", &private.node)] {
+        if let Some(bound) = bound {
+            add(&format!("{kind}-name"), &bound.name);
+            add(&format!("{kind}-uid"), &bound.uid);
+        }
+    }
+    User {
+        name: claims.sub.clone(),
+        uid: private.serviceaccount.uid.clone(),
+        groups: service_account_groups(namespace),
+        extra,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::{catalog, object};
+
+    use super::*;
+
+    #[test]
+    fn a_signature_is_verified_once_and_a_refusal_is_not_kept() {
+        let known = Known::new();
+        assert!(known.get_or("a", || Err(Error::Foreign)).is_err());
+        assert_eq!(known.get_or("a", || Ok(1)).expect("verified"), 1);
+        assert_eq!(known.get_or("a", || unreachable!("it is known")).expect("known"), 1);
+        assert_eq!(known.get_or("b", || Ok(2)).expect("verified"), 2);
+    }
+
+    #[test]
+    fn a_finalizer_keeps_no_token_alive() {
+        let kind = catalog::Catalog::builtin().find("", "v1", "secrets").cloned().expect("built in");
+        let stored = br#"{"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}}"#;
+        let (entry, _) = Entry::decode(&kind, object::EventType::Added, "a/b", stored, 1).expect("JSON");
+        assert_eq!(
+            [59, 61].map(|second| is_overdue(&entry, Timestamp::from_second(second).expect("a time"))),
+            [false, true]
+        );
+    }
+}

@@ -1,0 +1,105 @@
+//! `AuthenticationConfiguration` (KEP-3331, KEP-4633): issuers of JSON web tokens, and the paths that anybody may ask for.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use anyhow::{Context as _, ensure};
+use apiserver_model::config_file::{Configuration, VERSIONS};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::issuer::{self, Issuer};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(rename = "apiVersion")]
+    _api_version: IgnoredAny,
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    #[serde(default)]
+    jwt: Vec<issuer::Given>,
+    anonymous: Option<Anonymous>,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Anonymous {
+    #[serde(default)]
+    enabled: bool,
+    #[serde(default)]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Condition {
+    path: String,
+}
+
+pub struct Structured {
+    pub issuers: Vec<Issuer>,
+    anonymous: Anonymous,
+}
+
+impl Configuration for Structured {
+    const SUBJECT: &str = "authentication";
+}
+
+/// What the flags say. A file may have the parts that they leave out.
+pub struct Beside {
+    /// `--oidc-*`, as an entry of `jwt`.
+    pub oidc: Option<Value>,
+    pub algorithms: Vec<String>,
+    pub anonymous: Option<bool>,
+    /// The issuers of service account tokens.
+    pub own: Vec<String>,
+}
+
+impl Structured {
+    /// What anybody may ask for stays as it was first read: a file that has lost that part would open the server.
+    pub fn reader(flags: Beside) -> impl Fn(&Path) -> anyhow::Result<Self> {
+        let first = OnceLock::new();
+        move |path| {
+            let all = Self::read(path, &flags)?;
+            let is_same = *first.get_or_init(|| all.anonymous.clone()) == all.anonymous;
+            ensure!(is_same, "anonymous: Forbidden: changed from initial configuration file");
+            Ok(all)
+        }
+    }
+
+    fn read(path: &Path, flags: &Beside) -> anyhow::Result<Self> {
+        let file: File = daemon::config::load_any(path, VERSIONS, "AuthenticationConfiguration")?;
+        ensure!(flags.oidc.is_none() || file.jwt.is_empty(), "jwt: cannot be combined with the --oidc-* flags");
+        let mut all = Self::of_flags(flags)?;
+        if let Some(given) = file.anonymous {
+            ensure!(flags.anonymous.is_none(), "anonymous: cannot be combined with --anonymous-auth");
+            ensure!(given.enabled || given.conditions.is_empty(), "anonymous: conditions require enabled: true");
+            all.anonymous = given;
+        }
+        for (nth, given) in file.jwt.into_iter().enumerate() {
+            let issuer = Issuer::new(given, &[], &flags.own).with_context(|| format!("jwt[{nth}]"))?;
+            ensure!(
+                all.issuers.iter().all(|other| other.url != issuer.url),
+                "jwt[{nth}]: duplicate issuer URL {}",
+                issuer.url
+            );
+            all.issuers.push(issuer);
+        }
+        Ok(all)
+    }
+
+    pub fn of_flags(Beside { oidc, algorithms, anonymous, own }: &Beside) -> anyhow::Result<Self> {
+        let issuer = oidc.clone().map(|given| {
+            Issuer::new(serde_json::from_value(given)?, algorithms, own).context("invalid --oidc-* flags")
+        });
+        let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };
+        Ok(Self { issuers: Vec::from_iter(issuer.transpose()?), anonymous })
+    }
+
+    pub fn lets_anybody_ask(&self, path: &str) -> bool {
+        let Anonymous { enabled, conditions } = &self.anonymous;
+        *enabled && (conditions.is_empty() || conditions.iter().any(|condition| condition.path == path))
+    }
+}

@@ -1,0 +1,174 @@
+//! May this user do this? Kubelets by what runs on their node, everybody by roles, evaluated from the watch cache; there is
+//! no way to switch it off. Webhooks may be asked before or after.
+
+pub mod bootstrap;
+mod chain;
+pub mod escalation;
+pub mod index;
+pub mod node;
+pub mod rules;
+mod webhook;
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use api::ApiError;
+use apiserver_model::authz::{Attributes, Authorize, Decision};
+use apiserver_model::blocking;
+use apiserver_model::config_file::Reloadable;
+use apiserver_model::user::{MASTERS, User};
+use apiserver_storage::cache::{Cache, Caches};
+use arc_swap::ArcSwap;
+use futures::FutureExt as _;
+use k8s_openapi::api::rbac::v1::PolicyRule;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use self::chain::{Chain, Link};
+use self::index::{Index, Sources};
+use self::node::Nodes;
+
+pub use self::chain::Flags;
+
+pub struct Authorizer {
+    sources: Sources,
+    index: ArcSwap<Index>,
+    rebuilding: Mutex<()>,
+    nodes: Arc<Nodes>,
+    links: Reloadable<Chain>,
+}
+
+impl Authorizer {
+    /// Needs a runtime.
+    pub fn new(caches: &Arc<Caches>, flags: &Flags, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Self> {
+        const LACKS: &str = "internal error: kinds required for authorization are not registered";
+        let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(LACKS) };
+        let sources = Sources {
+            roles: cache("roles")?,
+            cluster_roles: cache("clusterroles")?,
+            role_bindings: cache("rolebindings")?,
+            cluster_role_bindings: cache("clusterrolebindings")?,
+        };
+        let nodes = Arc::new(Nodes::new(caches).context(LACKS)?);
+        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links: flags.links(metrics)? })
+    }
+
+    /// The index of what the caches hold now; a change of any RBAC object makes the next question rebuild it.
+    fn current(&self) -> Arc<Index> {
+        let versions = self.sources.versions();
+        let index = self.index.load_full();
+        if index.versions == versions {
+            return index;
+        }
+        let _one = self.rebuilding.lock();
+        let index = self.index.load_full();
+        let versions = self.sources.versions();
+        if index.versions == versions {
+            return index;
+        }
+        let rebuilt = Arc::new(index.rebuild(&self.sources, versions));
+        self.index.store(rebuilt.clone());
+        rebuilt
+    }
+
+    pub async fn ask(&self, user: &User, asked: &Attributes) -> Decision {
+        decide(&self.links.get().0, &self.current(), &self.nodes, user, asked).await
+    }
+
+    /// For the rare questions in the midst of a write: a webhook is waited for on this thread.
+    pub fn decide(&self, user: &User, asked: &Attributes) -> Decision {
+        wait(self.ask(user, asked))
+    }
+
+    /// The same, to be asked later and elsewhere: by the roles that hold now.
+    pub fn decider(&self) -> impl Fn(&User, &Attributes) -> Decision + Send + Sync + use<> {
+        let (links, index, nodes) = (self.links.get(), self.current(), self.nodes.clone());
+        move |user, asked| wait(decide(&links.0, &index, &nodes, user, asked))
+    }
+
+    pub fn authorize(&self, user: &User, asked: &Attributes) -> Result<(), ApiError> {
+        self.decide(user, asked).enforce(user, asked)
+    }
+
+    pub fn has_webhook(&self) -> bool {
+        self.links.get().0.iter().any(|link| matches!(link, Link::Webhook(_)))
+    }
+
+    /// Every rule that holds for a user in a namespace (and cluster-wide).
+    pub fn rules_for(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
+        let index = self.current();
+        index.grants(user, namespace).filter_map(|g| index.rules(g)).flat_map(|r| r.to_vec()).collect()
+    }
+
+    /// Describes the roles that are bound to the user but do not exist.
+    pub fn missing_roles(&self, user: &User, namespace: &str) -> Option<String> {
+        let index = self.current();
+        listed(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
+    }
+
+    /// The rules of a role, as a binding would grant them.
+    pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Vec<PolicyRule>>> {
+        self.current().role(kind, namespace, name).cloned()
+    }
+}
+
+async fn decide(links: &[Link], index: &Index, nodes: &Nodes, user: &User, asked: &Attributes) -> Decision {
+    if user.in_group(MASTERS) {
+        return Decision::of(true, String::new());
+    }
+    let mut reasons = Vec::new();
+    for link in links {
+        let decision = match (link, user.node_name()) {
+            (Link::Node, Some(node)) => {
+                let refusal = nodes.decide(node, asked).err();
+                Decision::of(refusal.is_none(), refusal.unwrap_or_default())
+            }
+            (Link::Node, None) => continue,
+            (Link::Rbac, _) => by_roles(index, user, asked),
+            (Link::Webhook(webhook), _) => Box::pin(webhook.decide(user, asked)).await,
+        };
+        if decision.allowed || decision.denied {
+            return decision;
+        }
+        reasons.extend(Some(decision.reason).filter(|reason| !reason.is_empty()));
+    }
+    Decision::of(false, reasons.join("\n"))
+}
+
+/// Without a webhook, or with its answer at hand, there is nothing to wait for.
+fn wait(decision: impl Future<Output = Decision>) -> Decision {
+    /// Each takes a thread, and the answers need some to arrive on.
+    static WAITING: Semaphore = Semaphore::const_new(64);
+    let mut decision = std::pin::pin!(decision);
+    match (decision.as_mut().now_or_never(), WAITING.try_acquire()) {
+        (Some(decision), _) => decision,
+        (None, Ok(_place)) => blocking::apart(|| tokio::runtime::Handle::current().block_on(decision)),
+        (None, Err(_)) => Decision::of(false, "too many requests are waiting for an authorization webhook".to_owned()),
+    }
+}
+
+fn by_roles(index: &Index, user: &User, asked: &Attributes) -> Decision {
+    let mut missing = Vec::new();
+    for grant in index.grants(user, &asked.namespace) {
+        match index.rules(grant) {
+            Some(rules) if rules.iter().any(|rule| rules::allows(rule, asked)) => {
+                return Decision::of(true, format!("RBAC: allowed by {}", grant.reason(user)));
+            }
+            Some(_) => {}
+            None => missing.push(grant.missing()),
+        }
+    }
+    Decision::of(false, listed(missing).map(|all| format!("RBAC: {all}")).unwrap_or_default())
+}
+
+fn listed(mut errors: Vec<String>) -> Option<String> {
+    errors.sort();
+    errors.dedup();
+    if errors.len() > 1 { Some(format!("[{}]", errors.join(", "))) } else { errors.pop() }
+}
+
+impl Authorize for Authorizer {
+    fn decide(&self, user: &User, attributes: &Attributes) -> Decision {
+        Authorizer::decide(self, user, attributes)
+    }
+}

@@ -1,0 +1,201 @@
+//! An authorizer elsewhere, which is sent SubjectAccessReviews. What it has answered is forgotten with its configuration.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use api::selector::{FieldSelector, Operator, Requirement, Selector, Term};
+use apiserver_model::authz::{Attributes, Decision};
+use apiserver_model::match_conditions;
+use apiserver_model::user::User;
+use apiserver_model::webhook::{Remote, ResponseCache};
+use schema::cel::{Expression, Variables, Wanted};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// Upstream's.
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
+const AUTHORIZED_TTL: Duration = Duration::from_secs(300);
+const UNAUTHORIZED_TTL: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Given {
+    #[serde(default, rename = "authorizedTTL", deserialize_with = "gosyntax::duration::deserialize")]
+    authorized_ttl: Option<Duration>,
+    #[serde(default, rename = "unauthorizedTTL", deserialize_with = "gosyntax::duration::deserialize")]
+    unauthorized_ttl: Option<Duration>,
+    cache_authorized_requests: Option<bool>,
+    cache_unauthorized_requests: Option<bool>,
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
+    timeout: Option<Duration>,
+    subject_access_review_version: String,
+    match_condition_subject_access_review_version: Option<String>,
+    failure_policy: FailurePolicy,
+    connection_info: Connection,
+    #[serde(default)]
+    match_conditions: Vec<Condition>,
+}
+
+#[derive(PartialEq, Deserialize)]
+enum FailurePolicy {
+    NoOpinion,
+    Deny,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Connection {
+    r#type: String,
+    kube_config_file: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Condition {
+    expression: String,
+}
+
+pub struct Webhook {
+    remote: Remote,
+    version: String,
+    /// Of answers that allow, and of others.
+    lives: [Duration; 2],
+    on_failure: FailurePolicy,
+    conditions: Vec<Expression>,
+    answers: ResponseCache,
+}
+
+impl Webhook {
+    pub fn of_flags(kubeconfig: &Path, version: &str, lives: [Duration; 2]) -> anyhow::Result<Self> {
+        Ok(Self::plain(Remote::webhook(kubeconfig, MAX_TIMEOUT)?, version, lives))
+    }
+
+    fn plain(remote: Remote, version: &str, lives: [Duration; 2]) -> Self {
+        let (version, answers) = (version.to_owned(), ResponseCache::default());
+        Self { remote, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
+    }
+
+    pub fn new(given: Given) -> anyhow::Result<Self> {
+        let timeout = given.timeout.filter(|timeout| !timeout.is_zero() && *timeout <= MAX_TIMEOUT);
+        let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
+        let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;
+        let remote = Remote::webhook(&file, timeout.context("timeout must be greater than 0s and at most 30s")?)?;
+        let version = given.subject_access_review_version;
+        ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
+        let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
+        ensure!(is_v1 || given.match_conditions.is_empty(), "matchConditionSubjectAccessReviewVersion must be v1");
+        let model = Some("io.k8s.api.authorization.v1.SubjectAccessReviewSpec");
+        let compile = |given: &Condition| match_conditions::about("request", model, &given.expression, Wanted::Bool);
+        let conditions = given.match_conditions.iter().map(compile);
+        let life = |is_kept, given: Option<Duration>, default| match is_kept {
+            Some(false) => Duration::ZERO,
+            _ => given.filter(|life| !life.is_zero()).unwrap_or(default),
+        };
+        let lives = [
+            life(given.cache_authorized_requests, given.authorized_ttl, AUTHORIZED_TTL),
+            life(given.cache_unauthorized_requests, given.unauthorized_ttl, UNAUTHORIZED_TTL),
+        ];
+        let conditions = conditions.collect::<Result<_, _>>().context("matchConditions")?;
+        Ok(Self { on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, lives) })
+    }
+
+    pub async fn decide(&self, user: &User, asked: &Attributes) -> Decision {
+        match self.status(spec(user, asked)).await {
+            Ok(status) => {
+                let (denied, reason) =
+                    (status["denied"] == true, status["reason"].as_str().unwrap_or_default().to_owned());
+                Decision { allowed: status["allowed"] == true && !denied, denied, reason }
+            }
+            Err(error) => {
+                tracing::warn!(error, "authorization webhook failed");
+                let reason = "an authorization webhook has failed".to_owned();
+                Decision { allowed: false, denied: self.on_failure == FailurePolicy::Deny, reason }
+            }
+        }
+    }
+
+    /// Null when it is not to be asked.
+    async fn status(&self, mut spec: Value) -> Result<Value, String> {
+        if !self.matches(&spec)? {
+            return Ok(Value::Null);
+        }
+        if self.version == "v1beta1" {
+            spec["group"] = spec.as_object_mut().and_then(|spec| spec.remove("groups")).unwrap_or_default();
+        }
+        let version = format!("authorization.k8s.io/{}", self.version);
+        let review = json!({"apiVersion": version, "kind": "SubjectAccessReview", "spec": spec});
+        self.answers.ask(&self.remote, &review, |status| self.lives[usize::from(status["allowed"] != true)]).await
+    }
+
+    fn matches(&self, spec: &Value) -> Result<bool, String> {
+        let mut variables = Variables::default();
+        variables.bind_object("request", spec);
+        match_conditions::hold(&self.conditions, &variables)
+    }
+}
+
+fn spec(user: &User, asked: &Attributes) -> Value {
+    let mut spec = json!({"user": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
+    if !asked.is_resource {
+        spec["nonResourceAttributes"] = json!({"path": asked.path, "verb": asked.verb});
+        return spec;
+    }
+    spec["resourceAttributes"] = json!({
+        "namespace": asked.namespace, "verb": asked.verb, "group": asked.group, "version": asked.version,
+        "resource": asked.resource, "subresource": asked.subresource, "name": asked.name,
+    });
+    let [fields, labels] = &asked.selectors;
+    for (name, all) in
+        [("fieldSelector", requirements(fields, of_fields)), ("labelSelector", requirements(labels, of_labels))]
+    {
+        if !all.is_empty() {
+            spec["resourceAttributes"][name] = json!({"requirements": all});
+        }
+    }
+    spec
+}
+
+/// A webhook gets no text to parse. What cannot be told is left out, so more is asked for than will be served (KEP-4601).
+fn requirements(selector: &Value, parse: fn(&str) -> Vec<Value>) -> Vec<Value> {
+    match selector["rawSelector"].as_str().filter(|raw| !raw.is_empty()) {
+        Some(raw) => parse(raw),
+        None => selector["requirements"].as_array().cloned().unwrap_or_default(),
+    }
+}
+
+fn of_fields(raw: &str) -> Vec<Value> {
+    let one = |term: &Term| json!({"key": term.field, "operator": if term.negated { "NotIn" } else { "In" }, "values": [term.value]});
+    FieldSelector::parse(raw).unwrap_or_default().terms().iter().map(one).collect()
+}
+
+fn of_labels(raw: &str) -> Vec<Value> {
+    let one = |Requirement { key, operator, values }: &Requirement| match operator {
+        Operator::Equals | Operator::DoubleEquals | Operator::In => {
+            Some(json!({"key": key, "operator": "In", "values": values}))
+        }
+        Operator::NotEquals | Operator::NotIn => Some(json!({"key": key, "operator": "NotIn", "values": values})),
+        Operator::Exists => Some(json!({"key": key, "operator": "Exists"})),
+        Operator::DoesNotExist => Some(json!({"key": key, "operator": "DoesNotExist"})),
+        Operator::GreaterThan | Operator::LessThan => None,
+    };
+    Selector::parse(raw).iter().flat_map(Selector::requirements).filter_map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::http::info::RequestInfo;
+    use apiserver_model::http::query::Query;
+
+    use super::*;
+
+    #[test]
+    fn a_webhook_is_told_both_selectors() {
+        let query = Query::parse("fieldSelector=a!%3Db&labelSelector=c%3Dd,!e,f%3E1");
+        let told = spec(&User::default(), &(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &query)).into());
+        let of = |selector: &str| &told["resourceAttributes"][selector]["requirements"];
+        assert_eq!(*of("fieldSelector"), json!([{"key": "a", "operator": "NotIn", "values": ["b"]}]));
+        let labels = json!([{"key": "c", "operator": "In", "values": ["d"]}, {"key": "e", "operator": "DoesNotExist"}]);
+        assert_eq!(*of("labelSelector"), labels);
+    }
+}

@@ -1,0 +1,74 @@
+//! Who asks, as whom, and whether they may.
+
+use std::time::Instant;
+
+use apiserver_model::authz::Decision;
+use apiserver_model::metrics::{Counters, Histograms, histograms, plain};
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+
+const HOUR: f64 = 3600.0;
+const LIVES_IN_HOURS: [f64; 14] =
+    [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
+const DOUBLING: &[f64] =
+    &[0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192, 16.384];
+
+pub struct AuthMetrics {
+    certificates: Histogram,
+    authorized: Counters<1>,
+    /// Whole attempts to act as somebody else.
+    pub impersonations: Attempts,
+    /// The questions to the authorizer that these take.
+    pub impersonation_questions: Attempts,
+}
+
+impl AuthMetrics {
+    /// Registers these metrics.
+    pub fn register(r: &mut Registry) -> Self {
+        let certificates = Histogram::new(LIVES_IN_HOURS.map(|hours| hours * HOUR));
+        let help = "Remaining lifetime in seconds of the client certificates used in requests";
+        r.register("apiserver_client_certificate_expiration_seconds", help, certificates.clone());
+        Self {
+            certificates,
+            authorized: plain(r, "authorization_attempts", "Number of authorization decisions, by result", ["result"]),
+            impersonations: Attempts::register(r, "attempts", "Impersonation attempts, by mode and decision"),
+            impersonation_questions: Attempts::register(
+                r,
+                "authorization_attempts",
+                "Authorization checks for impersonation, by mode and decision",
+            ),
+        }
+    }
+
+    pub fn certificate(&self, seconds_left: i64) {
+        self.certificates.observe(seconds_left as f64);
+    }
+
+    pub fn authorized(&self, decision: &Decision) {
+        let result = match decision {
+            Decision { allowed: true, .. } => "allowed",
+            Decision { denied: true, .. } => "denied",
+            _ => "no-opinion",
+        };
+        self.authorized.of([result.into()]).inc();
+    }
+}
+
+pub struct Attempts {
+    count: Counters<2>,
+    duration: Histograms<2>,
+}
+
+impl Attempts {
+    fn register(r: &mut Registry, name: &str, help: &str) -> Self {
+        let (name, names) = (format!("apiserver_impersonation_{name}"), ["mode", "decision"]);
+        let duration = histograms(r, &format!("{name}_duration_seconds"), help, names, DOUBLING);
+        Self { count: plain(r, &name, help, names), duration }
+    }
+
+    pub fn note(&self, mode: &'static str, is_allowed: bool, begun: Instant) {
+        let values = || [mode.into(), if is_allowed { "allowed" } else { "denied" }.into()];
+        self.count.of(values()).inc();
+        self.duration.of(values()).observe(begun.elapsed().as_secs_f64());
+    }
+}

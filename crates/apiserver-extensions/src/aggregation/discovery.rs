@@ -1,0 +1,211 @@
+//! What others serve, put among what this server says of itself.
+
+use std::cmp::Reverse;
+
+use serde_json::{Map, Value, json};
+
+use super::Versions;
+use super::remote::Remote;
+use crate::crd::age;
+
+/// Where a server lists the resources of a version.
+pub fn path(group: &str, version: &str) -> String {
+    if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
+}
+
+/// Where a server's index of OpenAPI v3 says that the document of a version is.
+pub fn document(index: &Value, group: &str, version: &str) -> Option<String> {
+    let path = path(group, version);
+    index["paths"][path.trim_start_matches('/')]["serverRelativeURL"].as_str().map(str::to_owned)
+}
+
+/// An APIResourceList as aggregated discovery has it: subresources stand below their resources.
+pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
+    let mut found: Vec<Value> = Vec::new();
+    for listed in list["resources"].as_array().into_iter().flatten() {
+        let name = listed["name"].as_str().unwrap_or_default();
+        let (resource, sub) = name.split_once('/').map_or((name, None), |(resource, sub)| (resource, Some(sub)));
+        let at = found.iter().position(|known| known["resource"] == resource).unwrap_or_else(|| {
+            // Adapters of metrics list only subresources.
+            let none = json!({"group": "", "version": "", "kind": ""});
+            found.push(
+                json!({"resource": resource, "responseKind": none, "scope": scope(listed), "singularResource": ""}),
+            );
+            found.len() - 1
+        });
+        let own = |field: &str, instead: &str| match listed[field].as_str() {
+            Some(text) if !text.is_empty() => text.to_owned(),
+            _ => instead.to_owned(),
+        };
+        let kind = json!({"group": own("group", group), "version": own("version", version), "kind": listed["kind"]});
+        let Some(entry) = found[at].as_object_mut() else { continue };
+        match sub {
+            Some(sub) => {
+                let below = entry.entry("subresources").or_insert_with(|| json!([]));
+                if let Some(below) = below.as_array_mut() {
+                    below.push(json!({"subresource": sub, "responseKind": kind, "verbs": listed["verbs"]}));
+                }
+            }
+            None => describe(entry, listed, kind),
+        }
+    }
+    found
+}
+
+fn scope(listed: &Value) -> &str {
+    if listed["namespaced"] == true { "Namespaced" } else { "Cluster" }
+}
+
+fn describe(entry: &mut Map<String, Value>, listed: &Value, kind: Value) {
+    entry.insert("responseKind".to_owned(), kind);
+    entry.insert("scope".to_owned(), scope(listed).into());
+    for (from, to) in [("singularName", "singularResource"), ("verbs", "verbs")] {
+        entry.insert(to.to_owned(), listed[from].clone());
+    }
+    for field in ["shortNames", "categories"] {
+        if !listed[field].is_null() {
+            entry.insert(field.to_owned(), listed[field].clone());
+        }
+    }
+}
+
+/// The two forms in which groups are listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// APIGroup
+    Plain,
+    /// APIGroupDiscovery
+    Aggregated,
+}
+
+impl Form {
+    fn name(self, group: &Value) -> &str {
+        let name = match self {
+            Self::Plain => &group["name"],
+            Self::Aggregated => &group["metadata"]["name"],
+        };
+        name.as_str().unwrap_or_default()
+    }
+
+    fn group(self, name: &str) -> Value {
+        match self {
+            Self::Plain => json!({"name": name, "versions": []}),
+            Self::Aggregated => json!({"metadata": {"name": name, "creationTimestamp": null}, "versions": []}),
+        }
+    }
+
+    fn version(self, remote: &Remote) -> Value {
+        let version = &remote.version;
+        match self {
+            Self::Plain => json!({"groupVersion": format!("{}/{version}", remote.group), "version": version}),
+            Self::Aggregated => {
+                let known = remote.known();
+                let freshness = if known.available { "Current" } else { "Stale" };
+                let resources = known.resources.clone().unwrap_or_default();
+                json!({"version": version, "resources": resources, "freshness": freshness})
+            }
+        }
+    }
+}
+
+/// Adds what others serve to the groups of a list, and puts all in the order of their priorities.
+pub fn merge(groups: &mut Vec<Value>, form: Form, versions: &Versions) {
+    for remote in versions.remotes().filter(|remote| !remote.group.is_empty()) {
+        let at = groups.iter().position(|group| form.name(group) == remote.group).unwrap_or_else(|| {
+            groups.push(form.group(&remote.group));
+            groups.len() - 1
+        });
+        if let Some(listed) = groups[at]["versions"].as_array_mut() {
+            listed.retain(|version| version["version"] != *remote.version);
+            listed.push(form.version(remote));
+        }
+    }
+    for group in groups.iter_mut() {
+        let name = form.name(group).to_owned();
+        let Some(listed) = group["versions"].as_array_mut() else { continue };
+        listed.sort_by_cached_key(|version| {
+            let version = version["version"].as_str().unwrap_or_default();
+            (Reverse((versions.priority(&name, version).version, age(version))), version.to_owned())
+        });
+        if form == Form::Plain {
+            group["preferredVersion"] = group["versions"][0].clone();
+        }
+    }
+    groups.sort_by_cached_key(|group| {
+        let name = form.name(group);
+        let listed = group["versions"].as_array().into_iter().flatten();
+        let highest =
+            listed.map(|version| versions.priority(name, version["version"].as_str().unwrap_or_default()).group);
+        (Reverse(highest.max()), name.to_owned())
+    });
+}
+
+/// Adds the documents of others to the index of OpenAPI v3.
+pub fn merge_index(index: &mut Value, versions: &Versions) {
+    for remote in versions.remotes() {
+        let (known, path) = (remote.known(), path(&remote.group, &remote.version));
+        let converted = known.converted.as_ref().map(|document| format!("/openapi/v3{path}?hash={}", document.hash));
+        if let Some(url) = known.openapi.clone().or(converted) {
+            index["paths"][path.trim_start_matches('/')] = json!({"serverRelativeURL": url});
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+
+    use super::*;
+
+    fn service(group: &str, version: &str, priority: i32, local: bool) -> APIService {
+        let mut object = json!({"metadata": {"name": format!("{version}.{group}")}, "spec": {"group": group,
+            "version": version, "groupPriorityMinimum": priority, "versionPriority": 1}});
+        if !local {
+            object["spec"]["service"] = json!({"namespace": "n", "name": "s"});
+            object["spec"]["insecureSkipTLSVerify"] = true.into();
+        }
+        serde_json::from_value(object).expect("an APIService")
+    }
+
+    #[test]
+    fn others_come_among_the_groups() {
+        let objects =
+            [service("m.io", "v1", 100, false), service("a.io", "v2", 20, false), service("a.io", "v1", 7, true)];
+        let versions = Versions::of(objects.iter().map(|object| (object, false)), &Versions::default(), None);
+        let own = |group: &str| json!({"name": group, "versions": [{"groupVersion": format!("{group}/v1"), "version": "v1"}]});
+        let mut groups = vec![own("a.io"), own("apps")];
+        merge(&mut groups, Form::Plain, &versions);
+        let listed: Vec<String> = groups
+            .iter()
+            .map(|group| {
+                format!(
+                    "{} {} {}",
+                    group["name"], group["preferredVersion"]["version"], group["versions"][1]["version"]
+                )
+            })
+            .collect();
+        assert_eq!(listed, [r#""apps" "v1" null"#, r#""m.io" "v1" null"#, r#""a.io" "v2" "v1""#]);
+        let mut groups = Vec::new();
+        merge(&mut groups, Form::Aggregated, &versions);
+        assert_eq!(groups[0]["versions"], json!([{"version": "v1", "resources": [], "freshness": "Stale"}]));
+    }
+
+    #[test]
+    fn subresources_stand_below_their_resources() {
+        let list = json!({"resources": [
+            {"name": "as/status", "singularName": "", "namespaced": true, "kind": "A", "verbs": ["get"]},
+            {"name": "as", "singularName": "a", "namespaced": true, "kind": "A", "verbs": ["list"], "shortNames": ["x"]},
+        ]});
+        let kind = json!({"group": "g", "version": "v1", "kind": "A"});
+        let expected = json!([{"resource": "as", "responseKind": kind, "scope": "Namespaced", "singularResource": "a",
+            "verbs": ["list"], "shortNames": ["x"],
+            "subresources": [{"subresource": "status", "responseKind": kind, "verbs": ["get"]}]}]);
+        assert_eq!(Value::from(resources(&list, "g", "v1")), expected);
+    }
+
+    #[test]
+    fn a_parent_that_is_not_listed_has_the_scope_of_its_subresource() {
+        let list = json!({"resources": [{"name": "pods/cpu", "namespaced": true}]});
+        assert_eq!(resources(&list, "g", "v1")[0]["scope"], "Namespaced");
+    }
+}

@@ -1,0 +1,110 @@
+//! Who asks, in the headers that another API server believes when they come with the certificate of a front proxy.
+
+use api::ApiError;
+use apiserver_auth::authn::request_header::Rules;
+use apiserver_model::user::User;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+const PREFIX: &str = "x-remote-";
+/// What cannot stand in the name of a header, and the escape itself.
+const ESCAPED: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'%')
+    .add(b'(')
+    .add(b')')
+    .add(b',')
+    .add(b'/')
+    .add(b':')
+    .add(b';')
+    .add(b'<')
+    .add(b'=')
+    .add(b'>')
+    .add(b'?')
+    .add(b'@')
+    .add(b'[')
+    .add(b'\\')
+    .add(b']')
+    .add(b'{')
+    .add(b'}');
+
+/// Takes away what the client has said there, or in the headers that flags name; whom it is passed on to might believe it.
+pub fn forget(headers: &mut HeaderMap, rules: Option<&Rules>) {
+    let is_believed = |name: &str| name.starts_with(PREFIX) || rules.is_some_and(|rules| is_named(name, rules));
+    let said: Vec<HeaderName> = headers.keys().filter(|name| is_believed(name.as_str())).cloned().collect();
+    said.iter().for_each(|name| drop(headers.remove(name)));
+}
+
+fn is_named(header: &str, rules: &Rules) -> bool {
+    rules.user.iter().chain(&rules.uid).chain(&rules.groups).any(|name| name.eq_ignore_ascii_case(header))
+        || rules.extra.iter().any(|prefix| header.starts_with(&prefix.to_lowercase()))
+}
+
+/// Puts the user in the place of whatever the client has said there.
+pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
+    // What `Connection` names ends with the next hop, and the client has no say in whether these do.
+    if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    }
+    forget(headers, None);
+    let mut add = |name: &str, text: &str| {
+        let name = HeaderName::try_from(format!("{PREFIX}{name}")).map_err(ApiError::internal)?;
+        headers.append(name, HeaderValue::from_bytes(text.as_bytes()).map_err(ApiError::internal)?);
+        Ok::<_, ApiError>(())
+    };
+    add("user", &user.name)?;
+    if !user.uid.is_empty() {
+        add("uid", &user.uid)?;
+    }
+    for group in &user.groups {
+        add("group", group)?;
+    }
+    for (key, values) in &user.extra {
+        let name = format!("extra-{}", utf8_percent_encode(&key.to_lowercase(), ESCAPED));
+        values.iter().try_for_each(|value| add(&name, value))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_names_or_hides_himself() {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-remote-user", HeaderValue::from_static("root"));
+        headers.insert("x-remote-extra-a", HeaderValue::from_static("b"));
+        headers.insert("accept", HeaderValue::from_static("*/*"));
+        headers.insert("connection", HeaderValue::from_static("X-Remote-User, X-Remote-Group"));
+        let user = User {
+            name: "ann".to_owned(),
+            groups: vec!["one".to_owned(), "two".to_owned()],
+            extra: [("example.com/Scope%".to_owned(), vec!["x".to_owned()])].into(),
+            ..User::default()
+        };
+        put(&mut headers, &user).expect("plain text");
+        let mut said: Vec<String> =
+            headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().expect("text"))).collect();
+        said.sort();
+        let expected = [
+            "accept=*/*",
+            "x-remote-extra-example.com%2fscope%25=x",
+            "x-remote-group=one",
+            "x-remote-group=two",
+            "x-remote-user=ann",
+        ];
+        assert_eq!(said, expected);
+    }
+
+    #[test]
+    fn headers_that_flags_name_are_not_passed_on() {
+        let [user, uid, groups, extra] = ["Who", "Id", "Team", "More-"].map(|name| vec![name.to_owned()]);
+        let rules = Rules { ca: "ca".into(), allowed: Vec::new(), user, uid, groups, extra };
+        let names = ["who", "id", "team", "more-a", "x-remote-user", "other"].map(HeaderName::from_static);
+        let mut headers = HeaderMap::from_iter(names.map(|name| (name, HeaderValue::from_static("x"))));
+        forget(&mut headers, Some(&rules));
+        assert_eq!(headers.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["other"]);
+    }
+}

@@ -1,0 +1,146 @@
+//! Versions of API groups that other servers serve, behind this one: an APIService names a service, and what is asked for
+//! the version goes there. What this server serves itself has APIServices, too, which it keeps.
+
+pub mod authentication;
+mod availability;
+mod discovery;
+pub mod discovery_cache;
+pub mod identity;
+mod local;
+mod priorities;
+mod proxy;
+pub mod remote;
+mod versions;
+mod watch;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_rest::proxy::Backend;
+use apiserver_rest::write::update::Rules;
+use apiserver_rest::write::{WriteContext, loopback};
+use daemon::CancellationToken;
+use jiff::Timestamp;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use registry::kinds::api_service;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::task::{AbortHandle, JoinSet};
+
+use self::local::{Step, Wanted};
+use self::remote::Remote;
+use crate::crd::{self, CrdSummaries};
+
+pub use self::discovery::{Form, merge, merge_index};
+pub use self::proxy::forward;
+pub use self::remote::RemoteState;
+pub use self::versions::{Aggregated, Versions};
+
+const GROUP: &str = "apiregistration.k8s.io";
+const PLURAL: &str = "apiservices";
+const PATH: &str = "apiregistration.k8s.io/apiservices";
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Provides the dependencies of the APIService controllers.
+pub trait AggregationContext: WriteContext {
+    /// Returns the routing table of aggregated APIs.
+    fn aggregated(&self) -> &Aggregated;
+
+    /// Returns the client for extension API servers.
+    fn backend(&self) -> &Backend;
+
+    /// Counts a failed availability check of an APIService.
+    fn record_unavailable(&self, name: &str, reason: &'static str);
+}
+
+/// Runs until stopped.
+pub async fn keep(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
+    let (mut services, mut definitions) = (api.cached(PATH).subscribe(), api.cached(crd::PATH).subscribe());
+    let builtin = local::of_builtin(&api.builtin().table.group_versions());
+    let mut keeper = Controller {
+        api,
+        builtin,
+        synopses: CrdSummaries::default(),
+        at_start: true,
+        followed: HashMap::new(),
+        tasks: JoinSet::new(),
+    };
+    loop {
+        services.borrow_and_update();
+        definitions.borrow_and_update();
+        let settled = keeper.settle().await;
+        if let Err(error) = &settled {
+            tracing::warn!(%error, "failed to reconcile APIServices");
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            seen = services.changed() => if seen.is_err() { return },
+            seen = definitions.changed() => if seen.is_err() { return },
+            () = tokio::time::sleep(RETRY), if settled.is_err() => {}
+        }
+    }
+}
+
+struct Controller {
+    api: Arc<dyn AggregationContext>,
+    builtin: Wanted,
+    synopses: CrdSummaries,
+    /// Until everything was put right once.
+    at_start: bool,
+    followed: HashMap<String, (Arc<Remote>, AbortHandle)>,
+    tasks: JoinSet<()>,
+}
+
+impl Controller {
+    async fn settle(&mut self) -> Result<(), ApiError> {
+        self.api.aggregated().refresh(&*self.api);
+        self.follow();
+        let there: Vec<APIService> = typed(&*self.api, PATH);
+        let (_, definitions) = self.synopses.of(self.api.cached(crd::PATH).all());
+        let custom = local::of_definitions(&definitions);
+        let kind = self.api.kind(GROUP, "v1", PLURAL);
+        for step in local::plan(&self.builtin, &custom, &there, self.at_start) {
+            match step {
+                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted, &local::corrected).await?,
+                Step::Remove(name) => loopback::remove(&*self.api, kind, "", &name).await?,
+            }
+        }
+        for service in there.iter().filter(|service| local::is_mistold(service)) {
+            let name = service.metadata.name.as_deref().unwrap_or_default();
+            let conditions = json!([api_service::local(Timestamp::now())]);
+            loopback::change(&*self.api, kind, "", name, Rules::Status, &|old| {
+                let mut new = old.clone();
+                new["status"]["conditions"] = conditions.clone();
+                new
+            })
+            .await?;
+        }
+        self.at_start = false;
+        Ok(())
+    }
+
+    /// One task for each other server, as long as its APIService stays as it is.
+    fn follow(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+        let versions = self.api.aggregated().versions();
+        let same = |remote: &Arc<Remote>| versions.remotes().any(|other| Arc::ptr_eq(remote, other));
+        self.followed.retain(|_, (remote, task)| {
+            let kept = same(remote);
+            if !kept {
+                task.abort();
+            }
+            kept
+        });
+        for remote in versions.remotes() {
+            self.followed
+                .entry(remote.name.clone())
+                .or_insert_with(|| (remote.clone(), self.tasks.spawn(watch::run(self.api.clone(), remote.clone()))));
+        }
+    }
+}
+
+fn typed<T: DeserializeOwned>(api: &dyn AggregationContext, path: &str) -> Vec<T> {
+    api.cached(path).all().iter().filter_map(|entry| entry.typed().ok()).collect()
+}

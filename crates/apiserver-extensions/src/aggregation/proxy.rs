@@ -1,0 +1,117 @@
+//! Passing a request on to the API server that serves it.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::http::reply::Reply;
+use apiserver_request::request::Request;
+use apiserver_rest::proxy::{self, Backend, Destination};
+use apiserver_storage::listers::Listers;
+use apiserver_storage::service_resolver;
+use http::{HeaderValue, Method, StatusCode, header};
+
+use super::identity;
+use super::remote::Remote;
+use crate::etag;
+
+/// Endpoints, for one request.
+pub(super) const MAX_TRIES: usize = 3;
+const REDIRECTED: &str = "the backend attempted to redirect this request, which is not permitted";
+
+/// Upstream's words, as plain text.
+fn unavailable(why: &str) -> Reply {
+    refused(StatusCode::SERVICE_UNAVAILABLE, why)
+}
+
+fn refused(code: StatusCode, why: &str) -> Reply {
+    let no_sniffing = HeaderValue::from_static("nosniff");
+    Reply::text(code, format!("{why}\n")).with(header::X_CONTENT_TYPE_OPTIONS, no_sniffing)
+}
+
+/// Who asks has been authorized here, and will be there.
+pub async fn forward(
+    listers: &dyn Listers,
+    backend: &Backend,
+    remote: &Arc<Remote>,
+    request: &mut Request,
+) -> Result<Reply, ApiError> {
+    check_path(&request.info)?;
+    if let Some(converted) = remote.known().converted.as_ref().filter(|_| request.info.path.starts_with("/openapi/")) {
+        return Ok(etag::document(request, converted, request.query.filled("hash")));
+    }
+    let of = &remote.service;
+    if !remote.known().available {
+        return Ok(unavailable("service unavailable"));
+    }
+    let Ok(addresses) = service_resolver::resolve_all(listers, &of.namespace, &of.name, of.port) else {
+        return Ok(unavailable("service unavailable"));
+    };
+    let places = addresses.into_iter().take(MAX_TRIES).map(|address| remote.destination(address));
+    let places = match places.collect::<Result<Vec<_>, _>>() {
+        Ok(places) => places,
+        Err(why) => return Ok(refused(StatusCode::INTERNAL_SERVER_ERROR, &why)),
+    };
+    identity::put(&mut request.headers, &request.user)?;
+    request.headers.insert("audit-id", request.audit_id.clone());
+    let answered = pass_on(backend, &places, request).await;
+    let mut reply = match answered {
+        // Clients would follow with their credentials.
+        Ok(reply) if redirects(&reply) => {
+            return Ok(refused(StatusCode::BAD_GATEWAY, REDIRECTED));
+        }
+        Ok(reply) => reply,
+        Err(error) if error.code() == 500 => {
+            return Ok(unavailable(&proxy::unreached(error).to_string()));
+        }
+        Err(error) => return Err(error),
+    };
+    // This server says these itself.
+    reply.headers.retain(|(name, _)| name != "audit-id" && *name != header::CACHE_CONTROL);
+    Ok(reply)
+}
+
+/// An endpoint may have gone a moment ago. What only reads is then asked of the next.
+async fn pass_on(backend: &Backend, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
+    let path = request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    let (last, others) = places.split_last().expect("a service without endpoints is an error");
+    if request.headers.contains_key(header::UPGRADE) {
+        return proxy::tunnel(backend, last, &path, request).await;
+    }
+    let (method, body) = (request.method.clone(), request.take_body());
+    if method == Method::GET && body.as_ref().is_none_or(hyper::body::Body::is_end_stream) {
+        for to in others {
+            if let Ok(answer) = proxy::stream(backend, to, Method::GET, &path, request, None).await {
+                return Ok(proxy::reply(answer));
+            }
+        }
+    }
+    proxy::stream(backend, last, method, &path, request, body).await.map(proxy::reply)
+}
+
+/// The other server must not read the path otherwise than it was authorized here.
+fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
+    let named = [&info.namespace, &info.resource, &info.name, &info.subresource];
+    let mut steps = named.into_iter().chain(&info.rest).flat_map(|step| step.split('/'));
+    if named.iter().any(|step| step.contains('/')) || steps.any(|step| matches!(step, "." | "..")) {
+        return Err(ApiError::bad_request("a path segment may not be '.' or '..', nor contain '/'"));
+    }
+    Ok(())
+}
+
+fn redirects(reply: &Reply) -> bool {
+    reply.code.is_redirection() && reply.headers.iter().any(|(name, _)| name == header::LOCATION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_leads_elsewhere_is_a_redirect() {
+        let located = |code| Reply::text(code, "").with(header::LOCATION, HeaderValue::from_static("/a"));
+        let replies =
+            [located(StatusCode::FOUND), located(StatusCode::CREATED), Reply::text(StatusCode::NOT_MODIFIED, "")];
+        assert_eq!(replies.each_ref().map(redirects), [true, false, false]);
+    }
+}

@@ -1,0 +1,106 @@
+//! Another API server that serves a version of a group, as its APIService describes it.
+
+use std::sync::Arc;
+
+use apiserver_model::catalog::documents::Document;
+use apiserver_model::webhook::{self, ServiceAddress};
+use apiserver_rest::proxy::{AnyCertificate, Destination, Security};
+use arc_swap::ArcSwap;
+use daemon::tls::{self, ReloadingCert};
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use schema::openapi::Foreign;
+use serde_json::Value;
+
+use super::availability::Reference;
+
+pub struct Remote {
+    /// Of the APIService.
+    pub name: String,
+    pub group: String,
+    pub version: String,
+    pub service: Reference,
+    described: (Option<String>, APIServiceSpec),
+    /// Whom to believe, and as whom; the error is what is wrong with the description.
+    trust: Result<(Arc<ClientConfig>, ServerName<'static>), String>,
+    known: ArcSwap<RemoteState>,
+}
+
+/// What was last heard of it.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteState {
+    pub available: bool,
+    /// Its resources in the form of aggregated discovery; they are remembered while it is silent.
+    pub resources: Option<Vec<Value>>,
+    /// Where its OpenAPI v3 document is.
+    pub openapi: Option<String>,
+    /// Its part of the one document of v2.
+    pub openapi_v2: Option<Arc<Foreign>>,
+    /// The same as v3, if it has none of its own.
+    pub converted: Option<Document>,
+}
+
+impl Remote {
+    /// `None`: this server serves the version itself.
+    pub fn new(object: &APIService, available: bool, identity: Option<Arc<ReloadingCert>>) -> Option<Self> {
+        let spec = object.spec.clone()?;
+        let service = spec.service.as_ref()?;
+        let service = Reference {
+            namespace: service.namespace.clone().unwrap_or_default(),
+            name: service.name.clone().unwrap_or_default(),
+            port: service.port.and_then(|port| u16::try_from(port).ok()).unwrap_or(443),
+        };
+        Some(Self {
+            name: object.metadata.name.clone().unwrap_or_default(),
+            group: spec.group.clone().unwrap_or_default(),
+            version: spec.version.clone().unwrap_or_default(),
+            trust: trust(&spec, &service, identity),
+            service,
+            described: (object.metadata.uid.clone(), spec),
+            known: ArcSwap::from_pointee(RemoteState { available, ..RemoteState::default() }),
+        })
+    }
+
+    /// Whether an APIService still says what this was made from.
+    pub fn is_of(&self, object: &APIService) -> bool {
+        self.described.0 == object.metadata.uid && Some(&self.described.1) == object.spec.as_ref()
+    }
+
+    pub fn known(&self) -> Arc<RemoteState> {
+        self.known.load_full()
+    }
+
+    pub fn learn(&self, known: RemoteState) {
+        self.known.store(Arc::new(known));
+    }
+
+    pub fn destination(&self, (host, port): ServiceAddress) -> Result<Destination, String> {
+        let (tls, name) = self.trust.clone()?;
+        let port = u16::try_from(port).map_err(|e| e.to_string())?;
+        Ok(Destination { host, port, security: Security::Verified(tls, name) })
+    }
+}
+
+fn trust(
+    spec: &APIServiceSpec,
+    service: &Reference,
+    identity: Option<Arc<ReloadingCert>>,
+) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
+    let name =
+        ServerName::try_from(format!("{}.{}.svc", service.name, service.namespace)).map_err(|e| e.to_string())?;
+    let builder = ClientConfig::builder_with_provider(tls::provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|e| e.to_string())?;
+    let builder = if spec.insecure_skip_tls_verify == Some(true) {
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(tls::provider())))
+    } else {
+        let bundle = spec.ca_bundle.as_ref().map(|bundle| bundle.0.as_slice()).unwrap_or_default();
+        builder.dangerous().with_custom_certificate_verifier(webhook::verifier(bundle)?)
+    };
+    let config = match identity {
+        Some(identity) => builder.with_client_cert_resolver(identity),
+        None => builder.with_no_client_auth(),
+    };
+    Ok((Arc::new(config), name))
+}

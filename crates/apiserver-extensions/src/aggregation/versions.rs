@@ -1,0 +1,134 @@
+//! Who serves which version of which group, and how high each stands.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use apiserver_model::http::info::RequestInfo;
+use apiserver_storage::listers::Listers;
+use arc_swap::ArcSwap;
+use daemon::tls::ReloadingCert;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use parking_lot::Mutex;
+
+use super::discovery_cache::Discovery;
+use super::priorities::{self, Priority};
+use super::remote::Remote;
+use super::{PATH, availability};
+
+type GroupVersion = (String, String);
+
+/// All of one moment.
+#[derive(Default)]
+pub struct Versions {
+    priorities: HashMap<GroupVersion, Priority>,
+    remotes: HashMap<GroupVersion, Arc<Remote>>,
+}
+
+impl Versions {
+    /// From the APIServices and whether they are said to be available. What has not changed is taken from `before`.
+    pub fn of<'a>(
+        objects: impl Iterator<Item = (&'a APIService, bool)>,
+        before: &Self,
+        identity: Option<&Arc<ReloadingCert>>,
+    ) -> Self {
+        let mut now = Self::default();
+        for (object, available) in objects {
+            let Some(spec) = &object.spec else { continue };
+            let key = (spec.group.clone().unwrap_or_default(), spec.version.clone().unwrap_or_default());
+            let priority = Priority { group: spec.group_priority_minimum, version: spec.version_priority };
+            now.priorities.insert(key.clone(), priority);
+            let same = before.remotes.get(&key).filter(|remote| remote.is_of(object)).cloned();
+            let remote = same.or_else(|| Remote::new(object, available, identity.cloned()).map(Arc::new));
+            now.remotes.extend(remote.map(|remote| (key, remote)));
+        }
+        now
+    }
+
+    pub fn remotes(&self) -> impl Iterator<Item = &Arc<Remote>> {
+        self.remotes.values()
+    }
+
+    pub fn priority(&self, group: &str, version: &str) -> Priority {
+        let given = self.priorities.get(&(group.to_owned(), version.to_owned()));
+        given.copied().unwrap_or_else(|| priorities::default(group, version))
+    }
+
+    fn find(&self, info: &RequestInfo) -> Option<&Arc<Remote>> {
+        if self.remotes.is_empty() {
+            return None;
+        }
+        let (group, version) = if info.is_resource {
+            (info.group.as_str(), info.version.as_str())
+        } else {
+            match info.path.trim_matches('/').split('/').collect::<Vec<_>>()[..] {
+                ["api", version] | ["openapi", "v3", "api", version] => ("", version),
+                ["apis", group, version] | ["openapi", "v3", "apis", group, version] => (group, version),
+                _ => return None,
+            }
+        };
+        self.remotes.get(&(group.to_owned(), version.to_owned()))
+    }
+}
+
+/// What is known now, and as whom this server shows itself to others.
+pub struct Aggregated {
+    versions: ArcSwap<Versions>,
+    pub(super) discovery: Mutex<Arc<Discovery>>,
+    identity: Option<Arc<ReloadingCert>>,
+}
+
+impl Aggregated {
+    pub fn new(identity: Option<Arc<ReloadingCert>>) -> Self {
+        Self { versions: ArcSwap::default(), discovery: Mutex::default(), identity }
+    }
+
+    pub fn versions(&self) -> Arc<Versions> {
+        self.versions.load_full()
+    }
+
+    /// The other server that a request is for.
+    pub fn find(&self, info: &RequestInfo) -> Option<Arc<Remote>> {
+        self.versions.load().find(info).cloned()
+    }
+
+    /// Takes in the APIServices as they are in the cache.
+    pub fn refresh(&self, api: &dyn Listers) {
+        let entries = api.cached(PATH).all();
+        let objects: Vec<(APIService, bool)> = entries
+            .iter()
+            .filter_map(|entry| Some((entry.typed().ok()?, availability::is_available(&entry.value()))))
+            .collect();
+        let objects = objects.iter().map(|(object, available)| (object, *available));
+        let now = Versions::of(objects, &self.versions.load(), self.identity.as_ref());
+        self.versions.store(Arc::new(now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::http::query::Query;
+    use http::Method;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn which_requests_are_for_others() {
+        let object = json!({"spec": {"group": "m.io", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1,
+            "insecureSkipTLSVerify": true, "service": {"namespace": "n", "name": "s"}}});
+        let object: APIService = serde_json::from_value(object).expect("an APIService");
+        let versions = Versions::of([(&object, true)].into_iter(), &Versions::default(), None);
+        let check = |path: &str, expected: bool| {
+            let info = RequestInfo::parse(&Method::GET, path, &Query::parse(""));
+            assert_eq!(versions.find(&info).is_some(), expected, "{path}");
+        };
+        check("/apis/m.io/v1", true);
+        check("/apis/m.io/v1/namespaces/a/pods/b", true);
+        check("/openapi/v3/apis/m.io/v1", true);
+        check("/apis/m.io", false);
+        check("/apis/m.io/v2/pods", false);
+        check("/api/v1/pods", false);
+        let again = Versions::of([(&object, true)].into_iter(), &versions, None);
+        assert!(again.remotes().zip(versions.remotes()).all(|(one, other)| Arc::ptr_eq(one, other)));
+    }
+}

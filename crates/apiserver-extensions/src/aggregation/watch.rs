@@ -1,0 +1,194 @@
+//! Follows one other API server: whether it can be reached, and what it serves. Its service and the endpoints behind it tell
+//! by themselves when they change; that it answers must be asked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apiserver_model::catalog::documents::Document;
+use apiserver_model::user::{MASTERS, User};
+use apiserver_model::webhook::ServiceAddress;
+use apiserver_rest::proxy::Destination;
+use apiserver_rest::write::loopback;
+use apiserver_rest::write::update::Rules;
+use apiserver_storage::service_resolver;
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Limited};
+use jiff::Timestamp;
+use schema::openapi::Foreign;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::availability::{self, Finding};
+use super::remote::{Remote, RemoteState};
+use super::{AggregationContext, GROUP, PATH, PLURAL, discovery, identity, proxy};
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// Of one that does not answer; doubled each time, up to the interval.
+const RETRY: Duration = Duration::from_millis(250);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Behind a service there may be several, of which one is enough.
+const ATTEMPTS: usize = 3;
+/// Documents of other servers, which are held in memory, are no larger.
+const MAX_DOCUMENT: usize = 16 << 20;
+
+/// Runs until it is aborted.
+pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
+    let (mut services, mut slices) =
+        (api.cached("services/specs").subscribe(), api.cached("endpointslices").subscribe());
+    let (mut retry, mut last, mut due) = (RETRY, None, Instant::now());
+    loop {
+        services.borrow_and_update();
+        slices.borrow_and_update();
+        let ground = ground(&*api, &remote);
+        // Other services change, too.
+        if last.as_ref() != Some(&ground) || Instant::now() >= due {
+            let (finding, has_answered) = match &ground.0 {
+                Some(obstacle) => (silent(&remote, obstacle.clone()), false),
+                None => ask(&*api, &remote).await,
+            };
+            let pause = if has_answered || ground.0.is_some() { INTERVAL } else { retry };
+            retry = if has_answered { RETRY } else { (retry * 2).min(INTERVAL) };
+            due = Instant::now() + pause;
+            last = Some(ground);
+            if let Err(error) = tell(&*api, &remote, &finding).await {
+                tracing::warn!(name = remote.name, %error, "failed to update the Available condition of APIService");
+                due = Instant::now() + RETRY;
+            }
+            if finding.available && remote.known().openapi_v2.is_none() {
+                learn_openapi_v2(&*api, &remote).await;
+            }
+        }
+        tokio::select! {
+            seen = services.changed() => if seen.is_err() { return },
+            seen = slices.changed() => if seen.is_err() { return },
+            () = tokio::time::sleep_until(due) => {}
+        }
+    }
+}
+
+/// What stands in the way of asking, and where there is somebody to ask.
+fn ground(api: &dyn AggregationContext, remote: &Remote) -> (Option<Finding>, Vec<ServiceAddress>) {
+    let of = &remote.service;
+    let service = api.cached("services/specs").get(&format!("{}/{}", of.namespace, of.name)).map(|entry| entry.value());
+    let slices = service_resolver::slices(api, &of.namespace, &of.name);
+    let ready = service_resolver::ready(api, &of.namespace, &of.name, &of.port.to_string()).unwrap_or_default();
+    (availability::obstacle(of, service.as_ref(), &slices), ready)
+}
+
+fn silent(remote: &Remote, finding: Finding) -> Finding {
+    remote.learn(RemoteState { available: false, ..(*remote.known()).clone() });
+    finding
+}
+
+/// With whether every question had its answer.
+async fn ask(api: &dyn AggregationContext, remote: &Remote) -> (Finding, bool) {
+    let mut why = String::new();
+    for _ in 0..ATTEMPTS {
+        match fetch(api, remote, &discovery::path(&remote.group, &remote.version)).await {
+            Ok(listed) => {
+                let (documents, known) = (fetch(api, remote, "/openapi/v3").await, remote.known());
+                let resources = Some(discovery::resources(&listed, &remote.group, &remote.version));
+                let (openapi, has_answered) = match documents {
+                    Ok(index) => (discovery::document(&index, &remote.group, &remote.version), true),
+                    Err(Unfetched::Refused(_)) => (None, true),
+                    // A server that has just started may take long to make its documents.
+                    Err(Unfetched::Failed(_)) => (known.openapi.clone(), false),
+                };
+                // It is large: the same resources and the same hash of v3 are taken for the same document.
+                let is_same = known.available && known.resources == resources && known.openapi == openapi;
+                let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
+                let converted = known.converted.clone().filter(|_| openapi.is_none());
+                remote.learn(RemoteState { available: true, resources, openapi, openapi_v2, converted });
+                return (Finding::passed(), has_answered);
+            }
+            Err(error) => why = error.to_string(),
+        }
+    }
+    (silent(remote, Finding::failed("FailedDiscoveryCheck", why)), false)
+}
+
+async fn learn_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
+    let document = match fetch(api, remote, "/openapi/v2").await {
+        Ok(document) => document,
+        Err(why) => return tracing::debug!(name = remote.name, %why, "failed to fetch OpenAPI v2 of APIService"),
+    };
+    let part = Foreign::of(&document, &remote.group, &remote.version).unwrap_or_else(|| {
+        tracing::warn!(
+            name = remote.name,
+            "OpenAPI v2 document of APIService is incomplete; omitting it from /openapi/v2"
+        );
+        Foreign::default()
+    });
+    let known = remote.known();
+    let converted = known.openapi.is_none().then(|| part.v3()).flatten().map(Document::new);
+    remote.learn(RemoteState { openapi_v2: Some(part.into()), converted, ..(*known).clone() });
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Unfetched {
+    /// It has said that there is no such document for this server.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+async fn fetch(api: &dyn AggregationContext, remote: &Remote, path: &str) -> Result<Value, Unfetched> {
+    let of = &remote.service;
+    let addresses = service_resolver::resolve_all(api, &of.namespace, &of.name, of.port);
+    let mut failure = String::new();
+    for address in addresses.map_err(|error| Unfetched::Failed(error.to_string()))?.into_iter().take(proxy::MAX_TRIES) {
+        match fetch_at(api, remote, address, path).await {
+            Err(Unfetched::Failed(why)) => failure = why,
+            answered => return answered,
+        }
+    }
+    Err(Unfetched::Failed(failure))
+}
+
+async fn fetch_at(
+    api: &dyn AggregationContext,
+    remote: &Remote,
+    address: ServiceAddress,
+    path: &str,
+) -> Result<Value, Unfetched> {
+    let url = format!("https://{}:{}{path}", address.0, address.1);
+    let words = |why: &str| format!("failing or missing response from {url}: {why}");
+    let to = remote.destination(address).map_err(Unfetched::Failed)?;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, get(api, &to, path)).await;
+    match answer.unwrap_or_else(|_| Err("timed out".to_owned())) {
+        Ok((code, _)) if !code.is_success() => {
+            let why = words(&format!("bad status from {url}: {}", code.as_u16()));
+            Err(if code.is_server_error() { Unfetched::Failed(why) } else { Unfetched::Refused(why) })
+        }
+        Ok((_, body)) => serde_json::from_slice(&body).map_err(|error| Unfetched::Refused(words(&error.to_string()))),
+        Err(why) => Err(Unfetched::Failed(words(&why))),
+    }
+}
+
+async fn get(api: &dyn AggregationContext, to: &Destination, path: &str) -> Result<(StatusCode, Bytes), String> {
+    let mut request = Request::get(path).body(apiserver_rest::proxy::empty()).map_err(|e| e.to_string())?;
+    let host = http::HeaderValue::try_from(to.authority()).map_err(|e| e.to_string())?;
+    request.headers_mut().insert(header::HOST, host);
+    request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static("application/json"));
+    // Whoever serves there must let this one see what there is.
+    let user = User { name: "system:kube-aggregator".to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
+    identity::put(request.headers_mut(), &user).map_err(|e| e.to_string())?;
+    let (head, body) = api.backend().send(to, request).await.map_err(|e| e.to_string())?.into_parts();
+    let body = Limited::new(body, MAX_DOCUMENT).collect().await.map_err(|e| e.to_string())?;
+    Ok((head.status, body.to_bytes()))
+}
+
+async fn tell(api: &dyn AggregationContext, remote: &Remote, finding: &Finding) -> Result<(), api::ApiError> {
+    let object = api.cached(PATH).get(&remote.name).map(|entry| entry.value());
+    if object.is_none_or(|object| availability::is_told(&object, finding)) {
+        return Ok(());
+    }
+    if !finding.available {
+        api.record_unavailable(&remote.name, finding.reason);
+    }
+    let kind = api.kind(GROUP, "v1", PLURAL);
+    let now = Timestamp::now();
+    loopback::change(api, kind, "", &remote.name, Rules::Status, &|old| availability::tell(old, finding, now)).await
+}

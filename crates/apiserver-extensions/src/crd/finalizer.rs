@@ -1,0 +1,127 @@
+//! A deleted definition waits for the objects of its kind to go.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use api::table::Resource;
+use apiserver_model::catalog::{Kind, Strategy};
+use apiserver_model::options::Deletion;
+use apiserver_rest::write::crd::{CLEANUP, set_terminating};
+use apiserver_rest::write::loopback;
+use apiserver_rest::write::update::Rules;
+use apiserver_storage::cache::Entry;
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::kinds::CrdKinds;
+use super::{CrdContext, PATH, change};
+
+const RETRY: Duration = Duration::from_secs(1);
+
+pub fn is_due(definition: &CustomResourceDefinition) -> bool {
+    let finalizers = definition.metadata.finalizers.as_deref().unwrap_or_default();
+    definition.metadata.deletion_timestamp.is_some() && finalizers.iter().any(|finalizer| finalizer == CLEANUP)
+}
+
+/// Deletes until nothing is left, then lets the definition go.
+pub async fn run(api: Arc<dyn CrdContext>, definition: CustomResourceDefinition, defined: Option<Arc<CrdKinds>>) {
+    while let Err(error) = attempt(&*api, &definition, defined.as_deref()).await {
+        let name = definition.metadata.name.as_deref().unwrap_or_default();
+        tracing::warn!(name, %error, "failed to delete the custom resources of a terminating CRD");
+        tokio::select! {
+            () = api.stop().cancelled() => return,
+            () = tokio::time::sleep(RETRY) => {}
+        }
+    }
+}
+
+async fn attempt(
+    api: &dyn CrdContext,
+    definition: &CustomResourceDefinition,
+    defined: Option<&CrdKinds>,
+) -> Result<(), ApiError> {
+    let begun = ("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress");
+    change(api, definition, "status", Rules::Status, &|old| noted(old, begun)).await?;
+    if let Some(defined) = defined {
+        empty(api, definition, defined).await?;
+    }
+    let done = ("False", "InstanceDeletionCompleted", "removed all instances");
+    change(api, definition, "status", Rules::Status, &|old| noted(old, done)).await?;
+    change(api, definition, "", Rules::Main, &|old| {
+        let mut new = old.clone();
+        if let Some(list) = new["metadata"]["finalizers"].as_array_mut() {
+            list.retain(|finalizer| finalizer != CLEANUP);
+        }
+        new
+    })
+    .await
+}
+
+fn noted(old: &Value, condition: (&str, &str, &str)) -> Value {
+    let mut new = old.clone();
+    set_terminating(&mut new, condition, Timestamp::now());
+    new
+}
+
+/// Objects with finalizers go when their keepers let them.
+async fn empty(
+    api: &dyn CrdContext,
+    definition: &CustomResourceDefinition,
+    defined: &CrdKinds,
+) -> Result<(), ApiError> {
+    loop {
+        // The definition may have changed meanwhile, and its cache with it.
+        let Some(cache) = api.caches().custom(&defined.stored.storage_path) else { return Ok(()) };
+        let (kind, mut changed) = (cache.kind.clone(), cache.subscribe());
+        if !is_there(api, definition) {
+            return Ok(());
+        }
+        close(api, &kind);
+        // A write that came in just before is seen, too.
+        api.caches().fresh().await?;
+        let left = cache.whole("")?;
+        if cache.is_retired() {
+            continue;
+        }
+        if left.is_empty() || !is_there(api, definition) {
+            return Ok(());
+        }
+        for entry in left.iter().filter(|entry| !is_deleting(entry)) {
+            let only = Deletion { uid: Some(entry.uid.to_string()), ..Deletion::default() };
+            let deleted = loopback::delete(api, &kind, entry.namespace(), entry.name(), &only).await;
+            match deleted {
+                Err(error) if !matches!(error.code(), 404 | 409) => return Err(error),
+                _ => {}
+            }
+        }
+        tokio::select! {
+            () = api.stop().cancelled() => return Err(ApiError::service_unavailable("the server is shutting down")),
+            seen = changed.changed() => seen.map_err(ApiError::internal)?,
+        }
+    }
+}
+
+/// Another server may have been faster, and the objects be those of a successor.
+fn is_there(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> bool {
+    let known = metadata.name.as_ref().and_then(|name| api.cached(PATH).get(name));
+    known.is_some_and(|known| Some(&*known.uid) == metadata.uid.as_deref())
+}
+
+/// Nothing new may come, in whichever version.
+fn close(api: &dyn CrdContext, kind: &Kind) {
+    let catalog = api.catalog();
+    let same = |row: &&Arc<Resource>| row.group == kind.row.group && row.plural == kind.row.plural;
+    let rows = catalog.table.rows().iter().filter(same);
+    let kinds = rows.filter_map(|row| catalog.find(&row.group, &row.version, &row.plural)).map(|kind| &**kind);
+    for kind in kinds.chain([kind]) {
+        if let Strategy::Custom(rules) = &kind.strategy {
+            rules.close();
+        }
+    }
+}
+
+fn is_deleting(entry: &Entry) -> bool {
+    api::meta::is_deleting(&entry.value())
+}

@@ -1,0 +1,261 @@
+//! From a CustomResourceDefinition to rows of the resource table.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use api::jsonpath::{BadPath, JsonPath};
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceDefinitionVersion, CustomResourceValidation, JSONSchemaProps,
+    JSONSchemaPropsOrArray, JSONSchemaPropsOrBool, SelectableField,
+};
+use api::names::NameRule;
+use api::printers::custom::printer_of;
+use api::table::{Custom as Said, FieldGetter, Resource, ScalePaths, Scope, Sub, Text, Verbs};
+use apiserver_model::catalog::Kind;
+use apiserver_model::catalog::converter::Converter;
+use schema::custom::BadSchema;
+use schema::{Custom, Gvk};
+
+/// What a definition brings.
+pub struct CrdKinds {
+    /// The version that objects are kept in, whether it is served or not.
+    pub stored: Arc<Kind>,
+    pub served: Vec<Arc<Kind>>,
+    /// Webhooks, policies and managers of fields may still speak of these.
+    pub unserved: Vec<Arc<Kind>>,
+    /// Why some of the unserved versions go without their schemas.
+    pub faults: Vec<Unusable>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Unusable {
+    #[error("no version is marked as storage version")]
+    NoStorage,
+    #[error("invalid schema in version {version}: {error}")]
+    Schema { version: String, error: BadSchema },
+    #[error("invalid JSONPath in version {version}: {error}")]
+    Path { version: String, error: BadPath },
+    #[error("invalid conversion webhook: {0}")]
+    Conversion(String),
+}
+
+impl CrdKinds {
+    pub fn new(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
+        let versions = &definition.spec.versions;
+        let storage = versions.iter().find(|version| version.storage).ok_or(Unusable::NoStorage)?;
+        let converter = Converter::of(definition).map_err(Unusable::Conversion)?.map(Arc::new);
+        let stored = Arc::new(kind(definition, storage, None, converter.clone())?);
+        let made = |version: &CustomResourceDefinitionVersion| {
+            if version.storage {
+                return Ok(stored.clone());
+            }
+            kind(definition, version, Some(stored.clone()), converter.clone()).map(Arc::new)
+        };
+        let served: Vec<_> = versions.iter().filter(|version| version.served).map(made).collect::<Result<_, _>>()?;
+        let (mut unserved, mut faults) = (Vec::new(), Vec::new());
+        for version in versions.iter().filter(|version| !version.served) {
+            unserved.push(made(version).or_else(|fault| {
+                faults.push(fault);
+                made(&schemaless(version))
+            })?);
+        }
+        Kind::introduce(&[&served[..], &unserved].concat());
+        Ok(Self { stored, served, unserved, faults })
+    }
+}
+
+/// Stands in for an unserved version that cannot be compiled. Without it the admission rules that name only this version
+/// would match nothing; with it they are shown all fields.
+fn schemaless(version: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
+    let anything = JSONSchemaProps { x_kubernetes_preserve_unknown_fields: Some(true), ..Default::default() };
+    let schema = Some(CustomResourceValidation { open_api_v3_schema: Some(anything) });
+    CustomResourceDefinitionVersion { name: version.name.clone(), schema, ..Default::default() }
+}
+
+fn kind(
+    definition: &CustomResourceDefinition,
+    version: &CustomResourceDefinitionVersion,
+    kept: Option<Arc<Kind>>,
+    converter: Option<Arc<Converter>>,
+) -> Result<Kind, Unusable> {
+    let spec = &definition.spec;
+    let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
+    let mut unpruned = (spec.preserve_unknown_fields == Some(true)).then(|| schema.cloned().unwrap_or_default());
+    unpruned.iter_mut().for_each(preserve_all);
+    let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), unpruned.as_ref().or(schema))
+        .map_err(|error| Unusable::Schema { version: version.name.clone(), error })?;
+    let row = row(definition, version).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
+    Ok(Kind::custom(row, Arc::new(custom), kept, converter))
+}
+
+/// Definitions that were made as v1beta1 prune nothing by default, and need no schema. Old clusters still have them.
+fn preserve_all(schema: &mut JSONSchemaProps) {
+    schema.x_kubernetes_preserve_unknown_fields = Some(true);
+    schema.properties.iter_mut().flat_map(|all| all.values_mut()).for_each(preserve_all);
+    if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut schema.items {
+        preserve_all(items);
+    }
+    if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut schema.additional_properties {
+        preserve_all(values);
+    }
+}
+
+fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Result<Resource, BadPath> {
+    let accepted = definition.status.as_ref().and_then(|status| status.accepted_names.as_ref());
+    let (spec, names) = (&definition.spec, accepted.unwrap_or(&definition.spec.names));
+    let texts = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| text.clone().into()).collect();
+    let subresources = version.subresources.as_ref();
+    let scale = subresources.and_then(|sub| sub.scale.as_ref());
+    let scale = scale.map(|scale| {
+        let selector = scale.label_selector_path.as_deref().filter(|path| !path.is_empty());
+        Ok(ScalePaths {
+            spec: scale.spec_replicas_path.parse()?,
+            status: scale.status_replicas_path.parse()?,
+            selector: selector.map(str::parse).transpose()?,
+        })
+    });
+    let scale = scale.transpose()?;
+    let has_status = subresources.is_some_and(|sub| sub.status.is_some());
+    let subs = [has_status.then_some(Sub::Status), scale.is_some().then_some(Sub::Scale)];
+    let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
+    let list_kind: Text = names.list_kind.clone().unwrap_or_else(|| format!("{}List", names.kind)).into();
+    Ok(Resource {
+        group: spec.group.clone().into(),
+        version: version.name.clone().into(),
+        // These two cannot change, and a written status must not lead to the objects of another definition.
+        kind: spec.names.kind.clone().into(),
+        plural: spec.names.plural.clone().into(),
+        singular: names.singular.clone().unwrap_or_else(|| names.kind.to_lowercase()).into(),
+        short_names: texts(&names.short_names),
+        categories: texts(&names.categories),
+        scope: if spec.scope == "Namespaced" { Scope::Namespaced } else { Scope::Cluster },
+        name_rule: NameRule::Subdomain,
+        verbs: Verbs::Stored,
+        delete_collection: true,
+        subresources: subs.into_iter().flatten().collect(),
+        selectable: selectable(definition)?,
+        printer: Some(printer_of(version.additional_printer_columns.as_deref().unwrap_or_default())),
+        deprecated: deprecated(definition, version),
+        conversion: None,
+        custom: Some(Arc::new(Said {
+            list_kind,
+            schema: schema.and_then(|schema| serde_json::to_value(schema).ok()),
+            scale,
+            selectable: version.selectable_fields.iter().flatten().map(field_name).collect(),
+        })),
+    })
+}
+
+/// Of all versions, in one order: objects are selected by what is read from them in the version they are kept in.
+fn selectable(definition: &CustomResourceDefinition) -> Result<Vec<(Text, FieldGetter)>, BadPath> {
+    let mut found: Vec<(Text, FieldGetter)> = Vec::new();
+    for field in definition.spec.versions.iter().flat_map(|version| version.selectable_fields.iter().flatten()) {
+        let name = field_name(field);
+        if !found.iter().any(|(known, _)| *known == name) {
+            let path: JsonPath = field.json_path.parse()?;
+            found.push((name, FieldGetter::Path(path)));
+        }
+    }
+    Ok(found)
+}
+
+fn field_name(field: &SelectableField) -> Text {
+    field.json_path.trim_start_matches('.').to_owned().into()
+}
+
+fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Option<Text> {
+    let (group, kind) = (&definition.spec.group, &definition.spec.names.kind);
+    let current = definition.spec.versions.iter().filter(|other| other.served && other.deprecated != Some(true));
+    let newest =
+        current.map(|other| &other.name).max_by_key(|name| age(name)).filter(|name| age(name) > age(&version.name));
+    let advice = newest.map(|name| format!("; use {group}/{name} {kind}")).unwrap_or_default();
+    let usual = || format!("{group}/{} {kind} is deprecated{advice}", version.name);
+    let warning = version.deprecation_warning.clone();
+    (version.deprecated == Some(true)).then(|| warning.unwrap_or_else(usual).into())
+}
+
+/// Groups by name; within one the newest stable version first, then beta and alpha, then what has no number.
+pub fn order(row: &Resource) -> (Text, Reverse<(u8, u64, u64)>, Text, Text) {
+    (row.group.clone(), Reverse(age(&row.version)), row.version.clone(), row.plural.clone())
+}
+
+/// How mature a version is, and how new.
+pub fn age(version: &str) -> (u8, u64, u64) {
+    let parsed = || {
+        let rest = version.strip_prefix('v')?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
+        let major: u64 = rest[..digits].parse().ok()?;
+        match &rest[digits..] {
+            "" => Some((3, major, 0)),
+            rest => {
+                let (stage, minor) = match (rest.strip_prefix("beta"), rest.strip_prefix("alpha")) {
+                    (Some(minor), _) => (2, minor),
+                    (_, Some(minor)) => (1, minor),
+                    _ => return None,
+                };
+                Some((stage, major, minor.parse().ok()?))
+            }
+        }
+    };
+    parsed().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::catalog::Catalog;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn versions_by_their_maturity() {
+        let mut versions = ["foo1", "v1alpha1", "v10", "v2beta2", "v2", "v11beta2", "v1", "v2beta10", "v10beta"];
+        versions.sort_by_key(|version| (Reverse(age(version)), *version));
+        assert_eq!(versions, ["v10", "v2", "v1", "v11beta2", "v2beta10", "v2beta2", "v1alpha1", "foo1", "v10beta"]);
+    }
+
+    #[test]
+    fn admission_finds_an_unserved_version_that_does_not_compile() {
+        let version = |name: &str, served: bool, pattern: &str| {
+            let schema = json!({"type": "object", "properties": {"a": {"type": "string", "pattern": pattern}}});
+            json!({"name": name, "served": served, "storage": served, "schema": {"openAPIV3Schema": schema}})
+        };
+        let versions = [version("v1", false, "("), version("v2", true, "")];
+        let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "versions": versions});
+        let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
+        let defined = CrdKinds::new(&definition).expect("v2 can be served");
+        assert!(matches!(&defined.faults[..], [Unusable::Schema { version, .. }] if version == "v1"));
+        let catalog = Catalog::builtin().with(&defined.served, &defined.unserved);
+        let shown = catalog.versions(&defined.stored)[0].served(json!({"a": "b"}));
+        assert_eq!(shown, json!({"apiVersion": "a.io/v1", "kind": "X", "a": "b"}));
+    }
+
+    #[test]
+    fn an_object_has_the_defaults_of_the_version_that_it_is_stored_in() {
+        let version = |name: &str, storage: bool| {
+            let schema = json!({"type": "object", "properties": {"a": {"type": "string", "default": name}}});
+            json!({"name": name, "served": true, "storage": storage, "deprecated": !storage, "schema": {"openAPIV3Schema": schema}})
+        };
+        let names = |short: &str| json!({"plural": short, "kind": "X", "shortNames": [short]});
+        let spec =
+            json!({"group": "a.io", "names": names("taken"), "versions": [version("v1", false), version("v2", true)]});
+        let definition = json!({"spec": spec, "status": {"acceptedNames": names("x")}});
+        let defined = CrdKinds::new(&serde_json::from_value(definition).expect("a definition")).expect("usable");
+        assert_eq!(defined.stored.refreshed(&json!({"apiVersion": "a.io/v1"})).expect("it changes")["a"], "v1");
+        assert_eq!(defined.stored.row.plural, "taken");
+        assert_eq!(defined.stored.row.short_names, ["x"]);
+        assert_eq!(defined.served[0].row.deprecated.as_deref(), Some("a.io/v1 X is deprecated; use a.io/v2 X"));
+    }
+
+    #[test]
+    fn a_definition_from_before_pruning_keeps_all_fields() {
+        let schema = json!({"properties": {"a": {"items": {"additionalProperties": {"type": "object"}}}}});
+        for schema in [json!(null), json!({"openAPIV3Schema": schema})] {
+            let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "preserveUnknownFields": true,
+                "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]});
+            let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
+            let stored = json!({"apiVersion": "a.io/v1", "kind": "X", "a": [{"b": {"c": 1}}], "d": 2});
+            assert_eq!(CrdKinds::new(&definition).expect("usable").stored.refreshed(&stored), None);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Keeps what is served in step with the CustomResourceDefinitions: their names are accepted, their kinds come into the
+//! catalog, and when one is deleted its objects go first.
+
+mod finalizer;
+mod kinds;
+mod names;
+mod summaries;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use apiserver_model::blocking;
+use apiserver_model::catalog::{Catalog, Kind};
+use apiserver_rest::write::crd::{GROUP, PLURAL};
+use apiserver_rest::write::update::{Owns, Rules, Target};
+use apiserver_rest::write::{WriteContext, loopback};
+use apiserver_storage::cache::Entry;
+use daemon::CancellationToken;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+pub use self::kinds::{CrdKinds, age};
+pub use self::summaries::CrdSummaries;
+
+pub const PATH: &str = "apiextensions.k8s.io/customresourcedefinitions";
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Which definition, and in which state of its spec.
+type Identity = (String, i64, bool);
+
+/// Provides the dependencies of the CRD controller.
+pub trait CrdContext: WriteContext {
+    /// Replaces the catalog of served kinds.
+    fn set_catalog(&self, catalog: Arc<Catalog>);
+
+    /// Returns the token that is cancelled when the server drains.
+    fn stop(&self) -> &CancellationToken;
+}
+
+/// Runs until stopped; `served` is told once everything that was defined before is served.
+pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: CancellationToken) {
+    let mut changed = api.cached(PATH).subscribe();
+    let mut keeper = Controller {
+        api,
+        synopses: CrdSummaries::default(),
+        defined: HashMap::new(),
+        removals: JoinSet::new(),
+        removing: Vec::new(),
+    };
+    let mut served = Some(served);
+    loop {
+        changed.borrow_and_update();
+        let settled = keeper.settle().await;
+        if let Some(served) = served.take_if(|_| keeper.api.knows_customs()) {
+            // Whoever waited has gone with the server.
+            let _ = served.send(());
+        }
+        if let Err(error) = &settled {
+            tracing::warn!(%error, "failed to reconcile CustomResourceDefinitions");
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            seen = changed.changed() => if seen.is_err() { return },
+            () = tokio::time::sleep(RETRY), if settled.is_err() => {}
+        }
+    }
+}
+
+struct Controller {
+    api: Arc<dyn CrdContext>,
+    synopses: CrdSummaries,
+    defined: HashMap<Identity, Arc<CrdKinds>>,
+    removals: JoinSet<()>,
+    /// The definitions whose objects are being removed.
+    removing: Vec<String>,
+}
+
+impl Controller {
+    async fn settle(&mut self) -> Result<(), ApiError> {
+        let (entries, mut definitions) = self.synopses.of(self.api.cached(PATH).all());
+        let (now, mut defined, mut changed) = (Timestamp::now(), HashMap::new(), Vec::new());
+        for (at, entry) in entries.iter().enumerate() {
+            if let Some(status) = names::plan(&definitions[at], &definitions, now) {
+                // Those that follow find its names taken.
+                definitions[at].status = Some(status);
+                changed.push(at);
+            }
+            let definition = &definitions[at];
+            let established = names::is_true(definition.status.as_ref(), names::ESTABLISHED);
+            if let Some(found) = established.then(|| self.of(definition, entry)).flatten() {
+                defined.insert(identity(definition), found);
+            }
+        }
+        // Who is told that a kind is established finds it served.
+        self.publish(defined).await?;
+        let mut outcome = Ok(());
+        for definition in changed.into_iter().map(|at| &definitions[at]) {
+            if let Some(status) = &definition.status {
+                outcome = outcome.and(note(&*self.api, definition, status).await);
+            }
+        }
+        self.remove(&definitions);
+        outcome
+    }
+
+    /// The same as before, if the definition is.
+    fn of(&self, definition: &CustomResourceDefinition, entry: &Entry) -> Option<Arc<CrdKinds>> {
+        let (group, plural) = (&definition.spec.group, &definition.spec.names.plural);
+        if self.api.builtin().table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
+            tracing::error!(
+                group,
+                plural,
+                "CustomResourceDefinition conflicts with a built-in resource and is not served"
+            );
+            return None;
+        }
+        if let Some(known) = self.defined.get(&identity(definition)) {
+            return Some(known.clone());
+        }
+        let name = definition.metadata.name.as_deref().unwrap_or_default();
+        let whole = entry.typed().map(|whole| CustomResourceDefinition { status: definition.status.clone(), ..whole });
+        let told = |error: &_| tracing::error!(name, %error, "failed to decode CustomResourceDefinition");
+        let whole = whole.inspect_err(told).ok()?;
+        match blocking::apart(|| CrdKinds::new(&whole)) {
+            Ok(defined) => {
+                for error in &defined.faults {
+                    tracing::error!(
+                        name,
+                        %error,
+                        "unserved CRD version is invalid; admission uses that version without its schema"
+                    );
+                }
+                Some(Arc::new(defined))
+            }
+            Err(error) => {
+                tracing::error!(name, %error, "cannot serve invalid CustomResourceDefinition");
+                None
+            }
+        }
+    }
+
+    /// Caches first: a kind in the catalog can be read. The catalog at once: who has read an object by a new schema writes it
+    /// by that one.
+    async fn publish(&mut self, defined: HashMap<Identity, Arc<CrdKinds>>) -> Result<(), ApiError> {
+        let same = |one: &HashMap<Identity, Arc<CrdKinds>>, other: &HashMap<Identity, Arc<CrdKinds>>| {
+            one.len() == other.len() && one.keys().all(|key| other.contains_key(key))
+        };
+        if same(&defined, &self.defined) && self.api.knows_customs() {
+            return Ok(());
+        }
+        let mut kinds: Vec<Arc<Kind>> = defined.values().flat_map(|found| found.served.clone()).collect();
+        kinds.sort_by(|a, b| kinds::order(&a.row).cmp(&kinds::order(&b.row)));
+        let catalog: Catalog = self.api.builtin().with(&kinds, defined.values().flat_map(|found| &found.unserved));
+        let (api, stored) = (Arc::downgrade(&self.api), defined.values().map(|found| found.stored.clone()).collect());
+        let exchange = move || {
+            if let Some(api) = api.upgrade() {
+                api.set_catalog(Arc::new(catalog));
+            }
+        };
+        self.api.caches().serve(stored, self.api.store(), exchange).await?;
+        self.defined = defined;
+        Ok(())
+    }
+
+    fn remove(&mut self, definitions: &[CustomResourceDefinition]) {
+        while self.removals.try_join_next().is_some() {}
+        self.removing.retain(|uid| definitions.iter().any(|d| d.metadata.uid.as_ref() == Some(uid)));
+        for definition in definitions.iter().filter(|d| finalizer::is_due(d)) {
+            let uid = definition.metadata.uid.clone().unwrap_or_default();
+            if self.removing.contains(&uid) {
+                continue;
+            }
+            self.removing.push(uid);
+            let defined = self.defined.get(&identity(definition)).cloned();
+            self.removals.spawn(finalizer::run(self.api.clone(), definition.clone(), defined));
+        }
+    }
+}
+
+/// Its names may be accepted later than they were asked for.
+fn identity(definition: &CustomResourceDefinition) -> Identity {
+    let metadata = &definition.metadata;
+    let accepted = names::is_true(definition.status.as_ref(), names::ACCEPTED);
+    (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default(), accepted)
+}
+
+/// Writes a status.
+async fn note(
+    api: &dyn CrdContext,
+    definition: &CustomResourceDefinition,
+    status: &names::Status,
+) -> Result<(), ApiError> {
+    let status = json!({"conditions": status.conditions, "acceptedNames": status.accepted_names});
+    change(api, definition, "status", Rules::Status, &|old| {
+        let mut new = old.clone();
+        for (field, value) in status.as_object().into_iter().flatten() {
+            new["status"][field] = value.clone();
+        }
+        new
+    })
+    .await
+}
+
+/// Changes a definition on the server's own account; one that is gone needs no change.
+async fn change(
+    api: &dyn CrdContext,
+    definition: &CustomResourceDefinition,
+    subresource: &str,
+    rules: Rules,
+    mutate: &(dyn Fn(&Value) -> Value + Send + Sync),
+) -> Result<(), ApiError> {
+    let target = Target {
+        kind: api.kind(GROUP, "v1", PLURAL),
+        namespace: "",
+        name: definition.metadata.name.as_deref().unwrap_or_default(),
+        subresource,
+        rules,
+        conditional: false,
+        owns: Owns::Changes,
+    };
+    let is_meant = |old: &Value| Some(api::meta::uid(old)) == definition.metadata.uid.as_deref();
+    match loopback::update(api, &target, &|old| Ok(if is_meant(old) { mutate(old) } else { old.clone() })).await {
+        Err(error) if error.code() != 404 => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,145 @@
+//! Whether a kind may be called what its definition says: within a group, names are taken once.
+
+use std::slice::from_ref;
+
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceDefinitionNames as Names, CustomResourceDefinitionStatus,
+};
+use apiserver_rest::write::crd::set_condition;
+use jiff::Timestamp;
+use registry::kinds::custom_resource_definition::unusable_bundle;
+
+pub const ESTABLISHED: &str = "Established";
+pub const ACCEPTED: &str = "NamesAccepted";
+const CONFORMANT: &str = "KubernetesAPIApprovalPolicyConformant";
+pub const APPROVED: &str = "api-approved.kubernetes.io";
+
+pub type Status = CustomResourceDefinitionStatus;
+
+pub fn is_true(status: Option<&Status>, kind: &str) -> bool {
+    let conditions = status.and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
+}
+
+/// The status as it should be; `None`: it is so already.
+pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefinition], now: Timestamp) -> Option<Status> {
+    let before = definition.status.clone().unwrap_or_default();
+    let wanted = &definition.spec.names;
+    let others: Vec<&Names> = all
+        .iter()
+        .filter(|other| other.spec.group == definition.spec.group && other.metadata.uid != definition.metadata.uid)
+        .filter_map(|other| other.status.as_ref()?.accepted_names.as_ref())
+        .collect();
+    let (names, conflict) = take(wanted, before.accepted_names.clone().unwrap_or_default(), &others);
+    let mut after = Status { accepted_names: Some(names), ..before.clone() };
+    let conditions = after.conditions.get_or_insert_default();
+    let accepted = match conflict.clone() {
+        None => ("True", "NoConflicts", "no conflicts found".to_owned()),
+        Some((reason, message)) => ("False", reason, message),
+    };
+    set_condition(conditions, ACCEPTED, accepted, now);
+    // Who is established once stays so.
+    if !is_true(Some(&before), ESTABLISHED) {
+        let established = match conflict {
+            None if unusable_bundle(definition).is_some() => {
+                ("False", "InvalidCABundle", "The conversion webhook CABundle is invalid")
+            }
+            None => ("True", "InitialNamesAccepted", "the initial names have been accepted"),
+            Some(_) => ("False", "NotAccepted", "not all names are accepted"),
+        };
+        set_condition(conditions, ESTABLISHED, (established.0, established.1, established.2.to_owned()), now);
+    }
+    if let Some(approval) = approval(definition) {
+        set_condition(conditions, CONFORMANT, approval, now);
+    }
+    (after != before).then_some(after)
+}
+
+/// What it `had`, with those of the wanted names that are free; and why the last that is not cannot be had.
+fn take(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'static str, String)>) {
+    let resources = others
+        .iter()
+        .flat_map(|names| [&names.plural].into_iter().chain(&names.singular).chain(names.short_names.iter().flatten()));
+    let kinds = others.iter().flat_map(|names| [&names.kind].into_iter().chain(&names.list_kind));
+    let (resources, kinds): (Vec<_>, Vec<_>) = (resources.collect(), kinds.collect());
+    let mut conflict = None;
+    let mut is_free = |reason: &'static str, known: &[&String], names: &[String]| {
+        let taken = names.iter().filter(|name| !name.is_empty() && known.contains(name));
+        match &taken.map(|name| format!("{name:?} is already in use")).collect::<Vec<_>>()[..] {
+            [] => return true,
+            [one] => conflict = Some((reason, one.clone())),
+            many => conflict = Some((reason, format!("[{}]", many.join(", ")))),
+        }
+        false
+    };
+    if is_free("PluralConflict", &resources, from_ref(&wanted.plural)) {
+        had.plural.clone_from(&wanted.plural);
+    }
+    if is_free("SingularConflict", &resources, wanted.singular.as_slice()) {
+        had.singular.clone_from(&wanted.singular);
+    }
+    if is_free("ShortNamesConflict", &resources, wanted.short_names.as_deref().unwrap_or_default()) {
+        had.short_names.clone_from(&wanted.short_names);
+    }
+    if is_free("KindConflict", &kinds, from_ref(&wanted.kind)) {
+        had.kind.clone_from(&wanted.kind);
+    }
+    if is_free("ListKindConflict", &kinds, wanted.list_kind.as_slice()) {
+        had.list_kind.clone_from(&wanted.list_kind);
+    }
+    had.categories.clone_from(&wanted.categories);
+    (had, conflict)
+}
+
+fn approval(definition: &CustomResourceDefinition) -> Option<(&'static str, &'static str, String)> {
+    let group = &definition.spec.group;
+    let protected = ["k8s.io", "kubernetes.io"].iter().any(|d| group == d || group.ends_with(&format!(".{d}")));
+    let given = definition.metadata.annotations.as_ref().and_then(|a| a.get(APPROVED)).filter(|_| protected)?;
+    Some(match given.contains("://") && !given.starts_with("unapproved") {
+        true => ("True", "ApprovedAnnotation", format!("approved in {given}")),
+        false => ("False", "UnapprovedAnnotation", format!("not approved: {given:?}")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn definition(uid: &str, plural: &str, kind: &str) -> CustomResourceDefinition {
+        let object = json!({
+            "metadata": {"name": format!("{plural}.example.com"), "uid": uid},
+            "spec": {"group": "example.com", "scope": "Cluster", "versions": [],
+                "names": {"plural": plural, "singular": kind.to_lowercase(), "kind": kind, "listKind": format!("{kind}List")}},
+        });
+        serde_json::from_value(object).expect("a definition")
+    }
+
+    #[test]
+    fn the_first_gets_the_name() {
+        let now = "2026-01-01T00:00:00Z".parse().expect("a time");
+        let mut first = definition("1", "foos", "Foo");
+        let status = plan(&first, from_ref(&first), now).expect("a new status");
+        assert!(is_true(Some(&status), ESTABLISHED) && is_true(Some(&status), ACCEPTED));
+        assert_eq!(status.accepted_names.as_ref().map(|n| n.plural.as_str()), Some("foos"));
+        first.status = Some(status);
+        assert_eq!(plan(&first, from_ref(&first), now), None, "nothing is left to do");
+
+        let second = definition("2", "others", "Foo");
+        let all = [first, second.clone()];
+        let status = plan(&second, &all, now).expect("a new status");
+        assert!(!is_true(Some(&status), ESTABLISHED));
+        let reasons: Vec<_> = status.conditions.iter().flatten().map(|c| c.reason.as_deref().unwrap_or("")).collect();
+        assert_eq!(reasons, ["ListKindConflict", "NotAccepted"]);
+        assert_eq!(status.accepted_names, Some(Names { plural: "others".to_owned(), ..Names::default() }));
+    }
+
+    #[test]
+    fn a_link_in_a_reason_is_no_approval() {
+        let mut of = definition("1", "foos", "Foo");
+        of.spec.group = "a.k8s.io".to_owned();
+        of.metadata.annotations = Some([(APPROVED.to_owned(), "unapproved, see https://a".to_owned())].into());
+        assert_eq!(approval(&of).map(|(status, ..)| status), Some("False"));
+    }
+}

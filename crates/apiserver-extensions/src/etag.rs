@@ -1,0 +1,28 @@
+//! Serves generated documents with ETags and cache headers.
+
+use apiserver_model::catalog::documents::Document;
+use apiserver_model::http::reply::{JSON, Payload, Reply};
+use apiserver_request::request::Request;
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode, header};
+
+/// A document whose URL carries its hash never changes.
+const IMMUTABLE: &str = "public, immutable, max-age=31536000";
+
+/// A document; 304 for a client that has it, 301 for one that names an older one.
+pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
+    if hash.is_some_and(|hash| hash != document.hash) {
+        let current = format!("{}?hash={}", request.uri.path(), document.hash).parse().expect("a URI fits a header");
+        return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with(header::LOCATION, current);
+    }
+    let etag = HeaderValue::from_str(&format!("{:?}", document.hash)).expect("a hash is a valid header value");
+    let mut reply = if request.headers.get(header::IF_NONE_MATCH) == Some(&etag) {
+        Reply::new(StatusCode::NOT_MODIFIED, JSON, Payload::Bytes(Bytes::new()))
+    } else {
+        Reply::bytes(StatusCode::OK, document.bytes.clone())
+    };
+    if hash.is_some() {
+        reply.headers.push((header::CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE)));
+    }
+    reply.with(header::ETAG, etag)
+}

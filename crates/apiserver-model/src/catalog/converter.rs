@@ -1,0 +1,248 @@
+//! Custom resources from one version to another, by the webhook that their definition names.
+//!
+//! Several objects go in one ConversionReview. Of their metadata the webhook decides labels and annotations only.
+
+use std::time::Duration;
+
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use api::table::Resource;
+use api::{ApiError, meta, objectmeta};
+use futures::future::BoxFuture;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::webhook::{Endpoint, Users, WebhookTransport};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Objects go together up to here: what comes back has to fit into one answer, and may be larger.
+const MAX_REVIEW: usize = 1 << 20;
+
+pub struct Converter {
+    endpoint: Endpoint,
+    /// The version of ConversionReview that both sides speak.
+    speaks: String,
+}
+
+impl Converter {
+    /// `None`: versions differ by nothing but their name. The error is what is wrong with the definition.
+    pub fn of(definition: &CustomResourceDefinition) -> Result<Option<Self>, String> {
+        let conversion = definition.spec.conversion.as_ref().filter(|conversion| conversion.strategy == "Webhook");
+        let Some(webhook) = conversion.map(|conversion| conversion.webhook.as_ref()) else { return Ok(None) };
+        let webhook = webhook.ok_or("spec.conversion.webhook is not set")?;
+        let known = webhook.conversion_review_versions.iter().find(|version| matches!(&***version, "v1" | "v1beta1"));
+        let speaks = known.ok_or("conversionReviewVersions lists no supported version")?;
+        let config = serde_json::to_value(&webhook.client_config).map_err(|error| error.to_string())?;
+        let endpoint = Endpoint::new(&config).map_err(|error| error.to_string())?;
+        Ok(Some(Self { endpoint, speaks: format!("apiextensions.k8s.io/{speaks}") }))
+    }
+
+    /// Brings objects to the version of `row`; there must be some, all of its kind and in other versions.
+    pub fn convert<'a>(
+        &'a self,
+        api: &'a dyn WebhookTransport,
+        row: &'a Resource,
+        objects: &'a [Value],
+    ) -> BoxFuture<'a, Result<Vec<Value>, ApiError>> {
+        Box::pin(async move {
+            let mut converted = Vec::with_capacity(objects.len());
+            while converted.len() < objects.len() {
+                let left = &objects[converted.len()..];
+                let texts = together(left);
+                let sent = &left[..texts.len()];
+                converted.extend(self.ask(api, row, sent, &texts).await.map_err(|failure| failure.of(&sent[0]))?);
+            }
+            Ok(converted)
+        })
+    }
+
+    async fn ask(
+        &self,
+        api: &dyn WebhookTransport,
+        row: &Resource,
+        sent: &[Value],
+        texts: &[String],
+    ) -> Result<Vec<Value>, Failure> {
+        let uid = uuid::Uuid::new_v4().to_string();
+        let (speaks, wanted, objects) = (&self.speaks, row.api_version(), texts.join(","));
+        let review = format!(
+            r#"{{"kind":"ConversionReview","apiVersion":"{speaks}","request":{{"uid":"{uid}","desiredAPIVersion":"{wanted}","objects":[{objects}]}}}}"#
+        );
+        let answer = self.endpoint.post(api, &Users::default(), review.into_bytes(), TIMEOUT, None).await;
+        let answer = answer.map_err(|error| Failure::Failed(error.to_string()))?;
+        let converted = read(&answer, speaks, &uid).map_err(Failure::Failed)?;
+        if converted.len() != sent.len() {
+            return Err(Failure::Returned(format!("{} objects, expected {}", converted.len(), sent.len())));
+        }
+        let settled = sent.iter().zip(converted).enumerate().map(|(at, (before, after))| {
+            let invalid = |why| Failure::Returned(format!("invalid converted object at index {at}: {why}"));
+            settle(before, after, &wanted).map_err(invalid)
+        });
+        settled.collect()
+    }
+}
+
+/// What came of asking, in upstream's words.
+enum Failure {
+    Failed(String),
+    Returned(String),
+}
+
+impl Failure {
+    fn of(self, object: &Value) -> ApiError {
+        let text = |field: &str| object[field].as_str().unwrap_or_default();
+        let what = format!("conversion webhook for {}, Kind={}", text("apiVersion"), text("kind"));
+        let message = match self {
+            Self::Failed(why) => format!("{what} failed: {why}"),
+            Self::Returned(what_else) => format!("{what} returned {what_else}"),
+        };
+        ApiError::new(500, "", message)
+    }
+}
+
+/// As many of the first objects as go into one review, encoded; at least one.
+fn together(objects: &[Value]) -> Vec<String> {
+    let mut size = 0;
+    let fits = |text: &String| {
+        let first = size == 0;
+        size += text.len();
+        first || size <= MAX_REVIEW
+    };
+    objects.iter().map(Value::to_string).take_while(fits).collect()
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Review {
+    api_version: String,
+    kind: String,
+    response: Option<Response>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Response {
+    uid: String,
+    converted_objects: Option<Vec<Value>>,
+    result: Status,
+}
+
+/// The objects of the answer to the request `uid`; the error is what is wrong with it.
+fn read(answer: &[u8], speaks: &str, uid: &str) -> Result<Vec<Value>, String> {
+    let review: Review = serde_json::from_slice(answer).map_err(|error| error.to_string())?;
+    if (&*review.api_version, &*review.kind) != (speaks, "ConversionReview") {
+        let Review { api_version, kind, .. } = review;
+        return Err(format!(
+            "expected webhook response of {speaks}, Kind=ConversionReview, got {api_version}, Kind={kind}"
+        ));
+    }
+    let response = review.response.ok_or("no response provided")?;
+    // The first version of the protocol did not ask for it.
+    if !speaks.ends_with("beta1") && response.uid != uid {
+        return Err(format!("expected response.uid={uid:?}, got {:?}", response.uid));
+    }
+    let status = response.result.status.unwrap_or_default();
+    if status != "Success" {
+        let said = response.result.message.filter(|message| !message.is_empty());
+        return Err(said.unwrap_or_else(|| format!("response.result.status was '{status}', not 'Success'")));
+    }
+    Ok(response.converted_objects.unwrap_or_default())
+}
+
+/// The converted object with the metadata that it had; it must still be the same one.
+fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, String> {
+    for (field, wanted) in [("apiVersion", wanted), ("kind", before["kind"].as_str().unwrap_or_default())] {
+        let found = after[field].as_str().unwrap_or_default();
+        if found != wanted {
+            return Err(format!("invalid {field} (expected {wanted}, received {found})"));
+        }
+    }
+    if !after["metadata"].is_object() {
+        return Err("missing metadata in converted object".to_owned());
+    }
+    for (what, of) in [("name", meta::name as fn(&Value) -> &str), ("namespace", meta::namespace), ("UID", meta::uid)] {
+        if of(before) != of(&after) {
+            return Err(format!("metadata must have the same {what}: {} != {}", of(before), of(&after)));
+        }
+    }
+    let mut metadata = before["metadata"].clone();
+    for field in ["labels", "annotations"] {
+        metadata[field] = match after["metadata"].get(field).filter(|given| !given.is_null()) {
+            Some(same) if *same == metadata[field] => continue,
+            Some(given) => check(field, given).map(|()| given.clone())?,
+            None => Value::Null,
+        };
+    }
+    metadata.as_object_mut().into_iter().for_each(|members| members.retain(|_, member| !member.is_null()));
+    after["metadata"] = metadata;
+    Ok(after)
+}
+
+/// Of labels or annotations that the webhook has changed; nobody validates them after it.
+fn check(field: &str, given: &Value) -> Result<(), String> {
+    let pairs =
+        serde::Deserialize::deserialize(given).map_err(|_| format!("metadata.{field} must map strings to strings"))?;
+    let validate = if field == "labels" { objectmeta::validate_labels } else { objectmeta::validate_annotations };
+    let errors = validate(&pairs, &api::Path::new("metadata").child(field));
+    if errors.is_empty() { Ok(()) } else { Err(errors.to_string()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn answers() {
+        let check = |speaks: &str, response: Value, expected: Result<usize, &str>| {
+            let answer = json!({"apiVersion": speaks, "kind": "ConversionReview", "response": response}).to_string();
+            let found = read(answer.as_bytes(), speaks, "u").map(|objects| objects.len());
+            assert_eq!(found, expected.map_err(str::to_owned), "{answer}");
+        };
+        let (v1, beta) = ("apiextensions.k8s.io/v1", "apiextensions.k8s.io/v1beta1");
+        let good = json!({"status": "Success"});
+        check(v1, json!({"uid": "u", "result": good, "convertedObjects": [{}, {}]}), Ok(2));
+        check(beta, json!({"result": good, "convertedObjects": [{}]}), Ok(1));
+        check(v1, json!({"uid": "v", "result": good}), Err(r#"expected response.uid="u", got "v""#));
+        check(v1, json!({"uid": "u", "result": {"status": "Failure", "message": "no"}}), Err("no"));
+        check(v1, json!({"uid": "u"}), Err("response.result.status was '', not 'Success'"));
+        check(v1, Value::Null, Err("no response provided"));
+        let other = read(br#"{"kind":"Pod","apiVersion":"v1"}"#, v1, "u");
+        let why = "expected webhook response of apiextensions.k8s.io/v1, Kind=ConversionReview, got v1, Kind=Pod";
+        assert_eq!(other, Err(why.to_owned()));
+    }
+
+    #[test]
+    fn what_a_webhook_may_change() {
+        let object = |version: &str, metadata: Value| json!({"apiVersion": version, "kind": "A", "metadata": metadata});
+        let before = object("g/v1", json!({"name": "a", "uid": "1", "resourceVersion": "7", "labels": {"x": "y"}}));
+        let check = |after: Value, expected: Result<Value, &str>| {
+            let settled = settle(&before, after, "g/v2").map(|object| object["metadata"].clone());
+            assert_eq!(settled, expected.map_err(str::to_owned));
+        };
+        let new = json!({"name": "a", "uid": "1", "generation": 3, "annotations": {"b": "c"}});
+        let left = json!({"name": "a", "uid": "1", "resourceVersion": "7", "annotations": {"b": "c"}});
+        check(object("g/v2", new), Ok(left));
+        check(object("g/v1", json!({})), Err("invalid apiVersion (expected g/v2, received g/v1)"));
+        check(object("g/v2", Value::Null), Err("missing metadata in converted object"));
+        check(object("g/v2", json!({"name": "b"})), Err("metadata must have the same name: a != b"));
+        let bad = json!({"name": "a", "uid": "1", "labels": {"a": 1}});
+        check(object("g/v2", bad), Err("metadata.labels must map strings to strings"));
+    }
+
+    #[test]
+    fn large_objects_go_apart() {
+        let objects = [600 << 10, 300 << 10, 300 << 10, 2 << 20, 1].map(|size| Value::from("x".repeat(size)));
+        assert_eq!([0, 2, 3, 4].map(|at| together(&objects[at..]).len()), [2, 1, 1, 1]);
+    }
+
+    #[test]
+    fn labels_that_a_webhook_gives_are_valid() {
+        let object = |key: &str| json!({"apiVersion": "a/v1", "kind": "A", "metadata": {"labels": {key: "b"}}});
+        assert!(settle(&object("a"), object("b"), "a/v1").is_ok());
+        assert!(
+            settle(&object("a"), object("a b"), "a/v1").is_err_and(|why| why.starts_with("metadata.labels: Invalid"))
+        );
+    }
+}

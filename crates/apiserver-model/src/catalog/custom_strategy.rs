@@ -1,0 +1,140 @@
+//! The strategy of custom resources: their schema, and which half a write may change.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use api::field::{self, Path};
+use api::jsonpath::JsonPath;
+use api::table::{Resource, ScalePaths, Sub};
+use api::{ErrorList, meta};
+use registry::{Context, Erased};
+use schema::Custom;
+use serde_json::{Error, Value};
+
+use crate::blocking::apart;
+
+pub struct CustomStrategy {
+    custom: Arc<Custom>,
+    has_status: bool,
+    scale: Option<ScalePaths>,
+    /// The definition is being deleted: nothing new may come.
+    closing: AtomicBool,
+}
+
+impl CustomStrategy {
+    pub fn new(row: &Resource, custom: Arc<Custom>) -> Self {
+        let scale = row.custom.as_ref().and_then(|of| of.scale.clone());
+        Self { custom, has_status: row.has(Sub::Status), scale, closing: AtomicBool::new(false) }
+    }
+
+    pub fn close(&self) {
+        self.closing.store(true, Ordering::Release);
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Acquire)
+    }
+
+    /// With the faults of what `scale` reads, as far as that has changed: a Scale has to hold it.
+    fn and_scale(&self, mut errors: ErrorList, new: &Value, old: &Value) -> ErrorList {
+        let Some(paths) = &self.scale else { return errors };
+        let mut check = |path: &JsonPath, fault: fn(&Value, &str) -> Option<String>| {
+            let Some(value) = path.first(new).filter(|value| !value.is_null() && Some(*value) != path.first(old))
+            else {
+                return;
+            };
+            let at = format!(".{}", path.fields().unwrap_or_default().join("."));
+            fault(value, &at)
+                .into_iter()
+                .for_each(|why| errors.push(field::Error::invalid(&Path::new(&at), value.clone(), &why)));
+        };
+        check(&paths.spec, replicas_fault);
+        check(&paths.status, replicas_fault);
+        paths
+            .selector
+            .iter()
+            .for_each(|path| check(path, |value, at| (!value.is_string()).then(|| mistyped(value, at, "string"))));
+        errors
+    }
+}
+
+fn replicas_fault(value: &Value, path: &str) -> Option<String> {
+    match value.as_i64() {
+        None => Some(mistyped(value, path, "int64")),
+        Some(..0) => Some("should be a non-negative integer".to_owned()),
+        Some(count) => i32::try_from(count).is_err().then(|| format!("should be less than or equal to {}", i32::MAX)),
+    }
+}
+
+fn mistyped(value: &Value, path: &str, wanted: &str) -> String {
+    format!("{path} accessor error: {value} is not of the type {wanted}")
+}
+
+impl Erased for CustomStrategy {
+    fn default(&self, object: &mut Value) -> Result<(), Error> {
+        registry::check_size(object)?;
+        self.custom.default(object).map_err(serde::de::Error::custom)
+    }
+
+    fn prepare_create(&self, object: &mut Value, _ctx: &Context) -> Result<(), Error> {
+        if self.has_status {
+            meta::copy(object, &Value::Null, "status");
+            // A status may have a default, such as a Gateway's Pending conditions.
+            self.default(object)?;
+        }
+        Ok(())
+    }
+
+    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), Error> {
+        if ctx.status {
+            let mut changed = old.clone();
+            meta::copy(&mut changed, new, "status");
+            if let Some(metadata) = changed.get_mut("metadata") {
+                meta::copy(metadata, &new["metadata"], "managedFields");
+            }
+            *new = changed;
+        } else if self.has_status {
+            meta::copy(new, old, "status");
+        }
+        Ok(())
+    }
+
+    fn validate_create(&self, object: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
+        let mut object = Cow::Borrowed(object);
+        if self.has_status && object.get("status").is_some() {
+            meta::copy(object.to_mut(), &Value::Null, "status");
+        }
+        Ok(self.and_scale(apart(|| self.custom.validate(&object, None)), &object, &Value::Null))
+    }
+
+    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
+        let validate =
+            || if ctx.status { self.custom.validate_status(new, old) } else { self.custom.validate(new, Some(old)) };
+        Ok(self.and_scale(apart(validate), new, old))
+    }
+
+    fn warnings(&self, _object: &Value) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
+    }
+
+    fn has_generation(&self) -> bool {
+        true
+    }
+
+    fn allow_create_on_update(&self) -> bool {
+        false
+    }
+
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
+    fn orphans_by_default(&self) -> bool {
+        false
+    }
+
+    fn grace_period_seconds(&self, _object: &Value) -> Result<Option<i64>, Error> {
+        Ok(None)
+    }
+}

@@ -1,0 +1,366 @@
+//! The kinds this server serves: a row of the resource table, its strategy and where its objects are kept.
+
+pub mod converter;
+pub mod custom_strategy;
+pub mod default_strategy;
+pub mod documents;
+pub mod reset_fields;
+
+use std::collections::HashMap;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock, Weak};
+
+use api::conversion::Conversion;
+use api::meta;
+use api::table::{Resource, Table, Verbs};
+use bytes::Bytes;
+use registry::Erased;
+use schema::{Custom, Node, Schemas};
+use serde_json::Value;
+
+use self::converter::Converter;
+use self::custom_strategy::CustomStrategy;
+use self::default_strategy::DefaultStrategy;
+use self::documents::Documents;
+use self::reset_fields::ResetFields;
+use crate::form::Form;
+use crate::object;
+
+pub struct Kind {
+    pub row: Arc<Resource>,
+    pub strategy: Strategy,
+    /// Relative to the store's prefix, as upstream lays it out: `pods`, `services/specs`, `minions`.
+    pub storage_path: String,
+    pub resets: ResetFields,
+    /// The model of its protobuf message, if it has one.
+    pub message: Option<Node>,
+    /// The kind that its objects are kept as, and how they follow from that.
+    pub kept: Option<(Arc<Kind>, VersionConversion)>,
+    pub custom: Option<Arc<Custom>>,
+    /// Who is asked for its objects in another version than they are in; all versions of a kind have the same.
+    pub converter: Option<Arc<Converter>>,
+    /// All versions of it, when there are several.
+    siblings: OnceLock<Vec<Weak<Kind>>>,
+}
+
+/// The rules of a kind.
+pub enum Strategy {
+    Builtin(&'static dyn Erased),
+    Custom(CustomStrategy),
+}
+
+impl Deref for Strategy {
+    type Target = dyn Erased;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Builtin(rules) => *rules,
+            Self::Custom(rules) => rules,
+        }
+    }
+}
+
+impl Kind {
+    /// Makes the versions of one kind known to each other, unless they are.
+    pub fn introduce(versions: &[Arc<Kind>]) {
+        let all: Vec<Weak<Kind>> = versions.iter().map(Arc::downgrade).collect();
+        versions.iter().for_each(|kind| drop(kind.siblings.set(all.clone())));
+    }
+
+    /// One of its versions, when it has several.
+    pub fn sibling(&self, api_version: &str) -> Option<Arc<Kind>> {
+        self.siblings.get()?.iter().filter_map(Weak::upgrade).find(|kind| kind.row.api_version() == api_version)
+    }
+}
+
+/// How an object becomes one of another version, and back.
+pub enum VersionConversion {
+    Builtin(Conversion),
+    /// Nothing but the name of the version differs.
+    Renamed,
+    /// The converter does it, before anybody else sees the object.
+    Asked,
+}
+
+impl Kind {
+    fn converted(row: &Arc<Resource>, kept: &Arc<Kind>, conversion: Conversion) -> Self {
+        let kept = (kept.clone(), VersionConversion::Builtin(conversion));
+        Self { storage_path: kept.0.storage_path.clone(), kept: Some(kept), ..Self::new(row) }
+    }
+
+    fn new(row: &Arc<Resource>) -> Self {
+        let strategy = registry::strategy_for(&row.group, &row.version, &row.kind).unwrap_or(&DefaultStrategy);
+        let strategy = Strategy::Builtin(strategy);
+        let storage_path = storage_path(&row.group, &row.plural);
+        let schemas = Schemas::builtin();
+        let node = schemas.kind(&row.group, &row.version, &row.kind);
+        let message = node.filter(|node| protobuf::has_form(node)).cloned();
+        Self {
+            row: row.clone(),
+            strategy,
+            storage_path,
+            resets: ResetFields::of(row),
+            message,
+            kept: None,
+            custom: None,
+            converter: None,
+            siblings: OnceLock::new(),
+        }
+    }
+
+    /// One version of a custom resource; `kept` is the one in which its objects are stored, if that is another.
+    pub fn custom(
+        row: Resource,
+        custom: Arc<Custom>,
+        kept: Option<Arc<Kind>>,
+        converter: Option<Arc<Converter>>,
+    ) -> Self {
+        let turn = || if converter.is_some() { VersionConversion::Asked } else { VersionConversion::Renamed };
+        Self {
+            storage_path: storage_path_of_custom(&row.group, &row.plural),
+            resets: ResetFields::of(&row),
+            strategy: Strategy::Custom(CustomStrategy::new(&row, custom.clone())),
+            row: Arc::new(row),
+            message: None,
+            kept: kept.map(|kept| (kept, turn())),
+            custom: Some(custom),
+            converter,
+            siblings: OnceLock::new(),
+        }
+    }
+
+    /// What its bodies are read as.
+    pub fn form(&self) -> Form<'_> {
+        match &self.custom {
+            Some(custom) => Form::custom(&self.row, custom),
+            None => Form::builtin(&self.row),
+        }
+    }
+
+    /// An object of the store, if it has to change before it is served: its definition may be newer. What only a converter
+    /// can bring up to date stays as it is.
+    pub fn refreshed(&self, stored: &Value) -> Option<Value> {
+        let custom = self.custom.as_ref()?;
+        let same_version = stored["apiVersion"] == *self.row.api_version();
+        if !same_version && self.converter.is_some() {
+            return None;
+        }
+        let own = stored["apiVersion"].as_str().filter(|_| !same_version);
+        let own = own.and_then(|own| self.sibling(own)?.custom.clone());
+        let mut object = own.as_ref().unwrap_or(custom).refreshed(stored);
+        if own.is_some() {
+            custom.prune(&mut object);
+        }
+        meta::set_type(&mut object, &self.row);
+        (object != *stored).then_some(object)
+    }
+
+    /// The key of an object relative to the storage path.
+    pub fn key(&self, namespace: &str, name: &str) -> String {
+        if self.row.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }
+    }
+
+    /// Whether the server stands still while one of its objects cannot be read: the kinds that rule the whole cluster, which only
+    /// administrators write.
+    pub fn is_vital(&self) -> bool {
+        let is_of_nodes =
+            matches!(&*self.row.plural, "nodes" | "csinodes" | "resourceslices" | "certificatesigningrequests");
+        self.custom.is_none() && !self.row.namespaced() && !is_of_nodes
+    }
+
+    pub fn unreadable(&self, key: &str) -> api::ApiError {
+        let resource = self.row.group_resource();
+        api::ApiError::internal(format!(
+            "{resource} {key:?} is stored and cannot be read; see the API server log for the cause"
+        ))
+    }
+
+    /// Its definition is being deleted.
+    pub fn is_closing(&self) -> bool {
+        matches!(&self.strategy, Strategy::Custom(rules) if rules.is_closing())
+    }
+
+    /// The kind that the objects are kept as.
+    pub fn kept_as(&self) -> &Kind {
+        self.kept.as_ref().map_or(self, |(kept, _)| kept)
+    }
+
+    /// The other version whose rules a write goes by. A custom resource goes by those of the version that it is written in.
+    pub fn ruled_by(&self) -> Option<&Kind> {
+        self.kept.as_ref().filter(|_| self.custom.is_none()).map(|(kept, _)| &**kept)
+    }
+
+    /// Whether its objects are kept in another version, and turned here.
+    pub fn turns(&self) -> bool {
+        self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, VersionConversion::Asked))
+    }
+
+    /// An object as it is kept, in the version of this kind.
+    pub fn served(&self, kept: Value) -> Value {
+        match &self.kept {
+            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_kept)(kept),
+            Some((_, VersionConversion::Renamed)) => {
+                let mut object = kept;
+                if let Some(custom) = &self.custom {
+                    custom.prune(&mut object);
+                }
+                meta::set_type(&mut object, &self.row);
+                object
+            }
+            Some((_, VersionConversion::Asked)) | None => kept,
+        }
+    }
+
+    /// The other way round.
+    pub fn to_kept(&self, served: Value) -> Value {
+        match &self.kept {
+            Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_kept)(served),
+            Some((kept, VersionConversion::Renamed)) => {
+                let mut object = served;
+                meta::set_type(&mut object, &kept.row);
+                object
+            }
+            Some((_, VersionConversion::Asked)) | None => served,
+        }
+    }
+
+    /// The same for bytes.
+    pub fn served_bytes(&self, kept: &Bytes) -> Bytes {
+        if !self.turns() {
+            return kept.clone();
+        }
+        let value: Value = serde_json::from_slice(kept).unwrap_or_default();
+        object::served(&self.served(value))
+    }
+
+    pub fn is(&self, group: &str, plural: &str) -> bool {
+        self.row.group == group && self.row.plural == plural
+    }
+}
+
+/// Upstream's layout has grown over time; whoever reads our store with its tools finds things where they are there.
+fn storage_path(group: &str, plural: &str) -> String {
+    match (group, plural) {
+        ("", "nodes") => "minions".to_owned(),
+        ("", "services") => "services/specs".to_owned(),
+        ("", "endpoints") => "services/endpoints".to_owned(),
+        ("", "replicationcontrollers") => "controllers".to_owned(),
+        ("networking.k8s.io", "ingresses") => "ingress".to_owned(),
+        ("apiextensions.k8s.io" | "apiregistration.k8s.io", _) => format!("{group}/{plural}"),
+        _ => plural.to_owned(),
+    }
+}
+
+/// Custom resources lie in the folder of their group.
+fn storage_path_of_custom(group: &str, plural: &str) -> String {
+    format!("{group}/{plural}")
+}
+
+/// All kinds of one moment; one that comes or goes makes a new catalog.
+pub struct Catalog {
+    pub table: Table,
+    pub documents: Documents,
+    by_plural: HashMap<String, Vec<Arc<Kind>>>,
+    /// The versions of what has several, by where it is kept.
+    versions: HashMap<String, Vec<Arc<Kind>>>,
+}
+
+impl Catalog {
+    /// Returns the catalog of the kinds that are served by default.
+    pub fn builtin() -> Self {
+        Self::new(Table::builtin())
+    }
+
+    /// Of kinds that are built in.
+    pub fn new(table: Table) -> Self {
+        let (converted, own): (Vec<_>, Vec<_>) = table.rows().iter().partition(|row| row.conversion.is_some());
+        let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row))).collect();
+        for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {
+            let (group, version, plural) = conversion.kept;
+            let kept = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
+            kinds.push(Arc::new(Kind::converted(row, kept.expect("it is in the table"), conversion)));
+        }
+        Self {
+            table,
+            documents: Documents::default(),
+            by_plural: by_plural(&kinds),
+            versions: versions(kinds.into_iter()),
+        }
+    }
+
+    /// The same with these custom resources.
+    pub fn with<'a>(&self, customs: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
+        let rows = self.table.rows().iter().chain(customs.iter().map(|kind| &kind.row));
+        let kinds: Vec<_> = self.by_plural.values().flatten().chain(customs).cloned().collect();
+        let by_plural = by_plural(&kinds);
+        let table = Table::from_shared(rows.cloned().collect());
+        let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()));
+        Self { table, documents: self.documents.successor(), by_plural, versions }
+    }
+
+    /// Every version of a kind, served or not, when there are several.
+    pub fn versions(&self, kind: &Kind) -> &[Arc<Kind>] {
+        self.versions.get(&kind.storage_path).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Kind>> {
+        self.by_plural.get(plural)?.iter().find(|kind| kind.row.group == group && kind.row.version == version)
+    }
+
+    /// Every kind that is kept in the store.
+    pub fn stored(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
+        self.by_plural.values().flatten().filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none()).cloned()
+    }
+
+    pub fn has_group_version(&self, group: &str, version: &str) -> bool {
+        self.table.group_versions().contains(&(group, version))
+    }
+}
+
+fn by_plural(kinds: &[Arc<Kind>]) -> HashMap<String, Vec<Arc<Kind>>> {
+    let mut found: HashMap<String, Vec<Arc<Kind>>> = HashMap::new();
+    kinds.iter().for_each(|kind| found.entry(kind.row.plural.to_string()).or_default().push(kind.clone()));
+    found
+}
+
+fn versions(kinds: impl Iterator<Item = Arc<Kind>>) -> HashMap<String, Vec<Arc<Kind>>> {
+    let mut found: HashMap<String, Vec<Arc<Kind>>> = HashMap::new();
+    for kind in kinds {
+        found.entry(kind.storage_path.clone()).or_default().push(kind);
+    }
+    found.retain(|_, versions| versions.len() > 1);
+    for versions in found.values_mut() {
+        versions.sort_by(|a, b| (&a.row.group, &a.row.version).cmp(&(&b.row.group, &b.row.version)));
+        Kind::introduce(versions);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_where_upstream_keeps_them() {
+        let catalog = Catalog::builtin();
+        let check = |group: &str, version: &str, plural: &str, expected: &str| {
+            let kind = catalog.find(group, version, plural).expect("a built-in kind");
+            assert_eq!(format!("{}/{}", kind.storage_path, kind.key("ns", "x")), expected);
+        };
+        check("", "v1", "pods", "pods/ns/x");
+        check("", "v1", "nodes", "minions/x");
+        check("", "v1", "services", "services/specs/ns/x");
+        check("apps", "v1", "deployments", "deployments/ns/x");
+        check("coordination.k8s.io", "v1", "leases", "leases/ns/x");
+    }
+
+    #[test]
+    fn no_two_kinds_share_a_place() {
+        let catalog = Catalog::builtin();
+        let mut paths: Vec<_> = catalog.stored().map(|k| k.storage_path.clone()).collect();
+        let all = paths.len();
+        paths.sort();
+        paths.dedup();
+        assert_eq!(paths.len(), all);
+    }
+}

@@ -1,0 +1,113 @@
+//! What is made of a configuration file, and made anew when the file changes. A file that cannot be used is refused, and
+//! what there was stays.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use arc_swap::ArcSwap;
+use daemon::watch_file::Watch;
+
+use crate::metrics::{Reloads, sha256};
+
+/// The versions of `apiserver.config.k8s.io` that say the same.
+pub const VERSIONS: &[&str] = &["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1"];
+
+const RETRY: Duration = Duration::from_secs(5);
+
+pub trait Configuration: Send + Sync + 'static {
+    /// As in the names of its metrics.
+    const SUBJECT: &str;
+
+    /// Whether what it relies on is there. Until then it does not replace another.
+    fn works(&self) -> impl Future<Output = Result<(), String>> + Send {
+        async { Ok(()) }
+    }
+}
+
+pub struct Reloadable<T>(Arc<ArcSwap<T>>);
+
+impl<T: Configuration> Reloadable<T> {
+    pub fn fixed(value: T) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(value)))
+    }
+
+    /// Needs a runtime.
+    pub fn file(
+        path: &Path,
+        metrics: &daemon::metrics::Metrics,
+        make: impl Fn(&Path) -> anyhow::Result<T> + Send + 'static,
+    ) -> anyhow::Result<Self> {
+        let watch = Watch::new([path]).with_context(|| format!("cannot watch {}", path.display()))?;
+        let (seen, reloads) = (digest(path), metrics.register(|all| Reloads::register(all, T::SUBJECT)));
+        let this = Self::fixed(make(path).with_context(|| path.display().to_string())?);
+        reloads.uses(&seen);
+        let follower = Reloader { path: path.to_owned(), seen, reloads, current: Arc::downgrade(&this.0) };
+        tokio::spawn(follower.run(watch, make));
+        Ok(this)
+    }
+
+    pub fn get(&self) -> Arc<T> {
+        self.0.load_full()
+    }
+}
+
+struct Reloader<T> {
+    path: PathBuf,
+    /// The digest of what was last read, good or not.
+    seen: String,
+    reloads: Reloads,
+    current: Weak<ArcSwap<T>>,
+}
+
+impl<T: Configuration> Reloader<T> {
+    async fn run(mut self, mut watch: Watch, make: impl Fn(&Path) -> anyhow::Result<T>) {
+        // Well written, and not working yet.
+        let mut waiting = None;
+        loop {
+            tokio::select! {
+                changed = watch.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(RETRY), if waiting.is_some() => {}
+            }
+            let (Some(current), now) = (self.current.upgrade(), digest(&self.path)) else { return };
+            let is_new = std::mem::replace(&mut self.seen, now.clone()) != now;
+            if is_new {
+                waiting = make(&self.path).inspect_err(|error| self.refused(&format!("{error:#}"))).ok();
+            }
+            let Some(next) = waiting.take() else { continue };
+            match next.works().await {
+                // It has been withdrawn meanwhile.
+                Ok(()) if digest(&self.path) != now => waiting = Some(next),
+                Ok(()) => {
+                    current.store(Arc::new(next));
+                    self.reloads.succeeded(&now);
+                    tracing::info!(file = %self.path.display(), "reloaded configuration file");
+                }
+                Err(error) => {
+                    is_new.then(|| self.refused(&error));
+                    waiting = Some(next);
+                }
+            }
+        }
+    }
+
+    fn refused(&self, error: &str) {
+        self.reloads.failed();
+        tracing::error!(
+            file = %self.path.display(),
+            error,
+            "failed to reload configuration file; keeping the previous configuration"
+        );
+    }
+}
+
+fn digest(path: &Path) -> String {
+    sha256(&std::fs::read(path).unwrap_or_default())
+}
+
+/// Reads a file. The error names its path.
+pub fn read(file: impl AsRef<Path>) -> anyhow::Result<Vec<u8>> {
+    let file = file.as_ref();
+    std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
+}

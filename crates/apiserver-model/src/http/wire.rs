@@ -1,0 +1,67 @@
+//! Protobuf encoding of single objects in responses.
+
+use schema::{Gvk, Node, Schemas, Shape};
+use serde_json::Value;
+
+const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+
+/// The field number of `metadata` in a list message.
+pub const METADATA: u32 = 1;
+
+/// An object in its envelope; `None` for a kind that has no message.
+pub fn object(value: &Value) -> Option<Vec<u8>> {
+    let text = |field: &str| value.get(field).and_then(Value::as_str);
+    let (version, kind) = (text("apiVersion")?, text("kind")?);
+    Some(protobuf::wrap(version, kind, &message(value, version, kind)?))
+}
+
+fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
+    if kind == "PartialObjectMetadata" {
+        return Some(protobuf::field(METADATA, &encoded(&value["metadata"], &named(OBJECT_META)?)?));
+    }
+    let schemas = Schemas::builtin();
+    let node = schemas.get(&Gvk::from_type(version, kind)).filter(|node| protobuf::has_form(node))?;
+    encoded(value, node)
+}
+
+/// Encodes a value as the message that `node` describes, without an envelope.
+pub fn encoded(value: &Value, node: &Node) -> Option<Vec<u8>> {
+    protobuf::encode(value.to_string().as_bytes(), node).ok()
+}
+
+/// Looks up the schema of a type that is not a kind, by its OpenAPI definition name.
+pub fn named(definition: &str) -> Option<Node> {
+    let definition = Schemas::builtin().definition(definition)?.clone();
+    Some(Node { shape: Shape::Ref(definition), description: None })
+}
+
+/// The message of a `PartialObjectMetadata`.
+pub fn partial(metadata: &[u8]) -> Vec<u8> {
+    let node = named(OBJECT_META).expect("it is built in");
+    protobuf::field(METADATA, &protobuf::encode(metadata, &node).expect("it is a JSON object"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn raw(bytes: &[u8], kind: &str) -> Vec<u8> {
+        let unknown = protobuf::envelope(bytes).expect("an envelope");
+        assert_eq!(unknown.kind, kind);
+        unknown.raw.to_vec()
+    }
+
+    #[test]
+    fn metadata_alone_and_kinds_without_a_message() {
+        let partial =
+            json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": {"name": "a"}});
+        assert_eq!(raw(&object(&partial).expect("bytes"), "PartialObjectMetadata"), b"\x0a\x03\x0a\x01a");
+        let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "code": 404});
+        assert!(object(&status).is_some());
+        assert_eq!(object(&json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": []})), None);
+        assert_eq!(object(&json!({})), None);
+        assert_eq!(object(&json!({"kind": "BoatList", "apiVersion": "x.io/v1", "metadata": {}, "items": []})), None);
+    }
+}

@@ -1,0 +1,110 @@
+//! YAML in requests and answers.
+
+use serde_json::Value;
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+use serde_saphyr::{DuplicateKeyPolicy, Error};
+
+use super::body::MAX_BODY;
+
+/// What a text says, and what is to be said of a key that it has twice; of those the last one counts.
+pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
+    let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
+    daemon::indentation::check(text)?;
+    let text = &with_texts_quoted(text);
+    let words = |error: Error| daemon::config::yaml_fault(&error);
+    let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
+        Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => {
+            (parse(text, DuplicateKeyPolicy::LastWins).map_err(words)?, Some(words(error)))
+        }
+        parsed => (parsed.map_err(words)?, None),
+    };
+    api::meta::whole_numbers(&mut value);
+    Ok((value, repeated))
+}
+
+/// What is said of a repeated key, without the heading that it has in a refusal.
+pub fn warning(repeated: &str) -> &str {
+    repeated.trim_start_matches("yaml: unmarshal errors:").trim_start()
+}
+
+/// Upstream reads no further. YAML allows a line that begins with the marker nowhere else.
+fn first_document(text: &str) -> &str {
+    let (mut length, mut begun) = (0, false);
+    for line in text.split_inclusive('\n') {
+        if begun
+            && line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(|c| c.is_ascii_whitespace()))
+        {
+            break;
+        }
+        begun |= !matches!(line.trim_start_matches('\u{feff}').trim_start().chars().next(), None | Some('#' | '%'));
+        length += line.len();
+    }
+    &text[..length]
+}
+
+/// Quotes the plain words that are texts to Go and something else to our parser. Faults are left for that one to tell.
+fn with_texts_quoted(yaml: &str) -> String {
+    let (mut out, mut copied) = (String::with_capacity(yaml.len()), 0);
+    for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
+        if let (Event::Scalar(word, ScalarStyle::Plain, _, None), Some(at)) = (event, span.byte_range())
+            && is_text(&word)
+            && let Some(before) = yaml.get(copied..at.start)
+        {
+            out.extend([before, "'", &word, "'"]);
+            copied = at.end;
+        }
+    }
+    out + &yaml[copied..]
+}
+
+/// A number that is too large, such as the commit `123e456`, or a keyword in mixed case.
+fn is_text(word: &str) -> bool {
+    let is_keyword =
+        ["null", "true", "false", "yes", "no", "on", "off"].iter().any(|known| word.eq_ignore_ascii_case(known));
+    let is_mixed = || word.contains(char::is_lowercase) && word[1..].contains(char::is_uppercase);
+    is_keyword && is_mixed() || word.parse().is_ok_and(f64::is_infinite)
+}
+
+/// Aliases are bounded by what they come to, not by how many there are of one anchor.
+fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
+    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_total_scalar_bytes: 2 * MAX_BODY };
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: repeated, budget: bounds };
+    serde_saphyr::from_str_with_options(text, options)
+}
+
+/// Texts of several lines are quoted: Go reads no block that begins with a tab.
+pub fn write(value: &Value) -> Vec<u8> {
+    let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    serde_saphyr::to_string_with_options(value, options).expect("all JSON is YAML").into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_last_of_two_keys_counts() {
+        let (value, repeated) = read(b"a: 1\na: 2.0\n").expect("YAML");
+        assert_eq!(value, json!({"a": 2}));
+        assert!(repeated.is_some_and(|words| words.ends_with("line 2: key \"a\" already set in map")));
+    }
+
+    #[test]
+    fn aliases_are_bounded_by_what_they_come_to() {
+        let aliased = |bytes: usize| read(format!("- &a {}\n{}", "x".repeat(bytes), "- *a\n".repeat(150)).as_bytes());
+        assert!(aliased(1).is_ok() && aliased(100_000).is_err());
+    }
+
+    #[test]
+    fn lines_are_quoted() {
+        assert_eq!(write(&json!({"a": "\ta\nb"})), b"a: \"\\ta\\nb\"\n");
+    }
+
+    #[test]
+    fn words_are_what_they_are_to_go() {
+        let (value, _) = read("\u{feff}[é, &a 123e456, *a, oN, On, ON, nULL, 1e2]".as_bytes()).expect("YAML");
+        assert_eq!(value, json!(["é", "123e456", "123e456", "oN", true, true, "nULL", 100]));
+    }
+}

@@ -1,0 +1,84 @@
+//! Which configuration files are in force, and which keys are used: what a rotation of keys waits for.
+
+use prometheus_client::registry::Registry;
+use sha2::{Digest as _, Sha256};
+
+use super::{Counters, Gauges, plain};
+use crate::identity;
+
+/// As labels have it.
+pub fn sha256(bytes: &[u8]) -> String {
+    format!("sha256:{}", data_encoding::HEXLOWER.encode(&Sha256::digest(bytes)))
+}
+
+pub struct Reloads {
+    server: String,
+    count: Counters<2>,
+    last: Gauges<2>,
+    in_force: Gauges<2>,
+}
+
+impl Reloads {
+    pub fn register(r: &mut Registry, subject: &str) -> Self {
+        let name = |end| format!("apiserver_{subject}_config_controller_{end}");
+        let [by_status, by_hash] = ["status", "hash"].map(|other| ["apiserver_id_hash", other]);
+        Self {
+            server: sha256(identity::own_name().as_bytes()),
+            count: plain(
+                r,
+                &name("automatic_reloads"),
+                "Number of automatic reloads of the configuration file",
+                by_status,
+            ),
+            last: plain(
+                r,
+                &name("automatic_reload_last_timestamp_seconds"),
+                "Unix time of the last automatic reload of the configuration file",
+                by_status,
+            ),
+            in_force: plain(r, &name("last_config_info"), "Hash of the configuration file in use", by_hash),
+        }
+    }
+
+    pub fn uses(&self, digest: &str) {
+        self.in_force.family.clear();
+        self.in_force.of([self.server.clone().into(), digest.to_owned().into()]).set(1);
+    }
+
+    pub fn succeeded(&self, digest: &str) {
+        self.uses(digest);
+        self.note("success");
+    }
+
+    pub fn failed(&self) {
+        self.note("failure");
+    }
+
+    fn note(&self, status: &'static str) {
+        let values = || [self.server.clone().into(), status.into()];
+        self.last.of(values()).set(jiff::Timestamp::now().as_second());
+        self.count.of(values()).inc();
+    }
+}
+
+pub struct Transformations(Counters<4>);
+
+impl Transformations {
+    pub fn register(r: &mut Registry) -> Self {
+        let names = ["resource", "status", "transformation_type", "transformer_prefix"];
+        Self(plain(
+            r,
+            "apiserver_storage_transformation_operations",
+            "Number of encryptions and decryptions of stored values",
+            names,
+        ))
+    }
+
+    /// `way` is `to_storage` or `from_storage`; without a prefix nothing is encrypted.
+    pub fn note(&self, (group, plural): (&str, &str), way: &'static str, prefix: &str, is_done: bool) {
+        let resource = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };
+        let status = if is_done { "OK" } else { "unknown-non-grpc" };
+        let prefix = if prefix.is_empty() { "identity" } else { prefix };
+        self.0.of([resource.into(), status.into(), way.into(), prefix.to_owned().into()]).inc();
+    }
+}

@@ -1,0 +1,137 @@
+//! Conversion between an object and its `autoscaling/v1` Scale.
+
+use api::field::{Error, Path};
+use api::selector::Selector;
+use api::table::Resource;
+use api::{ApiError, meta};
+use schema::apply::{Element, Entry};
+use serde_json::{Map, Value, json};
+
+use crate::catalog::Kind;
+use crate::object;
+
+/// What a scale asks for, done to the object.
+pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiError> {
+    let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
+    let mut errors = api::objectmeta::validate_labels(&meta::labels(scale), &Path::new("metadata.labels"));
+    if replicas < 0 {
+        errors.push(Error::invalid(&Path::new("spec.replicas"), replicas, "must be greater than or equal to 0"));
+    }
+    if !errors.is_empty() {
+        return Err(ApiError::invalid("autoscaling", "Scale", meta::name(old), &errors));
+    }
+    let mut new = old.clone();
+    set_replicas(row, &mut new, replicas);
+    // A scale without a resourceVersion is unconditional.
+    if object::names_version(scale) {
+        meta::set_text(&mut new, "resourceVersion", meta::resource_version(scale));
+    }
+    if !meta::uid(scale).is_empty() {
+        meta::set_text(&mut new, "uid", meta::uid(scale));
+    }
+    Ok(new)
+}
+
+/// The object as ownership sees it, if it has been scaled to zero. A Scale leaves that number out, so nobody owns it then, and
+/// whoever applies the next one has no conflict.
+pub fn without_zero(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
+    let mut seen = (read(row, old).0 != 0 && read(row, new).0 == 0).then(|| new.clone())?;
+    let fields = replicas_path(row);
+    let (last, above) = fields.split_last()?;
+    above.iter().try_fold(&mut seen, |at, field| at.get_mut(field))?.as_object_mut()?.remove(*last);
+    Some(seen)
+}
+
+/// Whether that manager has the number of replicas, wherever its version has that.
+pub fn is_owned_by(kind: &Kind, owner: &Entry) -> bool {
+    let sibling = kind.sibling(&owner.api_version);
+    let path = replicas_path(sibling.as_ref().map_or(&kind.row, |sibling| &sibling.row));
+    owner.fields.has(&path.into_iter().map(Element::field).collect::<Vec<_>>())
+}
+
+fn replicas_path(row: &Resource) -> Vec<&str> {
+    let own = row.custom.as_ref().and_then(|custom| custom.scale.as_ref()).and_then(|paths| paths.spec.fields());
+    own.unwrap_or_else(|| vec!["spec", "replicas"])
+}
+
+/// Sets the desired number of replicas in an object.
+pub fn set_replicas(row: &Resource, object: &mut Value, replicas: i64) {
+    let mut at = object;
+    for field in replicas_path(row) {
+        if !at.is_object() {
+            *at = json!({});
+        }
+        at = &mut at[field];
+    }
+    *at = replicas.into();
+}
+
+/// Returns an object's desired replicas, current replicas and label selector.
+pub fn read(row: &Resource, object: &Value) -> (i64, i64, String) {
+    let number = |value: Option<&Value>| value.and_then(Value::as_i64).unwrap_or(0);
+    match row.custom.as_ref().and_then(|custom| custom.scale.as_ref()) {
+        Some(paths) => {
+            let selector = paths.selector.as_ref().and_then(|path| path.first(object)).and_then(Value::as_str);
+            let (spec, status) = (paths.spec.first(object), paths.status.first(object));
+            (number(spec), number(status), selector.unwrap_or_default().to_owned())
+        }
+        None => {
+            let (spec, status) = (object.pointer("/spec/replicas"), object.pointer("/status/replicas"));
+            (number(spec), number(status), selector(&object["spec"]["selector"]))
+        }
+    }
+}
+
+pub fn to_scale(row: &Resource, object: &Value) -> Value {
+    let mut metadata = Map::new();
+    for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
+        if let Some(value) = object["metadata"].get(field) {
+            metadata.insert(field.to_owned(), value.clone());
+        }
+    }
+    let (replicas, current, selector) = read(row, object);
+    let mut spec = json!({});
+    if replicas != 0 {
+        spec["replicas"] = replicas.into();
+    }
+    let mut status = json!({"replicas": current});
+    if !selector.is_empty() {
+        status["selector"] = selector.into();
+    }
+    json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status})
+}
+
+/// A label selector, or the plain map of a ReplicationController, as text.
+fn selector(value: &Value) -> String {
+    if value["matchLabels"].is_object() || value["matchExpressions"].is_array() {
+        return Selector::from_value(value).map(|s| s.to_string()).unwrap_or_default();
+    }
+    let pairs = value.as_object().into_iter().flatten();
+    let pairs: Vec<String> = pairs.map(|(k, v)| format!("{k}={}", v.as_str().unwrap_or_default())).collect();
+    pairs.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog;
+
+    #[test]
+    fn a_scale_and_back() {
+        let object = json!({
+            "metadata": {"name": "a", "namespace": "b", "uid": "u", "resourceVersion": "7", "labels": {"x": "y"}},
+            "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}}, "status": {"replicas": 2},
+        });
+        let catalog = catalog::Catalog::builtin();
+        let row = &catalog.find("apps", "v1", "deployments").expect("built in").row;
+        let scale = to_scale(row, &object);
+        assert_eq!(scale["status"], json!({"replicas": 2, "selector": "app=web"}));
+        assert!(scale["metadata"].get("labels").is_none());
+        assert_eq!(selector(&json!({"matchLabels": "x"})), "matchLabels=x");
+        let mut wanted = scale.clone();
+        wanted["spec"]["replicas"] = 5.into();
+        assert_eq!(apply(row, &object, &wanted).expect("valid")["spec"]["replicas"], 5);
+        wanted["spec"]["replicas"] = (-1).into();
+        assert_eq!(apply(row, &object, &wanted).expect_err("refused").code(), 422);
+    }
+}

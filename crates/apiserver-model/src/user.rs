@@ -1,0 +1,81 @@
+//! The identity of a client, and the well-known users and groups.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+pub const ANONYMOUS: &str = "system:anonymous";
+pub const AUTHENTICATED: &str = "system:authenticated";
+pub const UNAUTHENTICATED: &str = "system:unauthenticated";
+/// May do everything, whatever the bindings say.
+pub const MASTERS: &str = "system:masters";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct User {
+    pub name: String,
+    pub uid: String,
+    pub groups: Vec<String>,
+    pub extra: BTreeMap<String, Vec<String>>,
+}
+
+impl User {
+    pub fn anonymous() -> Self {
+        Self { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()], ..Self::default() }
+    }
+
+    /// The server's own identity, for what it does on its own account.
+    pub fn loopback() -> Self {
+        let groups = vec![AUTHENTICATED.to_owned(), MASTERS.to_owned()];
+        Self { name: "system:apiserver".to_owned(), groups, ..Self::default() }
+    }
+
+    pub fn service_account(namespace: &str, name: &str) -> Self {
+        let mut groups = service_account_groups(namespace);
+        groups.push(AUTHENTICATED.to_owned());
+        Self { name: format!("system:serviceaccount:{namespace}:{name}"), groups, ..Self::default() }
+    }
+
+    /// Adds the `system:authenticated` group, unless the user is anonymous or marked unauthenticated, as a
+    /// front proxy may do.
+    pub fn authenticated(mut self) -> Self {
+        if !self.in_group(AUTHENTICATED) && !self.in_group(UNAUTHENTICATED) && !self.is_anonymous() {
+            self.groups.push(AUTHENTICATED.to_owned());
+        }
+        self
+    }
+
+    pub fn in_group(&self, group: &str) -> bool {
+        self.groups.iter().any(|g| g == group)
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        self.name == ANONYMOUS
+    }
+
+    /// `web-1` of `system:node:web-1`, when it is in the nodes' group.
+    pub fn node_name(&self) -> Option<&str> {
+        self.name.strip_prefix("system:node:").filter(|n| !n.is_empty() && self.in_group("system:nodes"))
+    }
+
+    /// The node that a service account's token is bound to, itself or through a pod.
+    pub fn associated_node(&self) -> Option<&str> {
+        let [node] = self.extra.get("authentication.kubernetes.io/node-name")?.as_slice() else { return None };
+        self.name.starts_with("system:serviceaccount:").then_some(node)
+    }
+}
+
+/// Returns the groups of every ServiceAccount in a namespace.
+pub fn service_account_groups(namespace: &str) -> Vec<String> {
+    vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
+}
+
+pub fn user_info(user: &User) -> Value {
+    let mut info = json!({"username": user.name, "groups": user.groups});
+    if !user.uid.is_empty() {
+        info["uid"] = user.uid.as_str().into();
+    }
+    if !user.extra.is_empty() {
+        info["extra"] = json!(user.extra);
+    }
+    info
+}

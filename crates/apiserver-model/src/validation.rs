@@ -1,0 +1,60 @@
+//! Checks and errors that admission and the write path share.
+
+use std::fmt::Display;
+
+use api::table::Resource;
+use api::{ApiError, ErrorList, meta};
+use serde_json::Value;
+
+use crate::catalog::Kind;
+
+pub fn refuse(kind: &Kind, object: &Value, errors: &ErrorList) -> Result<(), ApiError> {
+    if errors.is_empty() {
+        return Ok(());
+    }
+    // Events of both groups are the same objects, and upstream calls them by the older name.
+    let group: &str = if kind.is("events.k8s.io", "events") { "" } else { &kind.row.group };
+    Err(ApiError::invalid(group, &kind.row.kind, meta::name(object), errors))
+}
+
+/// Puts the request's namespace into the object, or refuses another one.
+pub fn settle_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Result<(), ApiError> {
+    if !kind.row.namespaced() {
+        meta::set_text(object, "namespace", "");
+        return Ok(());
+    }
+    match meta::namespace(object) {
+        "" => meta::set_text(object, "namespace", namespace),
+        given if given == namespace => {}
+        _ => {
+            return Err(ApiError::bad_request(
+                "the namespace of the provided object does not match the namespace sent on the request",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A value that does not fit its kind's type.
+pub fn misfit(row: &Resource, error: &impl Display) -> ApiError {
+    let (kind, version) = (&row.kind, &row.version);
+    ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use api::field::{Error, Path};
+    use serde_json::json;
+
+    use super::*;
+    use crate::catalog::Catalog;
+
+    #[test]
+    fn an_invalid_event_has_no_group() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("events.k8s.io", "v1", "events").expect("built in");
+        let errors = ErrorList::from_iter([Error::required(&Path::new("eventTime"), "")]);
+        let error = refuse(kind, &json!({"metadata": {"name": "a"}}), &errors).expect_err("refused");
+        assert_eq!(error.to_string(), r#"Event "a" is invalid: eventTime: Required value"#);
+    }
+}

@@ -1,0 +1,179 @@
+//! Asking others over HTTPS: admission webhooks, and any other whom a configuration names by a URL or a service.
+//!
+//! Connections are kept. Who answers is verified by the authorities of the configuration, or by the system's when it
+//! names none; for a service by the name `name.namespace.svc`, wherever it is reached.
+
+mod client;
+mod remote;
+mod users;
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use api::ApiError;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::Deserialize;
+use serde_json::Value;
+
+pub use self::client::{Clients, verifier};
+pub use self::remote::{Remote, ResponseCache};
+pub use self::users::Users;
+
+/// Provides the connections and Service resolution needed to call a webhook.
+pub trait WebhookTransport: Send + Sync {
+    /// Returns the pool of HTTPS clients.
+    fn webhook_clients(&self) -> &Clients;
+
+    /// Waits until this server's own writes to Services are visible to `resolve_service`.
+    fn sync_services(&self) -> BoxFuture<'_, Result<(), ApiError>>;
+
+    /// Picks a ready endpoint of a Service port, or fails if there is none.
+    fn resolve_service(&self, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError>;
+}
+
+impl<P: Deref<Target: WebhookTransport> + Send + Sync> WebhookTransport for P {
+    fn webhook_clients(&self) -> &Clients {
+        (**self).webhook_clients()
+    }
+
+    fn sync_services(&self) -> BoxFuture<'_, Result<(), ApiError>> {
+        (**self).sync_services()
+    }
+
+    fn resolve_service(&self, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError> {
+        (**self).resolve_service(namespace, name, port)
+    }
+}
+
+/// Where a webhook is, as `clientConfig` says it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Endpoint {
+    url: Option<String>,
+    service: Option<Service>,
+    /// PEM in base64.
+    ca_bundle: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct Service {
+    namespace: String,
+    name: String,
+    path: Option<String>,
+    port: Option<u16>,
+}
+
+/// A call that led to no answer, in the words of Go's client.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("Post {url:?}: {cause}")]
+    Call { url: String, cause: String },
+    /// There was one, but not a good one.
+    #[error("{0}")]
+    Answer(String),
+}
+
+/// One place to send a request to.
+struct Address {
+    /// As it is shown, and as the `Host` header has it.
+    url: String,
+    /// Where it is sent.
+    target: String,
+    /// Whose certificate is expected.
+    name: String,
+}
+
+impl Endpoint {
+    pub fn new(client_config: &Value) -> Result<Self, serde_json::Error> {
+        Self::deserialize(client_config)
+    }
+
+    /// Sends a review and returns the answer's body. What is `left` of the client's time is only told to the webhook: by being
+    /// in a hurry, nobody must get past one whose failure is ignored.
+    pub async fn post(
+        &self,
+        api: &dyn WebhookTransport,
+        users: &Users,
+        body: Vec<u8>,
+        timeout: Duration,
+        left: Option<Duration>,
+    ) -> Result<Bytes, Error> {
+        let seconds = timeout.as_secs().min(left.map_or(u64::MAX, |left| left.as_secs() + 1));
+        if self.service.is_some() {
+            let fresh = api.sync_services().await;
+            fresh.map_err(|error| Error::Answer(error.to_string()))?;
+        }
+        let resolve = |of: &Service, port| api.resolve_service(&of.namespace, &of.name, port);
+        let address = self.address(seconds, resolve)?;
+        let ca = self.ca_bundle.as_deref().unwrap_or_default();
+        let asked = api.webhook_clients().post(ca, &address, users, body);
+        match tokio::time::timeout(timeout, asked).await {
+            Ok(answer) => answer,
+            Err(_) => Err(Error::Call { url: address.url, cause: "context deadline exceeded".to_owned() }),
+        }
+    }
+
+    fn address(
+        &self,
+        seconds: u64,
+        resolve: impl FnOnce(&Service, u16) -> Result<ServiceAddress, ApiError>,
+    ) -> Result<Address, Error> {
+        let timed = |url: &str| format!("{url}?timeout={seconds}s");
+        let Some(service) = &self.service else {
+            let mut url = timed(self.url.as_deref().unwrap_or_default());
+            let scheme_end = url.find("://").unwrap_or(0);
+            url[..scheme_end].make_ascii_lowercase();
+            let name = host(&url).to_owned();
+            return Ok(Address { target: url.clone(), url, name });
+        };
+        let port = service.port.unwrap_or(443);
+        let path = service.path.as_deref().unwrap_or_default().trim_start_matches('/');
+        let name = format!("{}.{}.svc", service.name, service.namespace);
+        let url = timed(&format!("https://{name}:{port}/{path}"));
+        let resolved = resolve(service, port);
+        let (host, port) = resolved.map_err(|e| Error::Call { url: url.clone(), cause: e.to_string() })?;
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        Ok(Address { target: timed(&format!("https://{host}:{port}/{path}")), url, name })
+    }
+}
+
+/// Of a URL, without its port and brackets.
+fn host(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let authority = rest.split(['/', '?']).next().unwrap_or_default();
+    match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((address, _)) => address,
+        None => authority.split(':').next().unwrap_or_default(),
+    }
+}
+
+/// A host and its port.
+pub type ServiceAddress = (String, u64);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn check(config: &Value, expected: [&str; 3]) {
+        let endpoint = Endpoint::new(config).expect("a configuration");
+        let address = endpoint.address(7, |_, _| Ok(("fd00::1".to_owned(), 8443))).expect("an address");
+        assert_eq!([address.url, address.target, address.name], expected, "{config}");
+    }
+
+    #[test]
+    fn where_a_webhook_is() {
+        check(&json!({"url": "HTTPS://a/X"}), ["https://a/X?timeout=7s", "https://a/X?timeout=7s", "a"]);
+        check(
+            &json!({"url": "https://[::1]:9/x"}),
+            ["https://[::1]:9/x?timeout=7s", "https://[::1]:9/x?timeout=7s", "::1"],
+        );
+        check(
+            &json!({"service": {"namespace": "n", "name": "s", "path": "/a/b", "port": 443}}),
+            ["https://s.n.svc:443/a/b?timeout=7s", "https://[fd00::1]:8443/a/b?timeout=7s", "s.n.svc"],
+        );
+    }
+}

@@ -1,0 +1,65 @@
+//! What the API server shows admission webhooks of itself: the users of a kubeconfig, each named for the hosts that it is for.
+//! https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#authenticate-apiservers
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use anyhow::ensure;
+
+use ::client::kubeconfig::{self, Credentials};
+
+#[derive(Default)]
+pub struct Users(HashMap<String, Credentials>);
+
+impl std::fmt::Debug for Users {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Users {
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let users = kubeconfig::read_users(path)?;
+        for (name, user) in &users {
+            ensure!(
+                user.identity.is_some() || user.token.is_some(),
+                "kubeconfig user {name:?} needs a client certificate or a token"
+            );
+        }
+        Ok(Self(users.into_iter().collect()))
+    }
+
+    /// For a host as a URL has it. The port 443 goes without saying, on either side.
+    pub(super) fn of(&self, authority: &str) -> Option<&Credentials> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let nearest = |host: &str| {
+            let around = || host.match_indices('.').find_map(|(dot, _)| self.0.get(&format!("*{}", &host[dot..])));
+            self.0.get(host).or_else(around)
+        };
+        let short = authority.strip_suffix(":443").unwrap_or(authority);
+        nearest(&format!("{short}:443")).or_else(|| nearest(short)).or_else(|| self.0.get("*"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearest_name_counts() {
+        let user = |name: &str| (name.to_owned(), Credentials { identity: None, token: Some(name.to_owned()) });
+        let users = Users(["a.n.svc", "*.n.svc", "*.svc:8443", "b.io:443", "*"].map(user).into());
+        for (authority, expected) in [
+            ("a.n.svc:443", "a.n.svc"),
+            ("b.n.svc", "*.n.svc"),
+            ("a.n.svc:8443", "*.svc:8443"),
+            ("b.io", "b.io:443"),
+            ("b.io:444", "*"),
+            ("an.svc", "*"),
+        ] {
+            assert_eq!(users.of(authority).and_then(|user| user.token.as_deref()), Some(expected));
+        }
+    }
+}

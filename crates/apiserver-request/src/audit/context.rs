@@ -1,0 +1,302 @@
+//! The events of one request. The last is written at the latest when the trail is dropped, so a request leaves one also when
+//! its client has gone, or its handler panics.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_model::authz::Decision;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::http::parts::Parts;
+use apiserver_model::http::reply::{Payload, Reply};
+use apiserver_model::http::{body, yaml};
+use apiserver_model::user::{AUTHENTICATED, User, user_info};
+use bytes::Bytes;
+use jiff::Timestamp;
+use schema::Schemas;
+use serde_json::{Value, json};
+
+use super::policy::{Extent, Level, Stage};
+use super::{Auditor, Receipt};
+
+/// A longer answer is left out, and the event says so.
+const MAX_RESPONSE: usize = 8 << 20;
+/// Of what a client chooses, in characters: the log is not for filling, so that it forgets.
+const MAX_TEXT: usize = 512;
+/// Of what webhooks and policies choose: how many, and how many characters each.
+const MAX_ANNOTATIONS: usize = 256;
+const MAX_ANNOTATION: usize = 32 << 10;
+
+/// The parts of a request that every audit event records.
+pub(crate) struct RequestHead<'a> {
+    pub info: &'a RequestInfo,
+    pub uri: &'a http::Uri,
+    pub audit_id: &'a http::HeaderValue,
+    pub peer: IpAddr,
+    pub forwarded_for: &'a str,
+    pub real_ip: &'a str,
+    pub user_agent: &'a str,
+    pub now: Timestamp,
+}
+
+pub struct AuditContext {
+    auditor: Arc<Auditor>,
+    extent: Extent,
+    event: Value,
+    /// Bodies of anything else are not written down.
+    has_objects: bool,
+    /// Nobody has authenticated: as upstream, there is one event, of the stage `ResponseStarted`.
+    is_turned_away: bool,
+    is_complete: bool,
+}
+
+fn now() -> String {
+    format!("{:.6}", Timestamp::now())
+}
+
+pub(super) fn cut(text: &str) -> String {
+    text.chars().take(MAX_TEXT).collect()
+}
+
+/// Only the last is sure: the others are what the client, or a proxy, says.
+fn sources(forwarded: &str, real: &str, peer: IpAddr) -> Vec<IpAddr> {
+    let mut all: Vec<IpAddr> = forwarded.split(',').filter_map(|hop| hop.trim().parse().ok()).take(16).collect();
+    let real = real.parse::<IpAddr>().ok().filter(|real| !all.contains(real));
+    all.extend(real);
+    if all.last() != Some(&peer) {
+        all.push(peer);
+    }
+    all
+}
+
+impl AuditContext {
+    /// Starts auditing a request, unless the policy excludes it.
+    pub(crate) fn open(
+        auditor: &Arc<Auditor>,
+        request: &RequestHead<'_>,
+        user: Option<&User>,
+    ) -> Option<(Self, Receipt)> {
+        let (info, nobody) = (request.info, User::default());
+        let extent = auditor.policy.extent(user.unwrap_or(&nobody), info)?;
+        let sources = sources(request.forwarded_for, request.real_ip, request.peer);
+        // It has the command of an `exec`, which must be there whole.
+        let (uri, is_known) = (
+            request.uri.path_and_query().map_or("", |uri| uri.as_str()),
+            user.is_some_and(|user| user.in_group(AUTHENTICATED)),
+        );
+        let mut event = json!({
+            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": extent.level,
+            "auditID": String::from_utf8_lossy(request.audit_id.as_bytes()),
+            "requestURI": if is_known { uri.to_owned() } else { cut(uri) }, "verb": cut(&info.verb),
+            "user": user.map_or_else(|| json!({}), user_info), "sourceIPs": sources,
+            "userAgent": cut(request.user_agent),
+            "requestReceivedTimestamp": format!("{:.6}", request.now),
+        });
+        let parts = [
+            ("resource", &info.resource),
+            ("namespace", &info.namespace),
+            ("name", &info.name),
+            ("apiGroup", &info.group),
+            ("apiVersion", &info.version),
+            ("subresource", &info.subresource),
+        ];
+        for (key, value) in parts.into_iter().filter(|(_, value)| info.is_resource && !value.is_empty()) {
+            event["objectRef"][key] = cut(value).into();
+        }
+        let has_objects = info.is_resource && !info.is_long_running();
+        let mut trail = Self {
+            auditor: auditor.clone(),
+            extent,
+            event,
+            has_objects,
+            is_turned_away: user.is_none(),
+            is_complete: false,
+        };
+        let receipt = if trail.is_turned_away { Receipt::default() } else { trail.write(Stage::RequestReceived) };
+        Some((trail, receipt))
+    }
+
+    /// `constraint` is the mode by which that is allowed, unless it is for all requests.
+    pub fn impersonates(&mut self, user: &User, constraint: Option<&str>) {
+        self.event["impersonatedUser"] = user_info(user);
+        if let Some(mode) = constraint {
+            self.event["authenticationMetadata"] = json!({"impersonationConstraint": format!("impersonate:{mode}")});
+        }
+    }
+
+    pub fn decided(&mut self, decision: &Decision) {
+        let notes = &mut self.event["annotations"];
+        notes["authorization.k8s.io/decision"] = if decision.allowed { "allow" } else { "forbid" }.into();
+        notes["authorization.k8s.io/reason"] = decision.reason.as_str().into();
+    }
+
+    /// What admission has to say. A second attempt at the write says it anew.
+    pub fn annotate(&mut self, key: String, value: String) {
+        let notes = &mut self.event["annotations"];
+        // A webhook may have any name.
+        if notes.as_object().is_none_or(|all| all.len() < MAX_ANNOTATIONS) && !key.starts_with("authorization.k8s.io/")
+        {
+            notes[cut(&key)] = value.chars().take(MAX_ANNOTATION).collect::<String>().into();
+        }
+    }
+
+    /// Whether parts of the object may be written down.
+    pub fn shows_requests(&self) -> bool {
+        self.extent.level >= Level::Request
+    }
+
+    fn needs_name(&self) -> bool {
+        self.event["verb"] == "create" && self.event["objectRef"]["name"].is_null()
+    }
+
+    /// What the client has sent, if it is no object or was not taken for one. The server may overlook what cannot be read here, such as
+    /// a number without end in a field that it does not know, so that is kept as text.
+    pub fn received(&mut self, media_type: &str, body: &Bytes) {
+        if self.has_objects && (self.needs_name() || self.shows_requests()) && !body.is_empty() {
+            let object = parsed(&media_type.to_ascii_lowercase(), body);
+            self.decoded(&object.unwrap_or_else(|| json!({"raw": String::from_utf8_lossy(body)})));
+        }
+    }
+
+    /// What the client has sent, as the server has understood it.
+    pub fn decoded(&mut self, object: &Value) {
+        if let Some(name) = object["metadata"]["name"].as_str().filter(|_| self.has_objects && self.needs_name()) {
+            self.event["objectRef"]["name"] = cut(name).into();
+        }
+        if self.has_objects && self.shows_requests() {
+            self.event["requestObject"] = self.shown(object.clone());
+        }
+    }
+
+    pub fn answered(&mut self, result: &mut Result<Reply, ApiError>) {
+        let reply = match result {
+            Ok(reply) => reply,
+            Err(error) => {
+                let status = error.status();
+                self.event["responseStatus"] =
+                    json!({"metadata": {}, "status": "Failure", "reason": status.reason, "code": status.code});
+                let whole = status.message.as_deref().filter(|_| self.extent.level >= Level::Request);
+                if let Some(message) = whole.or(error.discreet_message()) {
+                    self.event["responseStatus"]["message"] = cut(message).into();
+                }
+                return;
+            }
+        };
+        self.event["responseStatus"] = json!({"metadata": {}, "code": reply.code.as_u16()});
+        if self.has_objects && self.extent.level == Level::RequestResponse {
+            let content_type = reply.content_type.to_str().unwrap_or_default();
+            match gathered(&mut reply.payload).and_then(|body| parsed(content_type, &body)) {
+                Some(object) => self.event["responseObject"] = self.shown(object),
+                None => self.event["annotations"]["audit.k8s.io/truncated"] = "true".into(),
+            }
+        }
+    }
+
+    /// Of an answer that goes on: a watch, or a stream.
+    pub fn started(&mut self) -> Receipt {
+        self.write(Stage::ResponseStarted)
+    }
+
+    /// Of any other answer.
+    pub fn complete(mut self) -> Receipt {
+        self.is_complete = true;
+        self.write(if self.is_turned_away { Stage::ResponseStarted } else { Stage::ResponseComplete })
+    }
+
+    fn shown(&self, mut object: Value) -> Value {
+        if self.extent.omits_managed_fields {
+            let forget = |of: &mut Value| {
+                drop(of.get_mut("metadata").and_then(Value::as_object_mut).map(|all| all.remove("managedFields")))
+            };
+            forget(&mut object);
+            object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten().for_each(forget);
+            let rows = object.get_mut("rows").and_then(Value::as_array_mut).into_iter().flatten();
+            rows.filter_map(|row| row.get_mut("object")).for_each(forget);
+        }
+        object
+    }
+
+    fn write(&mut self, stage: Stage) -> Receipt {
+        if self.extent.omitted.contains(&stage) {
+            return Receipt::default();
+        }
+        self.event["stage"] = json!(stage);
+        self.event["stageTimestamp"] = now().into();
+        self.auditor.record(&self.event)
+    }
+}
+
+impl Drop for AuditContext {
+    fn drop(&mut self) {
+        if self.is_complete {
+            return;
+        }
+        if self.event["responseStatus"].is_null() {
+            let message = "the request ended without a response; it may have taken effect";
+            self.event["responseStatus"] =
+                json!({"metadata": {}, "status": "Failure", "message": message, "code": 500});
+        }
+        self.write(if std::thread::panicking() { Stage::Panic } else { Stage::ResponseComplete });
+    }
+}
+
+fn parsed(content_type: &str, body: &Bytes) -> Option<Value> {
+    if content_type.starts_with(protobuf::MEDIA_TYPE) {
+        from_protobuf(body)
+    } else if content_type.contains("yaml") {
+        yaml::read(body).ok().map(|(object, _)| object)
+    } else {
+        serde_json::from_slice(&body::as_text(body.clone())).ok()
+    }
+}
+
+/// Lists have no schemas of their own.
+#[derive(prost::Message)]
+struct List {
+    #[prost(bytes, repeated, tag = 2)]
+    items: Vec<Vec<u8>>,
+}
+
+fn from_protobuf(body: &[u8]) -> Option<Value> {
+    let unknown = protobuf::envelope(body).ok()?;
+    let (group, version) = unknown.api_version.split_once('/').unwrap_or(("", unknown.api_version));
+    let mut object = match unknown.kind.strip_suffix("List") {
+        Some(kind) => {
+            let list: List = prost::Message::decode(unknown.raw).ok()?;
+            let item = |raw: &Vec<u8>| protobuf::decode(raw, Schemas::builtin().kind(group, version, kind)?).ok();
+            [("items".to_owned(), list.items.iter().map(item).collect::<Option<_>>()?)].into_iter().collect()
+        }
+        None => protobuf::decode(unknown.raw, Schemas::builtin().kind(group, version, unknown.kind)?).ok()?,
+    };
+    object.extend([("kind".to_owned(), unknown.kind.into()), ("apiVersion".to_owned(), unknown.api_version.into())]);
+    Some(Value::Object(object))
+}
+
+/// The whole answer, if it is not too long; the client gets it either way.
+fn gathered(payload: &mut Payload) -> Option<Bytes> {
+    if let Payload::Parts(_) = payload {
+        let Payload::Parts(mut rest) = std::mem::replace(payload, Payload::Bytes(Bytes::new())) else { return None };
+        let mut begin = Vec::new();
+        while let Some(piece) = rest.next() {
+            begin.extend_from_slice(&piece);
+            if begin.len() > MAX_RESPONSE {
+                *payload = Parts::written(std::iter::once(begin.into()).chain(rest));
+                return None;
+            }
+        }
+        *payload = Payload::Bytes(begin.into());
+    }
+    if let Payload::Bytes(bytes) = payload { Some(bytes.clone()) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sources_end_with_the_peer() {
+        let of = |forwarded, real| json!(sources(forwarded, real, [1, 1, 1, 1].into()));
+        assert_eq!(of("::2", "::3"), json!(["::2", "::3", "1.1.1.1"]));
+        assert_eq!(of("::2, 1.1.1.1", "::2"), json!(["::2", "1.1.1.1"]));
+    }
+}

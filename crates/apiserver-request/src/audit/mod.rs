@@ -1,0 +1,290 @@
+//! Who has done what: events of `audit.k8s.io/v1`, as far as a policy asks for them, in a file and for a webhook.
+//! https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/
+
+pub(crate) mod context;
+mod log;
+mod policy;
+mod webhook;
+
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use apiserver_model::webhook::Remote;
+use clap::{Args, ValueEnum};
+use daemon::flags::BooleanArg as _;
+use daemon::metrics::Metrics;
+use gosyntax::duration::parse as duration;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use serde_json::Value;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::log::{Limits, Log};
+use self::policy::Policy;
+
+pub use self::context::AuditContext;
+
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Of all events that wait for the webhook.
+const WAITING_BYTES: usize = 64 << 20;
+/// For the last events, when the server ends.
+const FLUSH: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Mode {
+    /// Requests do not wait for their audit events to be delivered
+    Batch,
+    /// Requests wait until their audit events are recorded
+    Blocking,
+    /// Like blocking, and a request fails if its RequestReceived audit event cannot be recorded
+    BlockingStrict,
+}
+
+#[derive(Clone, Debug, Args)]
+#[group(id = "audit")]
+pub struct Flags {
+    /// Audit policy file (audit.k8s.io/v1 Policy) that selects which requests are recorded
+    #[arg(long)]
+    audit_policy_file: Option<PathBuf>,
+    /// Audit log file, with one JSON event per line; `-` means standard output
+    #[arg(long, requires = "audit_policy_file")]
+    audit_log_path: Option<PathBuf>,
+    /// How audit events are written to the log. Writes are always synchronous, so batch behaves like blocking
+    #[arg(long, value_enum, default_value = "blocking")]
+    audit_log_mode: Mode,
+    /// Size in megabytes at which the audit log is rotated; 0 disables rotation
+    #[arg(long, default_value_t = 100)]
+    audit_log_maxsize: u32,
+    /// Maximum number of rotated audit log files to keep; 0 means no limit
+    #[arg(long, default_value_t = 100)]
+    audit_log_maxbackup: usize,
+    /// Maximum number of days to keep rotated audit log files; 0 means no limit
+    #[arg(long, default_value_t = 366)]
+    audit_log_maxage: u32,
+    /// Compress rotated audit log files with gzip
+    #[arg(long, default_value_t = false, boolean())]
+    audit_log_compress: bool,
+    /// Remove the request and response objects from oversized audit log events, and drop events that are still too
+    /// large
+    #[arg(long, default_value_t = false, boolean())]
+    audit_log_truncate_enabled: bool,
+    /// Maximum size in bytes of an audit log event, with --audit-log-truncate-enabled
+    #[arg(long, default_value_t = 102_400)]
+    audit_log_truncate_max_event_size: usize,
+    /// Kubeconfig file of the audit webhook
+    #[arg(long, requires = "audit_policy_file")]
+    audit_webhook_config_file: Option<PathBuf>,
+    /// Whether requests wait for their events to be sent to the audit webhook
+    #[arg(long, value_enum, default_value = "batch")]
+    audit_webhook_mode: Mode,
+    /// Maximum number of events buffered for the audit webhook
+    #[arg(long, default_value = "10000")]
+    audit_webhook_batch_buffer_size: std::num::NonZeroU32,
+    /// Maximum number of events in one batch sent to the audit webhook
+    #[arg(long, default_value = "400")]
+    audit_webhook_batch_max_size: std::num::NonZeroUsize,
+    /// How long to wait before sending an incomplete batch to the audit webhook
+    #[arg(long, default_value = "30s", value_parser = duration)]
+    audit_webhook_batch_max_wait: Duration,
+    /// How long to wait before the first retry of a failed audit webhook request
+    #[arg(long, default_value = "10s", value_parser = duration)]
+    audit_webhook_initial_backoff: Duration,
+    /// Limit the rate of batches sent to the audit webhook. Applies only in batch mode
+    #[arg(long, default_value_t = true, boolean())]
+    audit_webhook_batch_throttle_enable: bool,
+    /// Maximum average number of batches per second sent to the audit webhook
+    #[arg(long, default_value_t = 10.0)]
+    audit_webhook_batch_throttle_qps: f64,
+    /// Maximum number of batches sent to the audit webhook in a burst
+    #[arg(long, default_value = "15")]
+    audit_webhook_batch_throttle_burst: std::num::NonZeroU16,
+    /// Remove the request and response objects from oversized audit webhook events, and drop events that are still too
+    /// large
+    #[arg(long, default_value_t = false, boolean())]
+    audit_webhook_truncate_enabled: bool,
+    /// Maximum size in bytes of an audit webhook event, with --audit-webhook-truncate-enabled
+    #[arg(long, default_value_t = 102_400)]
+    audit_webhook_truncate_max_event_size: usize,
+    /// Maximum size in bytes of the events in one audit webhook batch, with --audit-webhook-truncate-enabled
+    #[arg(long, default_value_t = 10 << 20)]
+    audit_webhook_truncate_max_batch_size: usize,
+}
+
+pub struct Auditor {
+    policy: Policy,
+    log: Option<Mutex<Log>>,
+    webhook: Option<(mpsc::Sender<webhook::Waiting>, Arc<Semaphore>)>,
+    log_mode: Mode,
+    webhook_mode: Mode,
+    /// Of an event, in bytes.
+    log_most: usize,
+    webhook_most: usize,
+    events: Counter,
+    lost: Family<[(&'static str, &'static str); 1], Counter>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+/// What becomes of an event. It goes its way also when this is dropped.
+#[derive(Default)]
+pub struct Receipt {
+    is_lost_by_strict_log: bool,
+    /// From a webhook that is waited for; closed if the event is lost.
+    delivery: Option<(oneshot::Receiver<()>, Mode)>,
+}
+
+impl Receipt {
+    /// Waits for the backends that block, and tells whether all that are strict have the event.
+    pub async fn wait(self) -> bool {
+        if let Some((delivery, mode)) = self.delivery {
+            let has_arrived = matches!(tokio::time::timeout(WEBHOOK_TIMEOUT, delivery).await, Ok(Ok(())));
+            if !has_arrived && mode == Mode::BlockingStrict {
+                return false;
+            }
+        }
+        !self.is_lost_by_strict_log
+    }
+}
+
+impl Flags {
+    /// Needs a runtime.
+    pub fn build(&self, metrics: &Metrics) -> anyhow::Result<Option<Arc<Auditor>>> {
+        let Some(policy) = self.audit_policy_file.as_deref().map(Policy::read).transpose()? else { return Ok(None) };
+        let (bytes, backups) = (u64::from(self.audit_log_maxsize) << 20, self.audit_log_maxbackup);
+        let limits = Limits { bytes, backups, days: self.audit_log_maxage, packs: self.audit_log_compress };
+        let open = |path: &PathBuf| {
+            Log::new(path, limits).with_context(|| format!("cannot open audit log {}", path.display()))
+        };
+        let log = self.audit_log_path.as_ref().map(open).transpose()?.map(Mutex::new);
+        let (events, lost, stop, tasks) = Default::default();
+        let (log_mode, webhook_mode) = (self.audit_log_mode, self.audit_webhook_mode);
+        let most = |truncates, bytes| if truncates { bytes } else { usize::MAX };
+        let log_most = most(self.audit_log_truncate_enabled, self.audit_log_truncate_max_event_size);
+        let webhook_most = most(self.audit_webhook_truncate_enabled, self.audit_webhook_truncate_max_event_size);
+        let mut auditor = Auditor {
+            policy,
+            log,
+            webhook: None,
+            log_mode,
+            webhook_mode,
+            log_most,
+            webhook_most,
+            events,
+            lost,
+            stop,
+            tasks,
+        };
+        metrics.register(|all| {
+            all.register("apiserver_audit_event", "Number of audit events generated", auditor.events.clone());
+            all.register(
+                "apiserver_audit_error",
+                "Number of audit events that a backend failed to record",
+                auditor.lost.clone(),
+            );
+        });
+        if let Some(file) = &self.audit_webhook_config_file {
+            let sender = self.sender(file, auditor.lost("webhook"))?;
+            let (queue, waiting) = mpsc::channel(self.audit_webhook_batch_buffer_size.get().try_into()?);
+            auditor.tasks.spawn(sender.run(waiting, auditor.stop.clone()));
+            auditor.webhook = Some((queue, Arc::new(Semaphore::new(WAITING_BYTES))));
+        }
+        Ok(Some(Arc::new(auditor)))
+    }
+
+    fn sender(&self, file: &Path, lost: Counter) -> anyhow::Result<webhook::Sender> {
+        let is_awaited = self.audit_webhook_mode != Mode::Batch;
+        let qps = self.audit_webhook_batch_throttle_qps;
+        let is_throttled = self.audit_webhook_batch_throttle_enable && !is_awaited;
+        ensure!(!is_throttled || qps >= 0.001, "--audit-webhook-batch-throttle-qps must be at least 0.001");
+        let room = self.audit_webhook_truncate_max_batch_size.checked_sub(self.audit_webhook_truncate_max_event_size);
+        let room = if self.audit_webhook_truncate_enabled { room } else { Some(usize::MAX) };
+        let room = room.context(
+            "--audit-webhook-truncate-max-batch-size must be at least --audit-webhook-truncate-max-event-size",
+        )?;
+        Ok(webhook::Sender {
+            remote: Remote::webhook(file, WEBHOOK_TIMEOUT)?,
+            max_size: self.audit_webhook_batch_max_size.get(),
+            full_bytes: room.min(webhook::BATCH_BYTES),
+            max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },
+            pace: if is_throttled { Duration::from_secs_f64(qps.recip()) } else { Duration::ZERO },
+            burst: self.audit_webhook_batch_throttle_burst.get().into(),
+            tries: if is_awaited { 1 } else { webhook::TRIES },
+            backoff: self.audit_webhook_initial_backoff,
+            lost,
+        })
+    }
+}
+
+impl Auditor {
+    fn lost(&self, backend: &'static str) -> Counter {
+        self.lost.get_or_create(&[("plugin", backend)]).clone()
+    }
+
+    fn record(&self, event: &Value) -> Receipt {
+        let (mut receipt, line) = (Receipt::default(), format!("{event}\n"));
+        self.events.inc();
+        let write = |log: &Mutex<Log>| {
+            let line =
+                fitted(event, &line, self.log_most).context("event exceeds --audit-log-truncate-max-event-size")?;
+            anyhow::Ok(log.lock().write(line.as_bytes(), jiff::Timestamp::now())?)
+        };
+        if let Some(Err(error)) = self.log.as_ref().map(write) {
+            tracing::error!(%error, "failed to write to the audit log; event dropped");
+            self.lost("log").inc();
+            receipt.is_lost_by_strict_log = self.log_mode == Mode::BlockingStrict;
+        }
+        if let Some((queue, room)) = &self.webhook {
+            let (delivered, delivery) = oneshot::channel();
+            receipt.delivery = (self.webhook_mode != Mode::Batch).then_some((delivery, self.webhook_mode));
+            let Some(line) = fitted(event, &line, self.webhook_most) else {
+                self.lost("truncate").inc();
+                return receipt;
+            };
+            let share = room.clone().try_acquire_many_owned(line.len().try_into().unwrap_or(u32::MAX));
+            if !share.is_ok_and(|share| queue.try_send((line.into_owned(), share, delivered)).is_ok()) {
+                self.lost("buffered").inc();
+            }
+        }
+        receipt
+    }
+
+    /// When the last request has been answered.
+    pub async fn flush(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        if tokio::time::timeout(FLUSH, self.tasks.wait()).await.is_err() {
+            tracing::error!("timed out flushing to the audit webhook at shutdown; remaining events dropped");
+        }
+    }
+}
+
+/// The event's line within so many bytes: if need be without its objects, and then with no more of its texts than their beginnings,
+/// since its client chooses some of them.
+fn fitted<'a>(event: &Value, line: &'a str, most: usize) -> Option<Cow<'a, str>> {
+    if line.len() <= most {
+        return Some(line.into());
+    }
+    let kept = event.as_object()?.iter().filter(|(key, _)| !matches!(key.as_str(), "requestObject" | "responseObject"));
+    let mut short = Value::Object(kept.map(|(key, value)| (key.clone(), value.clone())).collect());
+    short["annotations"]["audit.k8s.io/truncated"] = "true".into();
+    let fits = |event: &Value| Some(format!("{event}\n")).filter(|line| line.len() <= most).map(Cow::from);
+    fits(&short).or_else(|| {
+        shorten(&mut short);
+        fits(&short)
+    })
+}
+
+fn shorten(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = context::cut(text),
+        Value::Array(items) => items.iter_mut().for_each(shorten),
+        Value::Object(fields) => fields.values_mut().for_each(shorten),
+        _ => {}
+    }
+}

@@ -1,0 +1,92 @@
+//! Events in batches for a webhook. What finds no room, or is refused at every try, is lost, and counted.
+
+use std::time::Duration;
+
+use apiserver_model::webhook::Remote;
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::mpsc::Receiver;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Upstream's.
+pub const TRIES: u32 = 5;
+/// A batch is sent at the latest when it has that much.
+pub const BATCH_BYTES: usize = 4 << 20;
+
+pub struct Sender {
+    pub remote: Remote,
+    pub max_size: usize,
+    /// A batch that has more takes no further event.
+    pub full_bytes: usize,
+    pub max_wait: Duration,
+    /// Between two batches, but for so many after a rest.
+    pub pace: Duration,
+    pub burst: u32,
+    pub tries: u32,
+    pub backoff: Duration,
+    pub lost: Counter,
+}
+
+/// An event as JSON, with its share of the memory that waiting events may take, and whom to tell that it has arrived.
+pub type Waiting = (String, tokio::sync::OwnedSemaphorePermit, tokio::sync::oneshot::Sender<()>);
+
+impl Sender {
+    /// After `stop`, sends what is left at once, and ends.
+    pub async fn run(self, mut events: Receiver<Waiting>, stop: CancellationToken) {
+        // Until when the batches so far would have taken at their pace.
+        let mut spent = Instant::now();
+        loop {
+            let early = spent.saturating_duration_since(Instant::now()).saturating_sub(self.pace * (self.burst - 1));
+            if !early.is_zero() {
+                stop.run_until_cancelled(tokio::time::sleep(early)).await;
+            }
+            let batch = self.gather(&mut events, &stop).await;
+            spent = spent.max(Instant::now()) + self.pace;
+            if batch.is_empty() {
+                return;
+            }
+            let items: Vec<&str> = batch.iter().map(|(event, ..)| event.as_str()).collect();
+            let list = format!(
+                r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{{}},"items":[{}]}}"#,
+                items.join(",")
+            );
+            if let Err(error) = self.send(list.into(), &stop).await {
+                tracing::error!(error, events = batch.len(), "failed to send to the audit webhook; events dropped");
+                self.lost.inc_by(batch.len() as u64);
+                continue;
+            }
+            for (.., delivered) in batch {
+                // It may be that nobody waits.
+                let _ = delivered.send(());
+            }
+        }
+    }
+
+    async fn gather(&self, events: &mut Receiver<Waiting>, stop: &CancellationToken) -> Vec<Waiting> {
+        let (mut batch, mut bytes, mut due) = (Vec::new(), 0, Instant::now());
+        while batch.len() < self.max_size && bytes <= self.full_bytes {
+            let event = tokio::select! {
+                biased;
+                Some(event) = events.recv() => event,
+                () = tokio::time::sleep_until(due), if !batch.is_empty() => break,
+                () = stop.cancelled() => break,
+            };
+            if batch.is_empty() {
+                due = Instant::now() + self.max_wait;
+            }
+            bytes += event.0.len();
+            batch.push(event);
+        }
+        batch
+    }
+
+    async fn send(&self, list: bytes::Bytes, stop: &CancellationToken) -> Result<(), String> {
+        for nth in 1..self.tries {
+            match self.remote.post(list.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(_) => drop(stop.run_until_cancelled(tokio::time::sleep(self.backoff * nth)).await),
+            }
+        }
+        self.remote.post(list).await.map(drop)
+    }
+}

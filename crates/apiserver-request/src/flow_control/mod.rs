@@ -1,0 +1,324 @@
+//! Priority and fairness: every request belongs to a flow of some priority level, and waits for a seat of that level when
+//! there is none. Who waits too long, or finds its queue full, is told to come back later.
+
+mod classify;
+pub mod defaults;
+pub mod mandatory;
+pub mod metrics;
+mod report;
+mod seats;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::ApiError;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::metrics::GaugeGuard;
+use apiserver_model::user::User;
+use arc_swap::ArcSwap;
+use http::HeaderValue;
+use k8s_openapi::api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use self::classify::Schema;
+use self::metrics::{FlowLabels, FlowMetrics};
+use self::seats::{Limits, Offer, Queuing, Seats};
+
+pub use self::mandatory::check_mandatory;
+pub use self::report::SeatLimits;
+
+/// A list of so many objects is one seat more.
+const OBJECTS_PER_SEAT: usize = 100;
+const MAX_WIDTH: usize = 10;
+/// Of the time that a request may take, it waits for a seat at most this part.
+const WAITING_PART: u32 = 4;
+
+pub struct Flow {
+    total: usize,
+    config: ArcSwap<Config>,
+    seats: Mutex<Seats<u64>>,
+    waiting: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
+    next: std::sync::atomic::AtomicU64,
+}
+
+#[derive(Default)]
+struct Config {
+    schemas: Vec<Schema>,
+    levels: BTreeMap<String, Level>,
+}
+
+struct Level {
+    uid: String,
+    /// `None`: its requests never wait.
+    limits: Option<Limits>,
+}
+
+/// How a request was classified, for the headers of its answer.
+#[derive(Clone, Debug)]
+pub struct Classified {
+    pub schema_uid: HeaderValue,
+    pub level_uid: HeaderValue,
+}
+
+/// A place among the running, given back on drop.
+pub struct Seat {
+    flow: Arc<Flow>,
+    level: String,
+    hash: u64,
+    width: usize,
+    taken: Instant,
+    _counted: [GaugeGuard; 2],
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut seats = self.flow.seats.lock();
+        seats.charge(&self.level, self.hash, self.width, self.taken.elapsed());
+        let started = seats.release(&self.level, self.width);
+        drop(seats);
+        self.flow.wake(started);
+    }
+}
+
+impl Flow {
+    /// So many requests run at once.
+    pub fn new(total: usize) -> Arc<Self> {
+        Arc::new(Self {
+            total,
+            config: ArcSwap::default(),
+            seats: Mutex::new(Seats::new(total)),
+            waiting: Mutex::default(),
+            next: std::sync::atomic::AtomicU64::new(0),
+        })
+    }
+
+    /// Replaces the FlowSchemas and priority levels in effect.
+    pub fn configure(&self, schemas: Vec<FlowSchema>, levels: Vec<PriorityLevelConfiguration>) {
+        let shares: i64 = levels.iter().map(|level| i64::from(shares(level))).sum();
+        let levels: BTreeMap<String, Level> = levels
+            .into_iter()
+            .map(|level| {
+                let limits = limits(&level, self.total, shares.max(1));
+                let uid = level.metadata.uid.unwrap_or_default();
+                (level.metadata.name.unwrap_or_default(), Level { uid, limits })
+            })
+            .collect();
+        let limits = levels.iter().filter_map(|(name, level)| Some((name.clone(), level.limits.clone()?)));
+        let started = self.seats.lock().configure(limits.collect());
+        self.wake(started);
+        self.config.store(Arc::new(Config { schemas: classify::schemas(schemas), levels }));
+    }
+
+    /// Waits for a seat; logs and other streams need none. The answer says what the request was taken for, also
+    /// when it is refused.
+    pub async fn enter(
+        self: &Arc<Self>,
+        user: &User,
+        info: &RequestInfo,
+        objects: usize,
+        patience: Duration,
+        metrics: &FlowMetrics,
+    ) -> (Option<Classified>, Result<Option<Seat>, ApiError>) {
+        let config = self.config.load_full();
+        // A schema whose level is not there takes nothing.
+        let mut matching = config.schemas.iter().filter(|schema| schema.matches(user, info));
+        let Some((schema, level)) = matching.find_map(|schema| Some((schema, config.levels.get(&schema.level)?)))
+        else {
+            // Before the configuration is there nobody waits.
+            return (None, Ok(None));
+        };
+        let header = |uid: &str| HeaderValue::from_str(uid).expect("a uid is a valid header value");
+        let classified = Classified { schema_uid: header(&schema.uid), level_uid: header(&level.uid) };
+        let labels = FlowLabels { priority_level: schema.level.clone(), flow_schema: schema.name.clone() };
+        let Some(limits) = level.limits.as_ref().filter(|_| info.verb == "watch" || !info.is_long_running()) else {
+            metrics.dispatched(&labels);
+            return (Some(classified), Ok(None));
+        };
+        let width = width(info, objects).min(limits.seats.max(1));
+        let entered = self.seat(labels, schema.flow(user, info), width, patience / WAITING_PART, metrics).await;
+        (Some(classified), entered.map(Some))
+    }
+
+    async fn seat(
+        self: &Arc<Self>,
+        labels: FlowLabels,
+        flow: u64,
+        width: usize,
+        patience: Duration,
+        metrics: &FlowMetrics,
+    ) -> Result<Seat, ApiError> {
+        let id = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let (came, (sender, started)) = (Instant::now(), oneshot::channel());
+        // Whoever is started finds its sender: both are noted before the seats are let go.
+        let offer = {
+            let mut seats = self.seats.lock();
+            let offer = seats.offer(&labels.priority_level, flow, width, || id);
+            if offer == Offer::Wait {
+                self.waiting.lock().insert(id, sender);
+            }
+            offer
+        };
+        let refused = |reason: &str| {
+            metrics.waited(&labels, false, came);
+            metrics.rejected(&labels, reason);
+            Err(ApiError::too_many_requests("Too many requests, please try again later.", 1))
+        };
+        match offer {
+            Offer::Run => {}
+            Offer::Refused(reason) => return refused(reason),
+            Offer::Wait => {
+                let _counted = metrics.queued(&labels);
+                let mut place = Place { flow: self, level: &labels.priority_level, id, width, settled: false };
+                let waited = tokio::time::timeout(patience, started).await;
+                if waited.is_err() && place.leave() {
+                    return refused("time-out");
+                }
+                place.settled = true;
+            }
+        }
+        metrics.dispatched(&labels);
+        metrics.waited(&labels, true, came);
+        let counted = metrics.executing(&labels, width);
+        Ok(Seat {
+            flow: self.clone(),
+            level: labels.priority_level,
+            hash: flow,
+            width,
+            taken: Instant::now(),
+            _counted: counted,
+        })
+    }
+
+    fn wake(&self, started: Vec<u64>) {
+        let mut waiting = self.waiting.lock();
+        for sender in started.into_iter().filter_map(|id| waiting.remove(&id)) {
+            // Who has gone meanwhile gives its seat back by itself.
+            let _ = sender.send(());
+        }
+    }
+}
+
+/// A place in a queue; a client that goes away leaves it.
+struct Place<'a> {
+    flow: &'a Flow,
+    level: &'a str,
+    id: u64,
+    width: usize,
+    settled: bool,
+}
+
+impl Place<'_> {
+    /// Whether it was still waiting.
+    fn leave(&mut self) -> bool {
+        self.flow.waiting.lock().remove(&self.id);
+        let (waited, started) = {
+            let mut seats = self.flow.seats.lock();
+            // Those behind it may fit now.
+            (seats.leave(self.level, &self.id), seats.release(self.level, 0))
+        };
+        self.flow.wake(started);
+        self.settled |= waited;
+        waited
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        if !self.settled && !self.leave() {
+            let started = self.flow.seats.lock().release(self.level, self.width);
+            self.flow.wake(started);
+        }
+    }
+}
+
+fn width(info: &RequestInfo, objects: usize) -> usize {
+    if info.verb == "list" { objects.div_ceil(OBJECTS_PER_SEAT).clamp(1, MAX_WIDTH) } else { 1 }
+}
+
+fn shares(level: &PriorityLevelConfiguration) -> i32 {
+    let spec = level.spec.as_ref();
+    let exempt = spec.and_then(|spec| spec.exempt.as_ref()).and_then(|exempt| exempt.nominal_concurrency_shares);
+    let limited = spec.and_then(|spec| spec.limited.as_ref()).and_then(|limited| limited.nominal_concurrency_shares);
+    limited.or(exempt).unwrap_or(0).max(0)
+}
+
+fn limits(level: &PriorityLevelConfiguration, total: usize, all: i64) -> Option<Limits> {
+    let limited = level.spec.as_ref().filter(|spec| spec.type_ == "Limited")?.limited.clone().unwrap_or_default();
+    let count = |number: i64| usize::try_from(number).unwrap_or(0);
+    let seats = count((i64::try_from(total).unwrap_or(i64::MAX) * i64::from(shares(level)) + all - 1) / all);
+    let part = |percent: i32| (seats * count(percent.into()) + 50) / 100;
+    let queuing = limited.limit_response.filter(|response| response.type_ == "Queue").map(|response| {
+        let queuing = response.queuing.unwrap_or_default();
+        let number = |value: Option<i32>| count(value.unwrap_or(1).into()).max(1);
+        Queuing {
+            queues: number(queuing.queues),
+            hand: number(queuing.hand_size),
+            length: number(queuing.queue_length_limit),
+        }
+    });
+    // A level without shares is how a client is held down.
+    let borrows = limited.borrowing_limit_percent.map(part).or((seats == 0).then_some(0));
+    Some(Limits { seats, lends: part(limited.lendable_percent.unwrap_or(0)), borrows, queuing })
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::http::query::Query;
+    use http::Method;
+
+    use super::*;
+
+    fn flow(total: usize) -> Arc<Flow> {
+        let flow = Flow::new(total);
+        let typed = |object: serde_json::Value, uid: usize| {
+            let mut object = object;
+            object["metadata"]["uid"] = uid.to_string().into();
+            object
+        };
+        let schemas = defaults::schemas().into_iter().enumerate();
+        let schemas = schemas.map(|(n, object)| serde_json::from_value(typed(object, n)).expect("a schema"));
+        let levels = defaults::levels().into_iter().enumerate();
+        let levels = levels.map(|(n, object)| serde_json::from_value(typed(object, 100 + n)).expect("a level"));
+        flow.configure(schemas.collect(), levels.collect());
+        flow
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_waits_too_long_is_refused_and_who_leaves_costs_nothing() {
+        let health = daemon::health::Health::new();
+        let (flow, metrics) = (flow(1), health.metrics().register(FlowMetrics::register));
+        let user = User { name: "ann".to_owned(), groups: vec!["system:authenticated".to_owned()], ..User::default() };
+        let info = RequestInfo::parse(&Method::GET, "/api/v1/pods/a", &Query::parse(""));
+        let enter = || flow.enter(&user, &info, 0, Duration::from_secs(60), &metrics);
+        let (classified, first) = enter().await;
+        assert!(classified.is_some());
+        let first = first.expect("a seat").expect("one to hold");
+        let (classified, refused) = enter().await;
+        assert_eq!((classified.is_some(), refused.err().map(|error| error.code())), (true, Some(429)));
+        {
+            let mut left = std::pin::pin!(enter());
+            assert!(futures::poll!(left.as_mut()).is_pending());
+        }
+        let mut waits = std::pin::pin!(enter());
+        assert!(futures::poll!(waits.as_mut()).is_pending());
+        let dump = |what: &str| flow.dump(what).expect("it is known");
+        assert!(dump("dump_priority_levels").contains("\nglobal-default, 1, false, false, 1, 1\n"));
+        assert_eq!(dump("dump_queues").lines().filter(|line| line.ends_with(", 1")).count(), 1);
+        drop(first);
+        assert!(waits.await.1.expect("a seat").is_some());
+        assert_eq!(flow.seats.lock().counts("global-default"), (0, 0));
+        assert!(flow.waiting.lock().is_empty());
+    }
+
+    #[test]
+    fn a_level_without_shares_borrows_nothing() {
+        let borrows = |shares: i32| {
+            let spec =
+                serde_json::json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares}}});
+            limits(&serde_json::from_value(spec).expect("a level"), 600, 100).expect("it is limited").borrows
+        };
+        assert_eq!((borrows(0), borrows(1)), (Some(0), None));
+    }
+}

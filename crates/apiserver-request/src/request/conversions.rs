@@ -1,0 +1,55 @@
+//! Objects in the versions that their owners wrote them in, where only a webhook can tell.
+//!
+//! Ownership is worked out by pure functions, which cannot wait for an answer. A run notes the first conversion that it
+//! lacks; that one is fetched and the run is repeated, until it lacks none.
+
+use std::sync::Arc;
+
+use api::{ApiError, meta};
+use apiserver_model::catalog::Kind;
+use apiserver_model::webhook::WebhookTransport;
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use super::Writer;
+
+/// An apply takes up to four for each version that has owners, and three more.
+const MAX_CONVERSIONS: usize = 32;
+
+/// Those of one request.
+#[derive(Default)]
+pub struct Conversions {
+    /// Objects, and what became of them.
+    known: Mutex<Vec<(Value, Value)>>,
+    lacking: Mutex<Option<(Value, Arc<Kind>)>>,
+}
+
+impl Conversions {
+    pub fn get(&self, object: &Value, to: &Arc<Kind>) -> Option<Value> {
+        let (known, version) = (self.known.lock(), to.row.api_version());
+        let found = known.iter().find(|(before, after)| after["apiVersion"] == version && before == object);
+        if found.is_none() {
+            self.lacking.lock().get_or_insert_with(|| (object.clone(), to.clone()));
+        }
+        found.map(|(_, after)| after.clone())
+    }
+}
+
+/// What `work` comes to when it has all the conversions that it asks for.
+pub async fn with_all<T>(api: &dyn WebhookTransport, writer: &Writer<'_>, work: impl Fn() -> T) -> Result<T, ApiError> {
+    let Some(request) = writer.request else { return Ok(work()) };
+    let Conversions { known, lacking } = &request.conversions;
+    known.lock().clear();
+    lacking.lock().take();
+    for _ in 0..=MAX_CONVERSIONS {
+        let outcome = work();
+        let Some((object, to)) = lacking.lock().take() else { return Ok(outcome) };
+        let Some(converter) = &to.converter else { return Ok(outcome) };
+        let mut sent = object.clone();
+        // What is left of an object without somebody's fields may have none.
+        meta::metadata_mut(&mut sent);
+        let converted = converter.convert(api, &to.row, &[sent]).await?.remove(0);
+        known.lock().push((object, converted));
+    }
+    Err(ApiError::internal("the object's managedFields require too many conversions between API versions"))
+}

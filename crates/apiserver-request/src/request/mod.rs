@@ -1,0 +1,251 @@
+//! One request on its way through the server: who asks, for what, how the answer should look.
+
+pub mod conversions;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use api::ApiError;
+use apiserver_model::blocking;
+use apiserver_model::http::accept::Accept;
+use apiserver_model::http::body;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::http::query::Query;
+use apiserver_model::metrics::GaugeGuard;
+use apiserver_model::user::User;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Uri};
+use hyper::body::{Body as _, Incoming};
+use hyper::upgrade::OnUpgrade;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+
+use self::conversions::Conversions;
+use crate::audit::context::RequestHead;
+use crate::audit::{AuditContext, Auditor, Receipt};
+use crate::connections::Caller;
+use crate::flow_control::{Classified, Seat};
+
+/// More warnings than this are not sent: header space is bounded at the other end.
+const MAX_WARNINGS: usize = 64;
+/// Once all of them together are longer than the first, each is cut to the second and the rest left out; in characters,
+/// as upstream has it.
+const LONG_WARNINGS: usize = 4096;
+const CUT_WARNING: usize = 256;
+/// A larger object may take seconds to validate or to merge.
+const HEAVY_BYTES: usize = 64 << 10;
+
+pub struct Request {
+    pub caller: Arc<Caller>,
+    pub method: Method,
+    pub uri: Uri,
+    pub headers: HeaderMap,
+    pub info: RequestInfo,
+    pub query: Query,
+    pub accept: Accept,
+    pub user: User,
+    pub now: Timestamp,
+    /// By when its answer has to begin, once that is known.
+    pub deadline: Option<Instant>,
+    /// The store's revision, if that has been asked for since the request began.
+    pub latest: Option<u64>,
+    pub audit_id: HeaderValue,
+    /// What flow control takes it for.
+    pub classified: Option<Classified>,
+    /// Whoever goes on after the answer has begun takes it along.
+    pub seat: Mutex<Option<Seat>>,
+    pub conversions: Conversions,
+    /// Counts one that runs long; whoever goes on after the answer has begun keeps a copy.
+    pub lasting: Option<Arc<GaugeGuard>>,
+    /// For a seat, and for admission webhooks.
+    waited: Mutex<Duration>,
+    trail: Mutex<Option<Box<AuditContext>>>,
+    is_heavy: AtomicBool,
+    body: Mutex<Option<Incoming>>,
+    upgrade: Mutex<Option<OnUpgrade>>,
+    warnings: Mutex<Vec<String>>,
+}
+
+impl Request {
+    pub fn new(
+        request: http::Request<Incoming>,
+        caller: Arc<Caller>,
+        info: RequestInfo,
+        query: Query,
+        audit_id: HeaderValue,
+    ) -> Self {
+        let (mut parts, body) = request.into_parts();
+        let upgrade = parts.extensions.remove::<OnUpgrade>();
+        Self {
+            caller,
+            deadline: None,
+            latest: None,
+            trail: Mutex::default(),
+            is_heavy: false.into(),
+            method: parts.method,
+            uri: parts.uri,
+            headers: parts.headers,
+            info,
+            query,
+            accept: Accept::default(),
+            user: User::anonymous(),
+            now: Timestamp::now(),
+            audit_id,
+            classified: None,
+            seat: Mutex::default(),
+            conversions: Conversions::default(),
+            lasting: None,
+            waited: Mutex::default(),
+            body: Mutex::new(Some(body)),
+            upgrade: Mutex::new(upgrade),
+            warnings: Mutex::default(),
+        }
+    }
+
+    /// The whole body; a second reader finds it empty.
+    pub async fn read_body(&self) -> Result<Bytes, ApiError> {
+        let body = self.read_unaudited().await?;
+        self.audit(|trail| trail.received(body::media_type(&self.headers), &body));
+        Ok(body)
+    }
+
+    /// For a caller that tells the audit what it has made of it.
+    pub async fn read_unaudited(&self) -> Result<Bytes, ApiError> {
+        let Some(incoming) = self.take_body() else { return Ok(Bytes::new()) };
+        let body = body::read(incoming).await?;
+        self.weigh(body.len()).await;
+        Ok(body)
+    }
+
+    pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) -> Receipt {
+        let (trail, receipt) = auditor.and_then(|auditor| AuditContext::begin(auditor, self, user)).unzip();
+        *self.trail.lock() = trail.map(Box::new);
+        receipt.unwrap_or_default()
+    }
+
+    /// Does nothing for a request that is not audited.
+    pub fn audit(&self, note: impl FnOnce(&mut AuditContext)) {
+        if let Some(trail) = self.trail.lock().as_mut() {
+            note(trail);
+        }
+    }
+
+    pub fn is_audited(&self) -> bool {
+        self.trail.lock().is_some()
+    }
+
+    pub fn take_trail(&self) -> Option<Box<AuditContext>> {
+        self.trail.lock().take()
+    }
+
+    /// Tells of so many bytes that are about to be worked on.
+    pub async fn weigh(&self, bytes: usize) {
+        if bytes > HEAVY_BYTES && !self.is_heavy.swap(true, Ordering::Relaxed) {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Runs its handler; apart from all other requests once it has turned out to be heavy.
+    pub async fn drive<T>(&self, handler: impl Future<Output = T>) -> T {
+        let mut handler = std::pin::pin!(handler);
+        std::future::poll_fn(|cx| {
+            let mut poll = || handler.as_mut().poll(cx);
+            if self.is_heavy.load(Ordering::Relaxed) { blocking::apart(poll) } else { poll() }
+        })
+        .await
+    }
+
+    /// Waits for what the server is not to answer for, if it is slow.
+    pub async fn wait_for<T>(&self, others: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        let outcome = others.await;
+        *self.waited.lock() += begun.elapsed();
+        outcome
+    }
+
+    pub fn waited(&self) -> Duration {
+        *self.waited.lock()
+    }
+
+    /// As far as the client has said.
+    pub fn body_bytes(&self) -> Option<u64> {
+        self.body.lock().as_ref().map_or(Some(0), |body| body.size_hint().exact())
+    }
+
+    pub fn take_body(&self) -> Option<Incoming> {
+        self.body.lock().take()
+    }
+
+    pub fn take_upgrade(&self) -> Option<OnUpgrade> {
+        self.upgrade.lock().take()
+    }
+
+    pub fn warn(&self, text: impl Into<String>) {
+        let (mut warnings, text) = (self.warnings.lock(), text.into());
+        if !text.is_empty() && warnings.len() < MAX_WARNINGS && !warnings.contains(&text) {
+            warnings.push(text);
+        }
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        let warnings = self.warnings.lock();
+        let long = warnings.iter().flat_map(|text| text.chars()).nth(LONG_WARNINGS).is_some();
+        let length = if long { CUT_WARNING } else { LONG_WARNINGS };
+        let mut written = 0;
+        let fits = |text: &String| {
+            let before = written;
+            written += text.chars().count();
+            before < LONG_WARNINGS
+        };
+        warnings.iter().map(|text| text.chars().take(length).collect()).take_while(fits).collect()
+    }
+
+    /// By which the client knows this server.
+    pub fn host(&self) -> &str {
+        self.uri.authority().map_or_else(|| self.header("host"), |authority| authority.as_str())
+    }
+
+    pub fn header(&self, name: &str) -> &str {
+        self.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default()
+    }
+}
+
+impl AuditContext {
+    /// Starts auditing a request, unless the policy excludes it. `user` is `None` if authentication failed.
+    pub fn begin(auditor: &Arc<Auditor>, request: &Request, user: Option<&User>) -> Option<(Self, Receipt)> {
+        let head = RequestHead {
+            info: &request.info,
+            uri: &request.uri,
+            audit_id: &request.audit_id,
+            peer: request.caller.address,
+            forwarded_for: request.header("x-forwarded-for"),
+            real_ip: request.header("x-real-ip"),
+            user_agent: request.header("user-agent"),
+            now: request.now,
+        };
+        Self::open(auditor, &head, user)
+    }
+}
+
+/// Who writes, when, and whether for real.
+#[derive(Clone, Copy)]
+pub struct Writer<'a> {
+    pub user: &'a User,
+    pub now: Timestamp,
+    pub dry_run: bool,
+    /// Takes warnings; absent for what the server does on its own account.
+    pub request: Option<&'a Request>,
+}
+
+impl<'a> Writer<'a> {
+    pub fn of(request: &'a Request, dry_run: bool) -> Self {
+        Self { user: &request.user, now: request.now, dry_run, request: Some(request) }
+    }
+
+    pub fn warn(&self, text: String) {
+        if let Some(request) = self.request {
+            request.warn(text);
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! What the server itself keeps in the cluster: the system namespaces, the system priority classes, the services' range, and the
+//! `kubernetes` service with the endpoints that lead back here.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_storage::store;
+use daemon::CancellationToken;
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use serde_json::{Value, json};
+
+use crate::write::allocation::cluster_ips;
+use crate::write::update::Rules;
+use crate::write::{WriteContext, loopback};
+
+const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
+/// How often a server says that it runs, and for how long that holds.
+const INTERVAL: Duration = Duration::from_secs(5);
+const SERVER_LIFE: Duration = Duration::from_secs(15);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// As upstream.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
+
+/// Provides the addresses that this server publishes in the cluster.
+pub trait ControlPlaneContext: WriteContext {
+    /// Returns the advertised address and the secure port.
+    fn advertised(&self) -> SocketAddr;
+
+    /// Returns the value of `--service-cluster-ip-range`.
+    fn service_ranges(&self) -> &[IpNet];
+}
+
+/// Makes what is missing.
+pub async fn bootstrap(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
+    for namespace in NAMESPACES {
+        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        ensure(api, ("", "v1", "namespaces"), object, &|old, _| old.clone()).await?;
+    }
+    let cidrs: Vec<String> = api.service_ranges().iter().map(ToString::to_string).collect();
+    check_ranges(api, &cidrs)?;
+    let range = json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": cluster_ips::DEFAULT_RANGE},
+        "spec": {"cidrs": cidrs},
+    });
+    ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &with_second_family).await?;
+    let ranges = api.kind("networking.k8s.io", "v1", "servicecidrs");
+    loopback::change(api, ranges, "", cluster_ips::DEFAULT_RANGE, Rules::Status, &ready).await?;
+    cluster_ips::repair(api).await?;
+    for (name, value, what) in [
+        (
+            "system-node-critical",
+            2_000_001_000_i64,
+            "Used for system critical pods that must not be moved from their current node.",
+        ),
+        (
+            "system-cluster-critical",
+            2_000_000_000,
+            "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
+        ),
+    ] {
+        let class = json!({
+            "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": name}, "value": value,
+            "description": what, "preemptionPolicy": "PreemptLowerPriority",
+        });
+        ensure(api, ("scheduling.k8s.io", "v1", "priorityclasses"), class, &|old, _| old.clone()).await?;
+    }
+    Ok(())
+}
+
+/// Services keep their addresses, so other flags than the cluster was founded with change nothing.
+fn check_ranges(api: &dyn ControlPlaneContext, asked: &[String]) -> Result<(), ApiError> {
+    let Some(stored) = api.cached("servicecidrs").get(cluster_ips::DEFAULT_RANGE) else { return Ok(()) };
+    let stored: Vec<String> = serde_json::from_value(stored.value()["spec"]["cidrs"].take()).unwrap_or_default();
+    if stored.first().is_some_and(|first| first.contains(':') != asked[0].contains(':')) {
+        let why = format!(
+            "the cluster's primary IP family cannot change: set --service-cluster-ip-range={}",
+            stored.join(",")
+        );
+        return Err(ApiError::internal(why));
+    }
+    if !asked.starts_with(&stored) {
+        tracing::warn!(
+            ?stored,
+            ?asked,
+            "--service-cluster-ip-range differs from the ServiceCIDR `kubernetes`; the ServiceCIDR stays in effect"
+        );
+    }
+    Ok(())
+}
+
+/// The first range serves before any controller runs.
+fn ready(old: &Value) -> Value {
+    let mut new = old.clone();
+    if old["status"]["conditions"].is_null() && old["metadata"]["deletionTimestamp"].is_null() {
+        new["status"]["conditions"] = json!([{
+            "type": "Ready", "status": "True", "reason": "", "message": "Kubernetes default Service CIDR is ready",
+            "lastTransitionTime": old["metadata"]["creationTimestamp"],
+        }]);
+    }
+    new
+}
+
+/// A cluster may gain a range of the other family; nothing else of its first ranges can change.
+fn with_second_family(old: &Value, wanted: &Value) -> Value {
+    let grows = old["spec"]["cidrs"] == json!([wanted["spec"]["cidrs"][0]]);
+    with(old, wanted, if grows { &["/spec/cidrs"] } else { &[] })
+}
+
+/// Keeps what is written down of services' addresses as it should be.
+pub async fn keep_addresses(api: &dyn ControlPlaneContext, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(REPAIR_INTERVAL)).await.is_some() {
+        if let Err(error) = cluster_ips::repair(api).await {
+            tracing::warn!(%error, "failed to repair the ClusterIP allocations of Services");
+        }
+    }
+}
+
+/// Keeps the `kubernetes` service and its endpoints as they should be, and makes again what the cluster began with.
+pub async fn keep(api: &dyn ControlPlaneContext, stop: CancellationToken) {
+    let kept = async {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if is_incomplete(api)
+                && let Err(error) = Box::pin(bootstrap(api)).await
+            {
+                tracing::warn!(%error, "failed to recreate the system namespaces or the default ServiceCIDR");
+            }
+            if let Err(error) = reconcile(api).await {
+                tracing::warn!(%error, "failed to reconcile Service default/kubernetes and its endpoints");
+            }
+        }
+    };
+    stop.run_until_cancelled(Box::pin(kept)).await;
+}
+
+/// Without its namespace no node could renew its lease, and without the range no service would get an address.
+fn is_incomplete(api: &dyn ControlPlaneContext) -> bool {
+    NAMESPACES.iter().any(|name| api.cached("namespaces").get(name).is_none())
+        || api.cached("servicecidrs").get(cluster_ips::DEFAULT_RANGE).is_none()
+}
+
+/// When the server is told to stop, pods are sent to the others, if there are any.
+pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
+    leaving.cancelled().await;
+    let left = async {
+        api.store().withdraw(&format!("{}{}", servers(api), api.advertised().ip())).await?;
+        let told: BoxFuture<'_, _> = Box::pin(endpoints(api));
+        told.await
+    };
+    if !matches!(tokio::time::timeout(LEAVE_TIMEOUT, left).await, Ok(Ok(()))) {
+        tracing::warn!(
+            "failed to remove this API server from the endpoints of Service default/kubernetes at shutdown; it stays \
+             listed until its lease expires"
+        );
+    }
+}
+
+/// Where each server that runs has a key, named by its address.
+fn servers(api: &dyn ControlPlaneContext) -> String {
+    format!("{}/masterleases/", api.store().prefix())
+}
+
+pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
+    let port = api.advertised().port();
+    let (first, _) = cluster_ips::bounds(api.service_ranges()[0]).expect("its size was checked with the flag");
+    let labels = json!({"component": "apiserver", "provider": "kubernetes"});
+    let service = json!({
+        "apiVersion": "v1", "kind": "Service",
+        "metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},
+        "spec": {
+            "type": "ClusterIP", "sessionAffinity": "None", "clusterIP": first.to_string(),
+            "ports": [{"name": "https", "protocol": "TCP", "port": 443, "targetPort": port}],
+        },
+    });
+    ensure(api, ("", "v1", "services"), service, &|old, wanted| with(old, wanted, &["/spec/ports"])).await?;
+    let key = format!("{}{}", servers(api), api.advertised().ip());
+    // Upstream's servers go by the value, not by the key.
+    let own =
+        json!({"kind": "Endpoints", "apiVersion": "v1", "subsets": [{"addresses": [{"ip": api.advertised().ip()}]}]});
+    let own = own.to_string();
+    let announced = api.store().announce(&key, &own, SERVER_LIFE);
+    tokio::time::timeout(INTERVAL, announced).await.map_err(|_| store::Error::Timeout)??;
+    endpoints(api).await
+}
+
+async fn endpoints(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
+    let (prefix, port, mut all) = (servers(api), api.advertised().port(), Vec::new());
+    api.store().scan(&prefix, |server| all.extend(server.key.strip_prefix(&prefix).map(str::to_owned))).await?;
+    if all.is_empty() {
+        return Ok(());
+    }
+    api.services().note_servers(all.len());
+    // No pod could reach such a server.
+    all.retain(|address| !address.parse().is_ok_and(|address: IpAddr| address.is_loopback()));
+    if all.is_empty() {
+        return Ok(());
+    }
+    let each = |make: fn(&String) -> Value| Vec::from_iter(all.iter().map(make));
+    let endpoints = json!({
+        "apiVersion": "v1", "kind": "Endpoints",
+        "metadata": {
+            "name": "kubernetes", "namespace": "default",
+            "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"},
+        },
+        "subsets": [{"addresses": each(|ip| json!({"ip": ip})), "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}],
+    });
+    ensure(api, ("", "v1", "endpoints"), endpoints, &|old, wanted| with(old, wanted, &["/subsets"])).await?;
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+        "metadata": {
+            "name": "kubernetes", "namespace": "default", "labels": {"kubernetes.io/service-name": "kubernetes"},
+        },
+        "addressType": if api.advertised().ip().is_ipv4() { "IPv4" } else { "IPv6" },
+        "endpoints": each(|ip| json!({"addresses": [ip], "conditions": {"ready": true}})),
+        "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
+    });
+    let fields = ["/endpoints", "/ports"];
+    ensure(api, ("discovery.k8s.io", "v1", "endpointslices"), slice, &|old, wanted| with(old, wanted, &fields)).await
+}
+
+/// The old object with some fields as wanted.
+fn with(old: &Value, wanted: &Value, pointers: &[&str]) -> Value {
+    let mut new = old.clone();
+    for pointer in pointers {
+        let (parent, field) = pointer.rsplit_once('/').unwrap_or_default();
+        if let (Some(wanted), Some(parent)) = (wanted.pointer(pointer), new.pointer_mut(parent)) {
+            parent[field] = wanted.clone();
+        }
+    }
+    new
+}
+
+async fn ensure(
+    api: &dyn ControlPlaneContext,
+    (group, version, plural): (&str, &str, &str),
+    wanted: Value,
+    change: &(dyn Fn(&Value, &Value) -> Value + Send + Sync),
+) -> Result<(), ApiError> {
+    loopback::ensure(api, api.kind(group, version, plural), wanted, change).await
+}

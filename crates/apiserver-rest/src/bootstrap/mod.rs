@@ -1,0 +1,6 @@
+//! Controllers for the objects that the API server itself creates and maintains.
+
+pub mod control_plane;
+pub mod flow_control;
+pub mod identity_lease;
+pub mod rbac;

@@ -1,0 +1,203 @@
+//! Brings the built-in roles and bindings up to date at start (adding what is missing, never taking away what an
+//! administrator added; a role with autoupdate "false" is left alone), and fills aggregated roles once.
+
+use api::{ApiError, meta};
+use apiserver_auth::authz::bootstrap::{self, AUTOUPDATE};
+use apiserver_auth::authz::rules;
+use apiserver_model::catalog::Kind;
+use apiserver_model::options::Deletion;
+use apiserver_model::user::User;
+use apiserver_request::request::Writer;
+use apiserver_storage::objects;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::write::update::{self, Owns, Rules, Target};
+use crate::write::{WriteContext, create, delete};
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+
+pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
+    Box::pin(async move {
+        let policy = bootstrap::policy();
+        for role in &policy.cluster_roles {
+            ensure(api, "clusterroles", role).await?;
+        }
+        for binding in &policy.cluster_role_bindings {
+            ensure(api, "clusterrolebindings", binding).await?;
+        }
+        for role in &policy.roles {
+            ensure(api, "roles", role).await?;
+        }
+        for binding in &policy.role_bindings {
+            ensure(api, "rolebindings", binding).await?;
+        }
+        api.caches().fresh().await?;
+        aggregate_all(api).await;
+        api.caches().fresh().await?;
+        Ok(())
+    })
+}
+
+async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -> Result<(), ApiError> {
+    let kind = api.kind(GROUP, "v1", plural);
+    let wanted = serde_json::to_value(wanted).map_err(ApiError::internal)?;
+    let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
+    let user = User::loopback();
+    let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
+    let mut current = objects::current(api, kind, &namespace, &name).await?;
+    if current.as_ref().is_some_and(|old| is_left_alone(&old.value) || is_left_alone(&wanted)) {
+        return Ok(());
+    }
+    // The built-in subjects, which may be everybody, must not get another role; and that of a binding cannot be changed.
+    if let Some(old) = current.take_if(|old| old.value["roleRef"] != wanted["roleRef"]) {
+        let only = Deletion { uid: Some(meta::uid(&old.value).to_owned()), ..Deletion::default() };
+        if let Err(error) = delete::one(api, kind, &writer, &namespace, &name, &only).await {
+            tracing::warn!(name, %error, "failed to delete default RBAC binding in order to restore its roleRef");
+        }
+    }
+    if current.is_none() {
+        return match create::new_object(api, kind, &writer, wanted).await {
+            Err(error) if error.reason() != "AlreadyExists" => Err(error),
+            _ => Ok(()),
+        };
+    }
+    let target = whole(kind, &namespace, &name);
+    update::update(api, &writer, &target, &|old| Ok(reconciled(old, &wanted))).await.map(drop)
+}
+
+fn whole<'a>(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Target<'a> {
+    Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Owns::Changes }
+}
+
+fn is_left_alone(object: &Value) -> bool {
+    meta::annotation(object, AUTOUPDATE) == Some("false")
+}
+
+/// The existing object with everything that the built-in one has.
+fn reconciled(old: &Value, wanted: &Value) -> Value {
+    let mut new = old.clone();
+    if is_left_alone(old) {
+        return new;
+    }
+    for field in ["labels", "annotations"] {
+        let members = wanted["metadata"][field].as_object().into_iter().flatten();
+        for (key, value) in members {
+            if new["metadata"][field].get(key).is_none() {
+                new["metadata"][field][key] = value.clone();
+            }
+        }
+    }
+    restore_aggregation(&mut new, wanted);
+    // The rules of an aggregated role are the aggregator's.
+    if wanted["aggregationRule"].is_null() && !wanted["rules"].is_null() {
+        let missing = missing_rules(&new["rules"], &wanted["rules"]);
+        append(&mut new["rules"], missing);
+    }
+    let subjects = wanted["subjects"].as_array().cloned().unwrap_or_default();
+    let same = |a: &Value, b: &Value| ["kind", "name", "namespace"].iter().all(|f| a[f] == b[f]);
+    let have = new["subjects"].as_array().cloned().unwrap_or_default();
+    let missing = subjects.into_iter().filter(|s| !have.iter().any(|h| same(h, s))).collect();
+    append(&mut new["subjects"], missing);
+    new
+}
+
+/// A role with rules of its own may have none: they would be overwritten.
+fn restore_aggregation(role: &mut Value, wanted: &Value) {
+    if let Some(selectors) = wanted["aggregationRule"]["clusterRoleSelectors"].as_array() {
+        let have = &mut role["aggregationRule"]["clusterRoleSelectors"];
+        let missing =
+            selectors.iter().filter(|s| have.as_array().is_none_or(|have| !have.contains(s))).cloned().collect();
+        append(have, missing);
+    } else if let Some(role) = role.as_object_mut() {
+        role.remove("aggregationRule");
+    }
+}
+
+fn append(list: &mut Value, more: Vec<Value>) {
+    if more.is_empty() {
+        return;
+    }
+    match list.as_array_mut() {
+        Some(list) => list.extend(more),
+        None => *list = more.into(),
+    }
+}
+
+fn missing_rules(have: &Value, wanted: &Value) -> Vec<Value> {
+    let typed = |v: &Value| serde_json::from_value::<Vec<PolicyRule>>(v.clone()).unwrap_or_default();
+    let have = typed(have);
+    let uncovered = |rule: &PolicyRule| !rules::atoms(rule).iter().all(|atom| rules::covers(&have, atom));
+    typed(wanted).iter().filter(|r| uncovered(r)).map(|r| json!(r)).collect()
+}
+
+/// So that `admin`, `edit` and `view` grant something before a controller manager runs; from then on they are its controller's.
+/// A role that cannot be written holds up neither the others nor the server's start.
+async fn aggregate_all(api: &dyn WriteContext) {
+    let kind = api.kind(GROUP, "v1", "clusterroles");
+    let entries = api.cached("clusterroles").all();
+    let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
+    let user = User::loopback();
+    for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
+        let rules = api::rbac::gathered(role, &Vec::from_iter(&roles));
+        if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
+            continue;
+        }
+        let name = role.metadata.name.clone().unwrap_or_default();
+        let writer = Writer { user: &user, now: Timestamp::now(), dry_run: false, request: None };
+        let target = whole(kind, "", &name);
+        let fill = |old: &Value| {
+            let mut new = old.clone();
+            if role.metadata.resource_version.as_deref() == Some(api::meta::resource_version(old)) {
+                new["rules"] = json!(rules);
+            }
+            Ok(new)
+        };
+        if let Err(error) = update::update(api, &writer, &target, &fill).await {
+            tracing::warn!(name, %error, "failed to update the rules of aggregated ClusterRole");
+        }
+    }
+}
+
+/// In any order: upstream's controller manager fills those of a ring in another.
+fn has_just(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
+    have.len() == distinct.len() && distinct.iter().all(|rule| have.contains(rule))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_administrator_added_stays() {
+        let rule = |verb: &str| json!({"verbs": [verb], "apiGroups": [""], "resources": ["pods"]});
+        let wanted = json!({"metadata": {"annotations": {AUTOUPDATE: "true"}}, "rules": [rule("get")]});
+        let old = json!({"metadata": {"labels": {"a": "b"}}, "rules": [rule("delete")]});
+        let new = reconciled(&old, &wanted);
+        assert_eq!(new["rules"], json!([rule("delete"), rule("get")]));
+        assert_eq!(new["metadata"]["labels"]["a"], "b");
+        assert_eq!(reconciled(&new, &wanted), new);
+        let frozen = json!({"metadata": {"annotations": {AUTOUPDATE: "false"}}});
+        assert_eq!(reconciled(&frozen, &wanted), frozen);
+    }
+
+    #[test]
+    fn a_built_in_role_is_aggregated_or_not_as_it_was_made() {
+        let aggregated = json!({"aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {"a": "b"}}]}});
+        let plain = json!({});
+        for (old, wanted) in [(&plain, &aggregated), (&aggregated, &aggregated), (&aggregated, &plain)] {
+            assert_eq!(reconciled(old, wanted)["aggregationRule"], wanted["aggregationRule"]);
+        }
+    }
+
+    #[test]
+    fn another_order_is_no_reason_to_write() {
+        let rules =
+            |verbs: [&str; 2]| verbs.map(|verb| PolicyRule { verbs: vec![verb.into()], ..PolicyRule::default() });
+        assert!(has_just(&rules(["b", "a"]), &rules(["a", "b"])));
+        assert!(!has_just(&rules(["a", "a"]), &rules(["a", "b"])));
+    }
+}

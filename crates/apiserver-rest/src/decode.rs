@@ -1,0 +1,88 @@
+//! A request's body as an object of the kind that its path names.
+
+use api::table::Resource;
+use api::{ApiError, meta};
+use apiserver_model::form::Form;
+use apiserver_model::http::body::{self, Encoding, as_text};
+use apiserver_model::http::yaml;
+use apiserver_model::validation::misfit;
+use apiserver_request::request::Request;
+use bytes::Bytes;
+use schema::{FieldValidation, Gvk, Schemas};
+use serde_json::Value;
+
+/// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
+pub async fn object(request: &Request, form: Form<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
+    let encoding = body::encoding(&request.headers)?;
+    let bytes = request.read_unaudited().await?;
+    let decoded = match encoding {
+        Encoding::Json => from_json(request, form, &as_text(bytes.clone()), validation),
+        Encoding::Yaml => from_yaml(request, form, &bytes, validation),
+        Encoding::Protobuf => from_protobuf(form, &bytes),
+    };
+    // A second reading might come to another object.
+    request.audit(|trail| match &decoded {
+        Ok(object) => trail.decoded(object),
+        Err(_) => trail.received(body::media_type(&request.headers), &bytes),
+    });
+    decoded
+}
+
+/// Protobuf knows no unknown fields: what the table has no tag for is newer than this server, and skipped.
+fn from_protobuf(form: Form<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
+    let row = form.row;
+    let undecodable = |error: protobuf::Error| unrecognized(row, bytes, &error.to_string());
+    let unknown = protobuf::envelope(bytes).map_err(undecodable)?;
+    schema::check_claim(unknown.api_version, unknown.kind, &form.gvk())?;
+    let node = form.typed().ok_or_else(|| unrecognized(row, bytes, "protobuf is not supported for this kind"))?;
+    let mut object = Value::Object(protobuf::decode(unknown.raw, node).map_err(undecodable)?);
+    meta::set_type(&mut object, row);
+    Ok(object)
+}
+
+/// The options in the body of a delete, as JSON.
+pub async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
+    let bytes = request.read_body().await?;
+    if bytes.is_empty() {
+        return Ok(bytes);
+    }
+    match body::encoding(&request.headers)? {
+        Encoding::Json => Ok(bytes),
+        Encoding::Yaml => Ok(yaml_to_json(&bytes)?.0.into()),
+        Encoding::Protobuf => {
+            let undecodable = |e: protobuf::Error| ApiError::bad_request(e.to_string());
+            let unknown = protobuf::envelope(&bytes).map_err(undecodable)?;
+            let node = Schemas::builtin().kind("", "v1", "DeleteOptions").ok_or_else(ApiError::no_such_path)?;
+            let mut options = Value::Object(protobuf::decode(unknown.raw, node).map_err(undecodable)?);
+            options["kind"] = unknown.kind.into();
+            Ok(serde_json::to_vec(&options).map_err(ApiError::internal)?.into())
+        }
+    }
+}
+
+/// With what is to be said of a repeated key.
+fn yaml_to_json(bytes: &[u8]) -> Result<(String, Option<String>), ApiError> {
+    let (value, repeated) =
+        yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error converting YAML to JSON: {why}")))?;
+    Ok((value.to_string(), repeated))
+}
+
+fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
+    let (json, repeated) = yaml_to_json(bytes)?;
+    match (repeated, validation) {
+        (Some(why), FieldValidation::Strict) => return Err(misfit(form.row, &format!("strict decoding error: {why}"))),
+        (Some(why), FieldValidation::Warn) => request.warn(yaml::warning(&why)),
+        _ => {}
+    }
+    from_json(request, form, json.as_bytes(), validation)
+}
+
+fn from_json(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
+    let (object, warnings) = form.decode_json(bytes, validation)?;
+    warnings.into_iter().for_each(|w| request.warn(w));
+    Ok(object)
+}
+
+fn unrecognized(row: &Resource, bytes: &[u8], error: &str) -> ApiError {
+    schema::unrecognized(bytes, &Gvk::new(&row.group, &row.version, &row.kind), error.to_owned()).into()
+}

@@ -1,0 +1,16 @@
+//! The API server's resource endpoints: verbs, subresources, the write path and the default objects.
+//!
+//! It may depend on the model, request, storage, auth and admission layers.
+
+pub mod bootstrap;
+pub mod call;
+pub mod decode;
+pub mod proxy;
+pub mod quota_storage;
+pub mod response;
+pub mod review;
+pub mod router;
+pub mod subresource;
+pub mod verbs;
+pub mod websocket;
+pub mod write;

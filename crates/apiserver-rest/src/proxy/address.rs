@@ -1,0 +1,41 @@
+//! Where a proxy may lead. Addresses of pods, nodes and endpoints are written by others, and must not open what only this
+//! server can reach: its loopback, where the store may listen, or a cloud's metadata service.
+
+use std::net::IpAddr;
+
+use api::ApiError;
+use apiserver_storage::listers::Listers;
+
+pub async fn check(host: &str) -> Result<(), ApiError> {
+    let mut found =
+        tokio::net::lookup_host((host, 0)).await.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    if found.any(|address| is_local(address.ip())) { Err(ApiError::bad_request("address not allowed")) } else { Ok(()) }
+}
+
+fn is_local(ip: IpAddr) -> bool {
+    let ip = ip.to_canonical();
+    let on_link = match ip {
+        IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    on_link || ip.is_loopback() || ip.is_unspecified() || ip.is_multicast()
+}
+
+/// Whoever may write the endpoints of a namespace can name any address in them.
+pub fn is_of_pod(api: &dyn Listers, namespace: &str, ip: &str) -> bool {
+    let quoted = format!("{ip:?}");
+    let pods = api.cached("pods").in_namespace(namespace);
+    let mut mentioning = pods.iter().filter(|pod| pod.mentions(&quoted)).map(|pod| pod.value());
+    mentioning.any(|pod| pod["status"]["podIPs"].as_array().is_some_and(|all| all.iter().any(|own| own["ip"] == ip)))
+}
+
+#[cfg(test)]
+mod tests {
+    #[tokio::test]
+    async fn what_only_this_machine_reaches_is_refused() {
+        for host in ["localhost", "127.0.0.2", "::ffff:127.0.0.1", "0.0.0.0", "169.254.169.254", "fe80::1"] {
+            assert!(super::check(host).await.is_err(), "{host}");
+        }
+        assert!(super::check("10.0.0.1").await.is_ok() && super::check("fd00::1").await.is_ok());
+    }
+}

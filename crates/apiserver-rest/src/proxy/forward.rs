@@ -1,0 +1,241 @@
+//! Passing a request on and its answer back, and joining two connections once both have switched protocols.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_model::http::reply::{Body, BoxError, Payload, Reply};
+use apiserver_model::metrics::GaugeGuard;
+use apiserver_request::request::Request as ClientRequest;
+use bytes::Bytes;
+use futures::StreamExt;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+
+use super::{Backend, Destination, Place, empty};
+
+/// What a backend says when it refuses is quoted up to here.
+const MAX_ERROR: usize = 50 << 10;
+/// How long the two sides may take to switch protocols.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Headers of one connection only (RFC 9110, section 7.6.1), and the client's credentials.
+const NOT_FORWARDED: &[&str] = &[
+    "connection",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "host",
+    "authorization",
+];
+
+/// Passes a request on and streams what comes back.
+pub async fn stream(
+    backend: &Backend,
+    to: &Destination,
+    method: Method,
+    path_and_query: &str,
+    request: &ClientRequest,
+    body: Option<Incoming>,
+) -> Result<Response<Incoming>, ApiError> {
+    let body: Body = match body {
+        Some(body) => body.map_err(BoxError::from).boxed_unsync(),
+        None => empty(),
+    };
+    let mut forwarded = prepared(to, method, path_and_query, body)?;
+    copy_headers(request, forwarded.headers_mut());
+    if request.header("accept").contains("text/html") {
+        // A page is read on its way.
+        forwarded.headers_mut().remove(header::ACCEPT_ENCODING);
+    }
+    backend.send(to, forwarded).await
+}
+
+/// Asks on the server's own account: nothing of the client's goes along.
+pub async fn get(backend: &Backend, to: &Destination, path_and_query: &str) -> Result<Response<Incoming>, ApiError> {
+    backend.send(to, prepared(to, Method::GET, path_and_query, empty())?).await
+}
+
+fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) -> Result<Request<Body>, ApiError> {
+    let host = to.authority();
+    let request = Request::builder().method(method).uri(path_and_query).header(header::HOST, host).body(body);
+    request.map_err(|e| ApiError::bad_request(e.to_string()))
+}
+
+/// `Connection` may name further headers that end with this one.
+fn is_forwarded(name: &HeaderName, all: &HeaderMap) -> bool {
+    let lists = all.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let mut named = lists.flat_map(|list| list.split(','));
+    !NOT_FORWARDED.contains(&name.as_str()) && !named.any(|own| own.trim().eq_ignore_ascii_case(name.as_str()))
+}
+
+fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
+    for (name, value) in &request.headers {
+        if is_forwarded(name, &request.headers) && !name.as_str().starts_with("impersonate-") {
+            to.append(name.clone(), value.clone());
+        }
+    }
+    join_cookies(to);
+    let from = request.caller.address.to_string();
+    let earlier = request.headers.get_all("x-forwarded-for").iter().filter_map(|value| value.to_str().ok());
+    let hops = earlier.chain([&*from]).collect::<Vec<_>>().join(", ");
+    let host = request.host();
+    let origin = [
+        ("x-forwarded-for", &*hops),
+        ("x-forwarded-host", host),
+        ("x-forwarded-proto", "https"),
+        ("x-forwarded-uri", request.uri.path()),
+    ];
+    for (name, text) in origin.into_iter().chain((!host.is_empty()).then_some(("host", host))) {
+        to.insert(name, HeaderValue::from_str(text).expect("addresses, headers and URIs have no control characters"));
+    }
+}
+
+/// HTTP/2 has a header for each; in HTTP/1.1 there may be only one (RFC 9113, section 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    let all: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if all.len() > 1 {
+        let joined = HeaderValue::from_bytes(&all.join(&b"; "[..])).expect("it is made of headers' values");
+        headers.insert(header::COOKIE, joined);
+    }
+}
+
+/// A backend's answer as ours.
+pub fn reply(response: Response<Incoming>) -> Reply {
+    let (parts, body) = response.into_parts();
+    let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
+    let mut reply = Reply::new(parts.status, "", Payload::Stream(body.map_err(BoxError::from).boxed_unsync()));
+    if let Some(content_type) = content_type {
+        reply.content_type = content_type;
+    }
+    for (name, value) in &parts.headers {
+        let kept = is_forwarded(name, &parts.headers) && name != header::CONTENT_TYPE && name != header::DATE;
+        if kept {
+            reply.headers.push((name.clone(), value.clone()));
+        }
+    }
+    reply
+}
+
+/// The same for who looks at a pod or a Service from outside: links lead there, too.
+pub fn page(response: Response<Incoming>, place: Place) -> Reply {
+    let has_links = Place::has_links(response.headers());
+    let mut reply = reply(response);
+    for (name, value) in &mut reply.headers {
+        let moved = value.to_str().ok().filter(|_| *name == header::LOCATION).and_then(|url| place.moved(url));
+        if let Some(url) = moved.and_then(|url| url.parse().ok()) {
+            *value = url;
+        }
+    }
+    if has_links {
+        reply.headers.retain(|(name, _)| name != header::CONTENT_LENGTH);
+        reply.payload = match reply.payload {
+            Payload::Stream(body) => {
+                let page = place.page(body.into_data_stream()).map(|chunk| chunk.map(Frame::data));
+                Payload::Stream(StreamBody::new(page).boxed_unsync())
+            }
+            other => other,
+        };
+    }
+    reply
+}
+
+/// A kubelet's refusal in the words of the API.
+pub async fn refusal(response: Response<Incoming>) -> ApiError {
+    let code = response.status();
+    let body = Limited::new(response.into_body(), MAX_ERROR).collect().await;
+    let text = body.map(|b| String::from_utf8_lossy(&b.to_bytes()).trim_end().to_owned()).unwrap_or_default();
+    match code {
+        StatusCode::INTERNAL_SERVER_ERROR => ApiError::internal(text),
+        StatusCode::BAD_REQUEST => ApiError::bad_request(text),
+        StatusCode::NOT_FOUND => {
+            ApiError::new(404, "NotFound", format!("the server could not find the requested resource ({text})"))
+        }
+        StatusCode::FORBIDDEN => ApiError::new(403, "Forbidden", text),
+        StatusCode::UNAUTHORIZED => ApiError::new(401, "Unauthorized", text),
+        StatusCode::TOO_MANY_REQUESTS => ApiError::new(429, "TooManyRequests", text),
+        StatusCode::SERVICE_UNAVAILABLE => ApiError::service_unavailable(text),
+        other if other.is_redirection() => ApiError::internal("redirects forbidden"),
+        other => ApiError::new(other.as_u16(), "InternalError", text),
+    }
+}
+
+/// Passes an upgrade on. When the backend switches protocols, so do we, and the bytes flow unread in both directions.
+pub async fn tunnel(
+    backend: &Backend,
+    to: &Destination,
+    path_and_query: &str,
+    request: &ClientRequest,
+) -> Result<Reply, ApiError> {
+    let mut forwarded = prepared(to, request.method.clone(), path_and_query, empty())?;
+    copy_headers(request, forwarded.headers_mut());
+    for name in [header::CONNECTION, header::UPGRADE] {
+        if let Some(value) = request.headers.get(&name) {
+            forwarded.headers_mut().insert(name, value.clone());
+        }
+    }
+    let Some(client) = request.take_upgrade().filter(|_| request.headers.contains_key(header::UPGRADE)) else {
+        return Err(ApiError::bad_request("Upgrade request required"));
+    };
+    let mut response = backend.send(to, forwarded).await?;
+    if response.status().is_redirection() {
+        // The client would follow with its credentials, to a pod of another node, say.
+        return Err(ApiError::new(
+            500,
+            "",
+            format!("invalid upgrade response: status code {}", response.status().as_u16()),
+        ));
+    }
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Ok(reply(response));
+    }
+    let server = hyper::upgrade::on(&mut response);
+    tokio::spawn(join(client, server, request.lasting.clone()));
+    let mut switched = Reply::new(StatusCode::SWITCHING_PROTOCOLS, "", Payload::Bytes(Bytes::new()));
+    switched.headers = switching_headers(response.headers());
+    Ok(switched)
+}
+
+fn switching_headers(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    let kept = |name: &HeaderName| {
+        name == header::CONNECTION
+            || name == header::UPGRADE
+            || name.as_str().starts_with("sec-websocket")
+            || name.as_str().starts_with("x-stream")
+    };
+    headers.iter().filter(|(name, _)| kept(name)).map(|(n, v)| (n.clone(), v.clone())).collect()
+}
+
+async fn join(client: OnUpgrade, server: OnUpgrade, _counted: Option<Arc<GaugeGuard>>) {
+    let both = async { tokio::try_join!(client, server) };
+    match tokio::time::timeout(UPGRADE_TIMEOUT, both).await {
+        Ok(Ok((client, server))) => daemon::join::join(TokioIo::new(client), TokioIo::new(server)).await,
+        Ok(Err(error)) => tracing::debug!(%error, "protocol upgrade of proxied connection failed"),
+        Err(_) => tracing::debug!("protocol upgrade of proxied connection timed out"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_of_one_connection_stay_behind() {
+        let all = HeaderMap::from_iter([(header::CONNECTION, HeaderValue::from_static("close, X-Hop"))]);
+        let forwarded = ["x-hop", "te", "x-other"].map(|name| is_forwarded(&HeaderName::from_static(name), &all));
+        assert_eq!(forwarded, [false, false, true]);
+    }
+
+    #[test]
+    fn cookies_go_in_one_header() {
+        let mut all = HeaderMap::from_iter(["a=1", "b=2"].map(|one| (header::COOKIE, HeaderValue::from_static(one))));
+        join_cookies(&mut all);
+        assert_eq!(all[header::COOKIE], "a=1; b=2");
+    }
+}

@@ -1,0 +1,175 @@
+//! Links in pages that are proxied. A page at `/` is shown below the path of its pod or Service, and what it refers to by an
+//! absolute path has to be looked for there, too.
+
+use std::sync::Arc;
+
+use apiserver_model::http::reply::BoxError;
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use http::{HeaderMap, header};
+use lol_html::errors::RewritingError;
+use lol_html::send::{Element, HtmlRewriter, Settings};
+use lol_html::{MemorySettings, OutputSink, element};
+use parking_lot::Mutex;
+
+/// For a tag that has not ended and the elements that are open. Beyond it the rest of a page goes on as it is.
+const MAX_HELD: usize = 1 << 20;
+
+/// Where HTML has URLs, beside the elements that are rare.
+const ATTRIBUTES: &[(&str, &[&str])] = &[
+    ("a, area, base, link", &["href"]),
+    ("audio, embed, img, input, script, source, video, frame, iframe", &["src"]),
+    ("img, frame, iframe", &["longdesc"]),
+    ("img, input, object", &["usemap"]),
+    ("blockquote, del, ins, q", &["cite"]),
+    ("button, input", &["formaction"]),
+    ("object", &["classid", "codebase", "data"]),
+    ("form", &["action"]),
+    ("video", &["poster"]),
+    ("body", &["background"]),
+    ("html", &["manifest"]),
+];
+
+/// Whose links, and where they lead from outside.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// `/api/v1/namespaces/a/pods/b/proxy`
+    pub prefix: String,
+    /// What the page may call itself: `10.0.0.1:80`, or what the client has asked for.
+    pub hosts: [String; 2],
+}
+
+impl Place {
+    /// A URL as it is from outside; `None`: it stays.
+    pub fn moved(&self, url: &str) -> Option<String> {
+        let bare = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
+        let own = self.hosts.iter().find_map(|host| bare?.strip_prefix(host));
+        let path = match own {
+            Some("") => "/",
+            Some(path) => path,
+            None => url,
+        };
+        if !path.starts_with('/') || path.starts_with("//") {
+            return None;
+        }
+        if path.starts_with(&self.prefix) {
+            own.map(|_| path.to_owned())
+        } else {
+            Some(format!("{}{path}", self.prefix))
+        }
+    }
+
+    /// Whether it is a page that can be read.
+    pub fn has_links(headers: &HeaderMap) -> bool {
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        text(header::CONTENT_TYPE).starts_with("text/html") && text(header::CONTENT_ENCODING).is_empty()
+    }
+
+    /// The page with its links moved, while it comes.
+    pub fn page<S, E>(self, body: S) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,
+        E: Into<BoxError>,
+    {
+        let written = Written::default();
+        let rewriter = HtmlRewriter::new(self.settings(), written.clone());
+        stream::unfold((body, Some(rewriter), written), |(mut body, mut rewriter, written)| async move {
+            loop {
+                let outcome = match body.next().await {
+                    Some(Ok(chunk)) => match rewriter.as_mut().map(|rewriter| rewriter.write(&chunk)) {
+                        None => return Some((Ok(chunk), (body, None, written))),
+                        Some(Err(RewritingError::MemoryLimitExceeded(_))) => {
+                            rewriter = None;
+                            Ok(())
+                        }
+                        Some(outcome) => outcome.map_err(BoxError::from),
+                    },
+                    Some(Err(error)) => Err(error.into()),
+                    None => rewriter.take()?.end().map_err(BoxError::from),
+                };
+                let chunk = std::mem::take(&mut *written.0.lock());
+                match outcome {
+                    Err(error) => return Some((Err(error), (body, None, written))),
+                    Ok(()) if chunk.is_empty() => {}
+                    Ok(()) => return Some((Ok(chunk.into()), (body, rewriter, written))),
+                }
+            }
+        })
+    }
+
+    fn settings(self) -> Settings<'static, 'static> {
+        let place = Arc::new(self);
+        let memory = MemorySettings::new()
+            .with_max_allowed_memory_usage(MAX_HELD)
+            .with_graceful_bail_out_on_memory_limit_exceeded(true);
+        ATTRIBUTES.iter().fold(Settings::new_send().with_memory_settings(memory), |settings, (elements, attributes)| {
+            let place = place.clone();
+            settings.append_element_content_handler(element!(*elements, move |element: &mut Element<'_, '_>| {
+                for attribute in *attributes {
+                    if let Some(url) = element.get_attribute(attribute).and_then(|url| place.moved(&url)) {
+                        element.set_attribute(attribute, &url)?;
+                    }
+                }
+                Ok(())
+            }))
+        })
+    }
+}
+
+/// What the rewriter has given out and nobody has sent yet.
+#[derive(Clone, Default)]
+struct Written(Arc<Mutex<Vec<u8>>>);
+
+impl OutputSink for Written {
+    fn handle_chunk(&mut self, chunk: &[u8]) {
+        self.0.lock().extend_from_slice(chunk);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place() -> Place {
+        Place {
+            prefix: "/api/v1/namespaces/a/pods/b/proxy".to_owned(),
+            hosts: ["10.0.0.1:80", "api:6443"].map(str::to_owned),
+        }
+    }
+
+    #[test]
+    fn urls() {
+        let check = |url: &str, expected: Option<&str>| {
+            let expected = expected.map(|path| format!("{}{path}", place().prefix));
+            assert_eq!(place().moved(url), expected, "{url}");
+        };
+        check("/x", Some("/x"));
+        check("/", Some("/"));
+        check("http://10.0.0.1:80/x?y", Some("/x?y"));
+        check("http://10.0.0.1:80", Some("/"));
+        check("x", None);
+        check("#x", None);
+        check("//cdn.example.com/x", None);
+        check("https://example.com/x", None);
+        check("/api/v1/namespaces/a/pods/b/proxy/x", None);
+    }
+
+    #[tokio::test]
+    async fn a_page_that_comes_in_pieces() {
+        let pieces = [r#"<html><a hr"#, r#"ef="/rewriteme">te"#, r#"st</a><img src="x.png"></html>"#];
+        let body = stream::iter(pieces.map(|piece| Ok::<_, BoxError>(Bytes::from(piece))));
+        let page: Vec<Bytes> = place().page(body).map(|chunk| chunk.expect("a page")).collect().await;
+        let expected =
+            r#"<html><a href="/api/v1/namespaces/a/pods/b/proxy/rewriteme">test</a><img src="x.png"></html>"#;
+        assert_eq!(String::from_utf8(page.concat()).expect("text"), expected);
+    }
+
+    #[tokio::test]
+    async fn an_endless_tag_is_not_gathered() {
+        let pieces = std::iter::once(Bytes::from("<a href='")).chain(vec![Bytes::from(vec![b'x'; MAX_HELD / 4]); 12]);
+        let page = place().page(stream::iter(pieces.map(Ok::<_, BoxError>)));
+        let lengths: Vec<usize> = page.map(|chunk| chunk.expect("a page").len()).collect().await;
+        assert_eq!(lengths.iter().sum::<usize>(), 9 + 3 * MAX_HELD);
+        assert!(lengths.iter().all(|length| *length < 2 * MAX_HELD), "{lengths:?}");
+    }
+}

@@ -1,0 +1,174 @@
+//! The server as a client: of kubelets over mutual TLS, of pods and services for the proxy subresource, and of
+//! other API servers.
+
+pub mod address;
+mod forward;
+mod links;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_model::http::reply::{Body, BoxError};
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+pub use self::forward::{get, page, refusal, reply, stream, tunnel};
+pub use self::links::Place;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where a request is forwarded to.
+#[derive(Clone, Debug)]
+pub struct Destination {
+    pub host: String,
+    pub port: u16,
+    pub security: Security,
+}
+
+impl Destination {
+    /// As in a URL.
+    pub fn authority(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum Security {
+    Plain,
+    /// A kubelet: its certificate is verified, ours is shown.
+    Kubelet,
+    /// A pod that serves TLS: nobody vouches for its certificate, as upstream's proxy takes it.
+    Unverified,
+    /// Another API server, with its own configuration and under this name.
+    Verified(Arc<ClientConfig>, ServerName<'static>),
+}
+
+pub struct Backend {
+    kubelet: Arc<ClientConfig>,
+    unverified: Arc<ClientConfig>,
+}
+
+impl Backend {
+    pub fn new(kubelet: Arc<ClientConfig>, unverified: Arc<ClientConfig>) -> Self {
+        Self { kubelet, unverified }
+    }
+
+    /// Sends one request over a connection of its own.
+    pub async fn send(&self, to: &Destination, request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+        let unreachable = |error: String| {
+            let why = format!("dial tcp {}: {error}", to.authority());
+            match to.security {
+                Security::Kubelet => ApiError::internal(format!("error dialing backend: {why}")),
+                _ => ApiError::new(503, "ServiceUnavailable", format!("error trying to reach service: {why}")),
+            }
+        };
+        let connecting = TcpStream::connect((to.host.as_str(), to.port));
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
+            .await
+            .map_err(|_| unreachable("i/o timeout".to_owned()))?
+            .map_err(|e| unreachable(e.to_string()))?;
+        let _ = stream.set_nodelay(true);
+        let own_name = || ServerName::try_from(to.host.clone()).map_err(|e| unreachable(e.to_string()));
+        let (config, name) = match &to.security {
+            Security::Plain => return exchange(stream, request).await,
+            Security::Kubelet => (self.kubelet.clone(), own_name()?),
+            Security::Unverified => (self.unverified.clone(), own_name()?),
+            Security::Verified(config, name) => (config.clone(), name.clone()),
+        };
+        let stream = TlsConnector::from(config)
+            .connect(name, stream)
+            .await
+            .map_err(|e| unreachable(format!("remote error: tls: {e}")))?;
+        exchange(stream, request).await
+    }
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    request: Request<Body>,
+) -> Result<Response<Incoming>, ApiError> {
+    let failed = |error: hyper::Error| ApiError::internal(format!("request to the proxy backend failed: {error}"));
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    tokio::spawn(async move {
+        if let Err(error) = connection.with_upgrades().await {
+            tracing::debug!(%error, "proxy backend connection closed with an error");
+        }
+    });
+    sender.send_request(request).await.map_err(failed)
+}
+
+/// A failure of [`Backend::send`] for who asks through a proxy: it is none of this server's.
+pub fn unreached(error: ApiError) -> ApiError {
+    if error.code() != 500 {
+        return error;
+    }
+    let causes = error.status().details.as_ref().and_then(|details| details.causes.as_ref());
+    let cause = causes.and_then(|causes| causes.first()?.message.clone()).unwrap_or_else(|| error.to_string());
+    ApiError::new(503, "ServiceUnavailable", format!("error trying to reach service: {cause}"))
+}
+
+pub fn empty() -> Body {
+    Empty::<Bytes>::new().map_err(|never| -> BoxError { match never {} }).boxed_unsync()
+}
+
+/// Accepts any certificate.
+#[derive(Debug)]
+pub struct AnyCertificate(pub Arc<rustls::crypto::CryptoProvider>);
+
+impl rustls::client::danger::ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &rustls_pki_types::CertificateDer<'_>,
+        _intermediates: &[rustls_pki_types::CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: rustls_pki_types::UnixTime,
+    ) -> Result<rustls::client::danger::ServerCertVerified, rustls::Error> {
+        Ok(rustls::client::danger::ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &rustls_pki_types::CertificateDer<'_>,
+        dss: &rustls::DigitallySignedStruct,
+    ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &rustls_pki_types::CertificateDer<'_>,
+        dss: &rustls::DigitallySignedStruct,
+    ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backend_that_fails_is_unavailable() {
+        assert_eq!(
+            [ApiError::internal("EOF"), ApiError::bad_request("x")].map(|error| unreached(error).code()),
+            [503, 400]
+        );
+    }
+}

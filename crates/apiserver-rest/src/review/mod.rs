@@ -1,0 +1,60 @@
+//! TokenReview and SelfSubjectReview.
+
+pub mod access;
+
+use api::ApiError;
+use apiserver_admission::dynamic;
+use apiserver_admission::operation::Operation;
+use apiserver_auth::authn::service_account::Error;
+use apiserver_model::http::reply::Reply;
+use apiserver_model::object::strings;
+use apiserver_model::options::WriteOptions;
+use apiserver_model::user::user_info;
+use apiserver_model::validation;
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::{decode, response};
+
+pub async fn token(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let mut review = review(call).await?;
+    let token = review["spec"]["token"].as_str().unwrap_or_default().to_owned();
+    if token.is_empty() {
+        return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
+    }
+    let audiences: Vec<String> = strings(&review["spec"]["audiences"]);
+    review["status"] = match call.api.authenticator().token(&token, &audiences).await {
+        Ok(found) => {
+            json!({"authenticated": true, "user": user_info(&found.user.authenticated()), "audiences": found.audiences})
+        }
+        Err(Error::Foreign) => json!({"user": {}, "error": "invalid bearer token"}),
+        Err(error) => json!({"user": {}, "error": format!("[invalid bearer token, {error}]")}),
+    };
+    created(call, review)
+}
+
+pub async fn myself(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let mut review = review(call).await?;
+    review["metadata"] = json!({"creationTimestamp": api::meta::format_time(call.request.now)});
+    review["status"] = json!({"userInfo": user_info(&call.request.user)});
+    created(call, review)
+}
+
+/// The review as webhooks leave it.
+pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
+    let Call { kind, request, .. } = call;
+    let options = WriteOptions::parse(&request.query, "CreateOptions")?;
+    let review = decode::object(request, kind.form(), options.field_validation).await?;
+    registry::check_size(&review).map_err(|e| validation::misfit(&kind.row, &e))?;
+    dynamic::ask(&call.transient(), Operation::Create, review, options.dry_run).await
+}
+
+/// The review with its answer.
+pub fn created(call: &Call<'_>, mut review: Value) -> Result<Reply, ApiError> {
+    if review["metadata"].is_null() {
+        review["metadata"] = json!({"creationTimestamp": null});
+    }
+    let bytes = serde_json::to_vec(&review).map_err(ApiError::internal)?;
+    response::object(call, StatusCode::CREATED, bytes.into())
+}

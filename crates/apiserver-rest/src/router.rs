@@ -1,0 +1,97 @@
+//! Routes a resource request to the handler of its verb or subresource.
+
+use api::ApiError;
+use api::table::Verbs;
+use apiserver_model::catalog::Kind;
+use apiserver_model::http::reply::Reply;
+use apiserver_request::request::Request;
+use futures::future::BoxFuture;
+use http::Method;
+
+use crate::call::{Call, RestContext, nowhere};
+use crate::review::{self, access};
+use crate::subresource::{self, binding};
+use crate::verbs::{component_status, mutating, patch, read, watch};
+use crate::websocket;
+
+/// Answers a resource request.
+/// Serves an authorized resource request.
+pub fn handle<'a>(api: &'a dyn RestContext, request: &'a Request) -> BoxFuture<'a, Result<Reply, ApiError>> {
+    Box::pin(route(api, request))
+}
+
+async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiError> {
+    let info = &request.info;
+    let Some(kind) = api.catalog().find(&info.group, &info.version, &info.resource).cloned() else {
+        api.check_customs()?;
+        return nowhere(api, request);
+    };
+    if !path_fits(&kind, request) {
+        return nowhere(api, request);
+    }
+    let changed = api.cache(&kind).filter(|_| request.method != Method::GET && !info.name.is_empty());
+    if let Some(entry) = changed.and_then(|cache| cache.get(&kind.key(&info.namespace, &info.name))) {
+        request.weigh(entry.body.len()).await;
+    }
+    let call = Call { api, kind: &kind, request };
+    if let Some(warning) = &kind.row.deprecated {
+        request.warn(&**warning);
+    }
+    if !info.subresource.is_empty() {
+        // Below `/watch/` any method is authorized as a watch.
+        return if info.verb == "watch" { nowhere(api, request) } else { subresource::handle(&call).await };
+    }
+    if kind.row.verbs == Verbs::Create {
+        return match info.verb.as_str() {
+            "create" if info.name.is_empty() => review(&call).await,
+            _ => Err(ApiError::method_not_allowed()),
+        };
+    }
+    if kind.row.namespaced() && info.namespace.is_empty() && !matches!(info.verb.as_str(), "list" | "watch") {
+        return if info.name.is_empty() { Err(ApiError::method_not_allowed()) } else { nowhere(api, request) };
+    }
+    if !kind.row.verb_names().contains(&info.verb.as_str()) {
+        return Err(ApiError::method_not_allowed());
+    }
+    if kind.row.verbs == Verbs::Read {
+        return component_status::handle(&call).await;
+    }
+    match (info.verb.as_str(), info.name.is_empty() || is_collection(request)) {
+        ("get", false) => read::get(&call).await,
+        ("list", _) => read::list(&call).await,
+        ("watch", _) => websocket::watch(request, watch::watch(&call).await?),
+        ("create", true) => mutating::create(&call).await,
+        ("update", false) => mutating::replace(&call, false).await,
+        ("patch", false) => patch::patch(&call, false).await,
+        ("delete", false) => mutating::delete(&call).await,
+        ("deletecollection", _) => mutating::collection(&call).await,
+        _ => Err(ApiError::method_not_allowed()),
+    }
+}
+
+/// A cluster-scoped kind has no route below a namespace: there, rights held in the namespace would be enough for it.
+/// A Namespace is below itself.
+fn path_fits(kind: &Kind, request: &Request) -> bool {
+    let info = &request.info;
+    let itself = kind.is("", "namespaces") && info.name == info.namespace && info.fields.is_empty();
+    let ends = info.rest.is_empty() || info.subresource == "proxy";
+    ends && (kind.row.namespaced() || info.namespace.is_empty() || itself)
+}
+
+/// A name taken from a field selector does not make a request one for a single object.
+fn is_collection(request: &Request) -> bool {
+    matches!(request.info.verb.as_str(), "list" | "watch" | "deletecollection")
+}
+
+async fn review(call: &Call<'_>) -> Result<Reply, ApiError> {
+    match &*call.kind.row.kind {
+        "TokenReview" => review::token(call).await,
+        "SelfSubjectReview" => review::myself(call).await,
+        "SubjectAccessReview" => access::subject(call, access::ReviewSubject::Given).await,
+        "LocalSubjectAccessReview" => access::subject(call, access::ReviewSubject::Local).await,
+        "SelfSubjectAccessReview" => access::subject(call, access::ReviewSubject::Own).await,
+        "SelfSubjectRulesReview" => access::rules(call).await,
+        "Binding" => binding::legacy(call).await,
+        other => Err(ApiError::internal(format!("no handler for {other}"))),
+    }
+}

@@ -1,0 +1,258 @@
+//! `pods/eviction`: a delete that asks the pod's disruption budgets first.
+
+use api::selector::Selector;
+use api::{ApiError, meta};
+use apiserver_admission::operation::Operation;
+use apiserver_admission::{chain as admission, dynamic};
+use apiserver_model::form::Form;
+use apiserver_model::http::query::Query;
+use apiserver_model::http::reply::Reply;
+use apiserver_model::options::{Deletion, WriteOptions};
+use apiserver_request::request::Writer;
+use apiserver_storage::cache::Entry;
+use apiserver_storage::objects;
+use http::StatusCode;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::decode;
+use crate::write::delete;
+use crate::write::update::{self, Owns, Rules, Target};
+
+/// A client is told to come back after this while the budget is still being worked out. One that is refused for good
+/// reason is told no time: client-go would wait and ask again by itself, and `drain` could not say why it waits.
+const RETRY_SECONDS: i32 = 10;
+/// More than this many evictions in progress are too much for the disruption controller to follow.
+const MAX_DISRUPTED: usize = 2000;
+
+pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let Call { kind, request, .. } = call;
+    let info = &request.info;
+    let options = WriteOptions::parse(&request.query, "CreateOptions")?;
+    let (group, version, name) = api::table::Sub::Eviction.kind(&kind.row);
+    let row = api::table::Resource { group, version, kind: name, ..(*kind.row).clone() };
+    let eviction = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+    if meta::name(&eviction) != info.name {
+        return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
+    }
+    admission::posted(call.api, call.kind, &request.info, &Writer::of(request, options.dry_run)).await?;
+    let eviction = dynamic::ask(&call.transient(), Operation::Create, eviction, options.dry_run).await?;
+    let given = &eviction["deleteOptions"];
+    // The query is that of a creation, and says nothing of how to delete.
+    let mut deletion = Deletion::parse(given.to_string().as_bytes(), &Query::parse(""))?;
+    deletion.dry_run |= options.dry_run;
+    let writer = Writer::of(request, deletion.dry_run);
+    while !attempt(call, &writer, deletion.clone()).await? {}
+    let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
+    Ok(Reply::json(StatusCode::CREATED, &status))
+}
+
+/// False if the pod has become ready since it was judged.
+async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -> Result<bool, ApiError> {
+    let Call { api, kind, request } = *call;
+    let (namespace, name) = (&request.info.namespace, &request.info.name);
+    let pod = objects::live(api, kind, namespace, name).await?;
+    let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), name))?;
+    // What is going to be refused spends no budget.
+    delete::check_preconditions(kind, &pod.value, &deletion)?;
+    admission::delete(api, kind, writer, &pod.value, &deletion).await?;
+    deletion.uid = Some(meta::uid(&pod.value).to_owned());
+    if !may_go(&pod.value) {
+        spend(call, writer, &pod.value, is_ready(&pod.value)).await?;
+    }
+    if !mark(call, writer, &deletion, is_ready(&pod.value)).await? {
+        return Ok(false);
+    }
+    // It held for the mark, which has made another version.
+    deletion.resource_version = None;
+    delete::one(api, kind, writer, namespace, name, &deletion).await.map(|_| true)
+}
+
+/// Nobody misses a pod that is over, has not begun or is already going.
+fn may_go(pod: &Value) -> bool {
+    let phase = pod["status"]["phase"].as_str().unwrap_or_default();
+    matches!(phase, "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod)
+}
+
+fn is_ready(pod: &Value) -> bool {
+    let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
+}
+
+/// Says on the pod that it does not end by itself: its Job may not want to count that.
+async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_ready: bool) -> Result<bool, ApiError> {
+    let Call { api, kind, request } = *call;
+    let target = Target {
+        kind,
+        namespace: &request.info.namespace,
+        name: &request.info.name,
+        subresource: "status",
+        rules: Rules::Trusted,
+        conditional: false,
+        owns: Owns::Settled,
+    };
+    let now = meta::format_time(request.now);
+    let holds = |pod: &Value| was_ready || !is_ready(pod);
+    let mark = |old: &Value| {
+        delete::check_preconditions(kind, old, deletion)?;
+        Ok(if holds(old) { marked(old, &now) } else { old.clone() })
+    };
+    let written = update::update(api, writer, &target, &mark).await?;
+    Ok(holds(&serde_json::from_slice(&written.bytes).map_err(ApiError::internal)?))
+}
+
+fn marked(pod: &Value, now: &str) -> Value {
+    let mut pod = pod.clone();
+    let evicted = json!({"type": "DisruptionTarget", "status": "True", "lastProbeTime": null, "reason": "EvictionByEvictionAPI",
+        "message": "Eviction API: evicting", "lastTransitionTime": now});
+    set_condition(&mut pod, evicted);
+    pod
+}
+
+fn set_condition(object: &mut Value, mut condition: Value) {
+    let mut all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    if let Some(same) = all.iter().find(|old| old["type"] == condition["type"] && old["status"] == condition["status"])
+    {
+        condition["lastTransitionTime"] = same["lastTransitionTime"].clone();
+    }
+    all.retain(|other| other["type"] != condition["type"]);
+    all.push(condition);
+    object["status"]["conditions"] = all.into();
+}
+
+/// Takes the disruption from the one budget that covers the pod.
+async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -> Result<(), ApiError> {
+    let Call { api, request, .. } = *call;
+    api.caches().own_writes(api.cached("poddisruptionbudgets")).await?;
+    let budgets = api.cached("poddisruptionbudgets").whole(&request.info.namespace)?;
+    let labels = meta::labels(pod);
+    let covers = |entry: &std::sync::Arc<Entry>| {
+        let value = entry.value();
+        let selector = Selector::from_value(&value["spec"]["selector"]);
+        selector.is_ok_and(|s| s.matches(&labels)).then_some(value)
+    };
+    let found: Vec<Value> = budgets.iter().filter_map(covers).collect();
+    let budget = match found.as_slice() {
+        [] => return Ok(()),
+        [one] => one,
+        _ => {
+            return Err(ApiError::new(
+                500,
+                "",
+                "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
+            ));
+        }
+    };
+    // An unready pod guards nothing once enough others are healthy, or always if the budget says so.
+    let policy = budget["spec"]["unhealthyPodEvictionPolicy"].as_str().unwrap_or_default();
+    let count = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
+    let enough = count("currentHealthy") >= count("desiredHealthy") && count("desiredHealthy") > 0;
+    if !ready && (policy == "AlwaysAllow" || enough) {
+        return Ok(());
+    }
+    let kind = api.kind("policy", "v1", "poddisruptionbudgets");
+    let (namespace, name) = (meta::namespace(budget), meta::name(budget));
+    let target = Target {
+        kind,
+        namespace,
+        name,
+        subresource: "status",
+        rules: Rules::Trusted,
+        conditional: false,
+        owns: Owns::Settled,
+    };
+    let now = meta::format_time(request.now);
+    update::update(api, writer, &target, &|old| spent(old, meta::name(pod), &now)).await.map(drop)
+}
+
+fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
+    let status = &budget["status"];
+    if status["observedGeneration"].as_i64().unwrap_or(0) < meta::generation(budget) {
+        return Err(too_many(
+            "Cannot evict pod as it would violate the pod's disruption budget.",
+            budget,
+            "is still being processed by the server.",
+        )
+        .with_retry_after(RETRY_SECONDS));
+    }
+    let allowed = status["disruptionsAllowed"].as_i64().unwrap_or(0);
+    let disrupted = status["disruptedPods"].as_object().map_or(0, serde_json::Map::len);
+    if disrupted > MAX_DISRUPTED {
+        let gr = api::status::GroupResource { group: "policy", resource: "poddisruptionbudgets" };
+        let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
+        return Err(ApiError::forbidden(gr, meta::name(budget), why));
+    }
+    if allowed <= 0 {
+        let why = obstacle(status);
+        return Err(too_many("Cannot evict pod as it would violate the pod's disruption budget.", budget, &why));
+    }
+    let mut new = budget.clone();
+    new["status"]["disruptionsAllowed"] = (allowed - 1).into();
+    new["status"]["disruptedPods"][pod] = now.into();
+    if allowed == 1 {
+        let closed = json!({"type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods", "message": "",
+            "observedGeneration": status["observedGeneration"], "lastTransitionTime": now});
+        set_condition(&mut new, closed);
+    }
+    Ok(new)
+}
+
+/// Why a budget allows nothing. After a failure of its controller its numbers are old ones.
+fn obstacle(status: &Value) -> String {
+    const CLOSED: &str = "does not allow evicting pods currently";
+    let [needs, has] = ["desiredHealthy", "currentHealthy"].map(|field| status[field].as_i64().unwrap_or(0));
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    let said = conditions.find(|one| one["type"] == "DisruptionAllowed" && one["status"] == "False");
+    match ["reason", "message"].map(|field| said.and_then(|said| said[field].as_str()).unwrap_or_default()) {
+        ["SyncFailed", why] if !why.is_empty() => format!("{CLOSED} because it failed sync: {why}"),
+        _ if has <= needs => format!("needs {needs} healthy pods and has {has} currently"),
+        [_, ""] => CLOSED.to_owned(),
+        [reason, why] => format!("{CLOSED} ({reason}): {why}"),
+    }
+}
+
+fn too_many(message: &str, budget: &Value, why: &str) -> ApiError {
+    let cause = StatusCause {
+        reason: Some("DisruptionBudget".to_owned()),
+        message: Some(format!("The disruption budget {} {why}", meta::name(budget))),
+        field: None,
+    };
+    ApiError::new(429, "TooManyRequests", message).with_causes(vec![cause])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_evicted_pod_says_so_once() {
+        let pod = marked(&marked(&json!({"status": {"conditions": [{"type": "Ready"}]}}), "a"), "b");
+        let conditions = pod["status"]["conditions"].as_array().expect("conditions");
+        assert_eq!((conditions.len(), &conditions[1]["lastTransitionTime"]), (2, &json!("a")));
+    }
+
+    #[test]
+    fn a_budget_is_spent_and_then_empty() {
+        let budget = json!({"metadata": {"name": "b", "generation": 1}, "status": {
+            "observedGeneration": 1, "disruptionsAllowed": 1, "desiredHealthy": 2, "currentHealthy": 3}});
+        let once = spent(&budget, "p", "now").expect("allowed");
+        assert_eq!(once["status"]["disruptionsAllowed"], 0);
+        assert_eq!(once["status"]["disruptedPods"]["p"], "now");
+        assert_eq!(once["status"]["conditions"][0]["reason"], "InsufficientPods");
+        let error = spent(&once, "q", "now").expect_err("refused");
+        assert_eq!(error.code(), 429);
+        assert_eq!(error.status().details.as_ref().and_then(|d| d.retry_after_seconds), None);
+        let cause = &error.status().details.as_ref().and_then(|d| d.causes.as_ref()).expect("a cause")[0];
+        assert_eq!(cause.message.as_deref(), Some("The disruption budget b does not allow evicting pods currently"));
+    }
+
+    #[test]
+    fn a_refusal_says_what_stands_in_the_way() {
+        let mut status = json!({"desiredHealthy": 2, "currentHealthy": 2});
+        assert_eq!(obstacle(&status), "needs 2 healthy pods and has 2 currently");
+        status["conditions"] =
+            json!([{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "x"}]);
+        assert_eq!(obstacle(&status), "does not allow evicting pods currently because it failed sync: x");
+    }
+}

@@ -1,0 +1,36 @@
+//! `namespaces/finalize`: changes finalizers; taking the last one off a namespace that is being deleted ends it.
+
+use api::{ApiError, meta};
+use apiserver_model::http::reply::Reply;
+use apiserver_model::{object, validation};
+use apiserver_request::request::Writer;
+use serde_json::Value;
+
+use super::status;
+use crate::call::Call;
+use crate::write;
+use crate::write::update::{Part, Rules};
+
+pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let check = |old: &Value, new: &Value| {
+        let kind = call.kind;
+        // All that is asked of a new Namespace is about these finalizers.
+        let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
+        let errors = kind.strategy.validate_create(new, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+        validation::refuse(kind, new, &errors)?;
+        write::validate(kind, new, Some(old), &ctx).map(drop)
+    };
+    status::change(call, Part { fold: finalized, check: &check }).await
+}
+
+fn finalized(old: &Value, new: &Value) -> Value {
+    let mut out = old.clone();
+    meta::copy(&mut out["spec"], &new["spec"], "finalizers");
+    for field in ["annotations", "finalizers", "labels", "ownerReferences"] {
+        meta::copy(&mut out["metadata"], &new["metadata"], field);
+    }
+    if object::names_version(new) {
+        meta::copy(&mut out["metadata"], &new["metadata"], "resourceVersion");
+    }
+    out
+}

@@ -1,0 +1,104 @@
+//! Changes a few fields of an encoded object. Only these are decoded; all others are copied as the bytes that they are.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use apiserver_model::object;
+use serde::de::{Deserialize, IgnoredAny};
+use serde_json::{Map, Value};
+
+/// Members of `metadata`, of `spec` and of `status`.
+pub type Fields = [&'static [&'static str]; 3];
+
+const SECTIONS: [&str; 3] = ["metadata", "spec", "status"];
+
+/// Encoded values by their names.
+type Members<'a> = BTreeMap<&'a str, Cow<'a, [u8]>>;
+
+/// What goes to the store when `change` has had its way with these fields of a served object. `None` if it declines, or the
+/// object is not written as [`object::encode`] writes one with these three sections.
+pub fn changed(served: &[u8], fields: Fields, change: impl FnOnce(&Value) -> Option<Value>) -> Option<Vec<u8>> {
+    let (head, mut rest) = object::split_type(served)?;
+    let (mut excerpt, mut sections) = (Map::new(), Vec::new());
+    for (section, fields) in SECTIONS.into_iter().zip(fields) {
+        name(&mut rest).filter(|name| *name == section)?;
+        let mut others = members(&mut rest)?;
+        let wanted = fields.iter().filter_map(|name| others.remove_entry(name));
+        let wanted = wanted.map(|(name, json)| Some((name, serde_json::from_slice::<Value>(&json).ok()?)));
+        excerpt.insert(section.to_owned(), wanted.collect::<Option<_>>()?);
+        sections.push((section, others));
+    }
+    if rest != b"}" {
+        return None;
+    }
+    let new = change(&excerpt.into())?;
+    let mut out = Vec::with_capacity(2 * served.len());
+    out.extend_from_slice(head);
+    for (section, mut all) in sections {
+        for (name, value) in new[section].as_object()? {
+            all.insert(name, serde_json::to_vec(value).ok()?.into());
+        }
+        if section == "metadata" {
+            all.remove("resourceVersion");
+        }
+        write(&mut out, section, b"{");
+        all.iter().for_each(|(name, json)| write(&mut out, name, json));
+        out.push(b'}');
+    }
+    out.push(b'}');
+    Some(out)
+}
+
+/// Takes an object off the front.
+fn members<'a>(json: &mut &'a [u8]) -> Option<Members<'a>> {
+    let mut all = Members::new();
+    *json = json.strip_prefix(b"{")?;
+    while !json.starts_with(b"}") {
+        all.insert(name(json)?, next::<IgnoredAny>(json)?.1.into());
+    }
+    *json = &json[1..];
+    Some(all)
+}
+
+/// Takes all that comes before a member's value. `None` if the name has an escape in it.
+fn name<'a>(json: &mut &'a [u8]) -> Option<&'a str> {
+    *json = json.strip_prefix(b",").unwrap_or(json);
+    let (name, _) = next(json)?;
+    *json = json.strip_prefix(b":")?;
+    Some(name)
+}
+
+/// Takes a value, and its bytes, off the front.
+fn next<'a, T: Deserialize<'a>>(json: &mut &'a [u8]) -> Option<(T, &'a [u8])> {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter();
+    Some((values.next()?.ok()?, json.split_off(..values.byte_offset())?))
+}
+
+fn write(out: &mut Vec<u8>, name: &str, json: &[u8]) {
+    if !out.ends_with(b"{") {
+        out.push(b',');
+    }
+    [&b"\""[..], name.as_bytes(), b"\":", json].iter().for_each(|part| out.extend_from_slice(part));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_written_otherwise_is_left_to_a_decoder() {
+        let copy = |tail: &str| {
+            let served = format!(r#"{{"kind":"Pod","apiVersion":"v1","metadata":{{}},{tail}}}"#);
+            changed(served.as_bytes(), [&[]; 3], |old| Some(old.clone())).map(|new| new == served.as_bytes())
+        };
+        assert_eq!(copy(r#""spec":{"a":1,"b":"}\",{","c":null},"status":{}"#), Some(true));
+        for tail in [
+            r#""spec":{}"#,
+            r#""spec":{},"status":{},"more":1"#,
+            r#""spec":{"\"":1},"status":{}"#,
+            r#""spec":{},"status":null"#,
+        ] {
+            assert_eq!(copy(tail), None, "{tail}");
+        }
+    }
+}

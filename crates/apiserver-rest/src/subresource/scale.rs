@@ -1,0 +1,119 @@
+//! `scale`: autoscaling/v1 Scale over spec.replicas, or over what a CustomResourceDefinition names instead.
+
+use api::table::Resource;
+use api::{ApiError, meta};
+use apiserver_model::form::Form;
+use apiserver_model::http::reply::Reply;
+use apiserver_model::options::WriteOptions;
+use apiserver_model::scale::{apply, read, set_replicas, to_scale};
+use apiserver_model::{object, validation};
+use apiserver_request::request::Writer;
+use apiserver_storage::{conversion, objects};
+use http::StatusCode;
+use schema::FieldValidation;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::verbs::patch;
+use crate::write::managed_fields;
+use crate::write::update::{self, Owns, Rules, Target};
+use crate::{decode, response};
+
+pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let Call { api, kind, request } = *call;
+    let info = &request.info;
+    if info.verb == "get" {
+        api.caches().fresh().await?;
+        let found = objects::current(api, kind, &info.namespace, &info.name).await?;
+        let found = found.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+        let object = conversion::served(api, kind, found.value).await?;
+        // No number is not zero: an autoscaler would take that for being switched off.
+        let paths = kind.row.custom.as_ref().and_then(|custom| custom.scale.as_ref());
+        if let Some(lacking) = paths.filter(|paths| paths.spec.first(&object).is_none()) {
+            let field = lacking.spec.fields().unwrap_or_default().join(".");
+            return Err(ApiError::internal(format!("the spec replicas field \".{field}\" does not exist")));
+        }
+        return reply(call, &object);
+    }
+    let row = scale_row(call)?;
+    let target = |conditional: bool, owns: Owns| Target {
+        kind,
+        namespace: &info.namespace,
+        name: &info.name,
+        subresource: &info.subresource,
+        rules: Rules::Main,
+        conditional,
+        owns,
+    };
+    let updated = if info.verb == "update" {
+        let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
+        let scale = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+        update::check_name(&scale, &info.name)?;
+        let target = target(object::names_version(&scale), Owns::Changes);
+        let writer = Writer::of(request, options.dry_run);
+        update::update_served(api, &writer, &target, &|old| apply(&kind.row, old, &scale)).await?
+    } else {
+        let patch = patch::read(call).await?;
+        let options = patch.options(&request.query)?;
+        let target = target(patch.names_version(), patch.owns());
+        let writer = Writer::of(request, options.dry_run);
+        update::update_served(api, &writer, &target, &|old| {
+            if let Some(config) = patch.config() {
+                let said = of_parent(call, &row, config)?;
+                let new = managed_fields::applied(kind, &writer, "scale", Some(old), &said, options.force)?;
+                // A number that its last owner has given up is zero, not absent.
+                let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
+                return apply(&kind.row, &new, &scale);
+            }
+            let mut scale =
+                patch.checked(request, Form::builtin(&row), &to_scale(&kind.row, old), options.field_validation)?;
+            update::check_name(&scale, &info.name)?;
+            validation::settle_namespace(kind, &mut scale, &info.namespace)?;
+            apply(&kind.row, old, &scale)
+        })
+        .await?
+    };
+    reply(call, &serde_json::from_slice(&updated.bytes).map_err(ApiError::internal)?)
+}
+
+/// The kind that the body speaks; it has no row of its own in the table.
+fn scale_row(call: &Call<'_>) -> Result<Resource, ApiError> {
+    let row = &call.kind.row;
+    let (group, version, kind) = api::table::Sub::Scale.kind(row);
+    Ok(Resource {
+        group,
+        version,
+        kind,
+        printer: Some(api::printers::autoscaling::scale(row.custom.is_some())),
+        selectable: Vec::new(),
+        custom: None,
+        ..(**row).clone()
+    })
+}
+
+fn reply(call: &Call<'_>, object: &Value) -> Result<Reply, ApiError> {
+    let row = scale_row(call)?;
+    Ok(Reply::json(StatusCode::OK, &response::shaped(&row, call.request, to_scale(&call.kind.row, object))?))
+}
+
+/// What a scale that is applied says of the object itself.
+fn of_parent(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, ApiError> {
+    let text = |field: &str| scale.get(field).and_then(Value::as_str).unwrap_or_default();
+    if (text("apiVersion"), text("kind")) != (&row.api_version(), &row.kind) {
+        let (version, kind) = (text("apiVersion"), text("kind"));
+        let slash = if version.contains('/') { "" } else { "/" };
+        return Err(ApiError::bad_request(format!("invalid object type: {slash}{version}, Kind={kind}")));
+    }
+    Form::builtin(row).decode_value(scale, FieldValidation::Strict)?;
+    if !meta::name(scale).is_empty() {
+        update::check_name(scale, &call.request.info.name)?;
+    }
+    let parent = &call.kind.row;
+    let mut config = json!({
+        "apiVersion": parent.api_version(), "kind": parent.kind, "metadata": {"name": call.request.info.name},
+    });
+    if let Some(replicas) = scale["spec"]["replicas"].as_i64() {
+        set_replicas(parent, &mut config, replicas);
+    }
+    Ok(config)
+}

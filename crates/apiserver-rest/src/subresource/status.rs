@@ -1,0 +1,122 @@
+//! `status`, and `resize` of pods: the object itself, of which a write changes only its part.
+
+use api::{ApiError, ErrorList, meta};
+use apiserver_model::http::reply::Reply;
+use apiserver_model::options::WriteOptions;
+use apiserver_model::{object, validation};
+use apiserver_request::request::Writer;
+use http::StatusCode;
+use k8s_openapi::api::core::v1::Pod;
+use registry::validation::pod_resize::pod_resize;
+use serde_json::Value;
+
+use crate::call::Call;
+use crate::verbs::{mutating, patch, read};
+use crate::write::update::{self, Owns, Part, Rules, Target};
+use crate::{decode, response};
+
+pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
+    match call.request.info.verb.as_str() {
+        "get" => read::get(call).await,
+        "update" => mutating::replace(call, true).await,
+        _ => patch::patch(call, true).await,
+    }
+}
+
+pub async fn resize(call: &Call<'_>) -> Result<Reply, ApiError> {
+    if call.request.info.verb == "get" {
+        return read::get(call).await;
+    }
+    change(call, Part { fold: resized, check: &check_resize }).await
+}
+
+/// The old pod with the resources of the new one; whatever else is told to change stays as it is.
+fn resized(old: &Value, new: &Value) -> Value {
+    let mut out = old.clone();
+    for list in ["containers", "initContainers"] {
+        let wanted = new["spec"][list].as_array().cloned().unwrap_or_default();
+        let now = out["spec"][list].as_array().cloned().unwrap_or_default();
+        let names = |list: &[Value]| list.iter().map(|c| c["name"].clone()).collect::<Vec<_>>();
+        if names(&now) != names(&wanted) {
+            // For validation to say so.
+            out["spec"][list] = wanted.into();
+            continue;
+        }
+        let containers = out["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for (container, wanted) in containers.zip(&wanted) {
+            if let Some(resources) = wanted.get("resources") {
+                container["resources"] = resources.clone();
+            }
+            meta::copy(container, wanted, "resizePolicy");
+        }
+    }
+    if new["spec"]["resources"] != old["spec"]["resources"] {
+        meta::copy(&mut out["spec"], &new["spec"], "resources");
+    }
+    out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
+    out
+}
+
+fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
+    let typed = |pod: &Value| codec::from_value::<Pod>(pod).map_err(ApiError::internal);
+    let mut errors = ErrorList::new();
+    pod_resize(&typed(new)?, &typed(old)?, &mut errors);
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Pod", meta::name(old), &errors)) }
+}
+
+/// A PUT or PATCH whose result is folded into the old object as `part` says.
+pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> {
+    let Call { api, kind, request } = *call;
+    let info = &request.info;
+    let target = |conditional: bool, owns: Owns| Target {
+        kind,
+        namespace: &info.namespace,
+        name: &info.name,
+        subresource: &info.subresource,
+        rules: Rules::Trusted,
+        conditional,
+        owns,
+    };
+    let defaulted = |mut new: Value| -> Result<Value, ApiError> {
+        kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+        Ok(new)
+    };
+    let updated = if info.verb == "update" {
+        let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
+        let put = decode::object(request, kind.form(), options.field_validation).await?;
+        update::check_name(&put, &info.name)?;
+        let put = defaulted(put)?;
+        let writer = Writer::of(request, options.dry_run);
+        update::update_part(api, &writer, &target(object::names_version(&put), Owns::Changes), part, &|old| {
+            update::check_uid(kind, &put, meta::uid(old))?;
+            Ok((part.fold)(old, &put))
+        })
+        .await?
+    } else {
+        let patch = patch::read(call).await?;
+        let options = patch.options(&request.query)?;
+        let writer = Writer::of(request, options.dry_run);
+        update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), part, &|old| {
+            let new = defaulted(patch::patched(call, &patch, old, &options)?)?;
+            let mut folded = (part.fold)(old, &new);
+            if patch.owns() == Owns::Settled {
+                folded["metadata"]["managedFields"] = new["metadata"]["managedFields"].clone();
+            }
+            Ok(folded)
+        })
+        .await?
+    };
+    response::object(call, StatusCode::OK, updated.bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn validation_sees_that_a_policy_is_taken_away() {
+        let [old, new] = [serde_json::json!({"name": "a", "resizePolicy": [{}]}), serde_json::json!({"name": "a"})]
+            .map(|container| serde_json::json!({"spec": {"containers": [container]}}));
+        assert_eq!(resized(&old, &new)["spec"], new["spec"]);
+    }
+}

@@ -1,0 +1,198 @@
+//! `serviceaccounts/token`: TokenRequest.
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use apiserver_admission::operation::Operation;
+use apiserver_admission::{chain as admission, dynamic};
+use apiserver_auth::authn::service_account::{Private, Ref};
+use apiserver_model::form::Form;
+use apiserver_model::http::reply::Reply;
+use apiserver_model::object::strings;
+use apiserver_model::options::WriteOptions;
+use apiserver_request::request::Writer;
+use apiserver_storage::cache::Entry;
+use http::StatusCode;
+use jiff::SignedDuration;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::decode;
+
+const GROUP: &str = "authentication.k8s.io";
+const MIN_SECONDS: i64 = 600;
+const MAX_SECONDS: i64 = 1 << 32;
+const DEFAULT_SECONDS: i64 = 3600;
+
+pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let Call { api, kind, request } = *call;
+    let info = &request.info;
+    let options = WriteOptions::parse(&request.query, "CreateOptions")?;
+    let (group, version, name) = api::table::Sub::Token.kind(&kind.row);
+    let row = api::table::Resource { group, version, kind: name, ..(*kind.row).clone() };
+    let mut token = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+    let given = meta::name(&token);
+    if !given.is_empty() && given != info.name {
+        let why = "must match the service account name if specified";
+        let errors = ErrorList::from_iter([Error::invalid(&Path::new("metadata.name"), given, why)]);
+        return Err(ApiError::invalid(GROUP, "TokenRequest", &info.name, &errors));
+    }
+    if token["spec"]["expirationSeconds"].is_null() {
+        token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
+    }
+    meta::set_text(&mut token, "name", &info.name);
+    let writer = Writer::of(request, options.dry_run);
+    admission::posted(call.api, call.kind, &request.info, &writer).await?;
+    let mut token = dynamic::ask_for_changes(&call.transient(), Operation::Create, token, options.dry_run).await?;
+    api.caches().fresh().await?;
+    admission::token(api, kind, &writer, &info.namespace, &info.name, &token).await?;
+    let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
+    validate(seconds)?;
+    let account = api
+        .cached("serviceaccounts")
+        .find(&kind.key(&info.namespace, &info.name))?
+        .ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
+    check_uid(&token, &account.uid)?;
+    let mut audiences = strings(&token["spec"]["audiences"]);
+    if audiences.is_empty() {
+        audiences = api.tokens().audiences().to_vec();
+    }
+    token["spec"]["audiences"] = audiences.clone().into();
+    dynamic::ask_for_verdict(&call.transient(), Operation::Create, &token, options.dry_run).await?;
+    let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
+    let (signed, seconds) = issue(call, private, audiences, seconds)?;
+    let expires = request.now + SignedDuration::from_secs(seconds);
+    token["spec"]["expirationSeconds"] = seconds.into();
+    identify(&mut token, &info.namespace, &info.name, &account.uid);
+    meta::set_text(&mut token, "creationTimestamp", &meta::format_time(request.now));
+    let shown = if options.dry_run { "" } else { signed.as_str() };
+    token["status"] = json!({"token": shown, "expirationTimestamp": meta::format_time(expires)});
+    Ok(Reply::json(StatusCode::CREATED, &token))
+}
+
+/// The answer is named like its account, and keeps the client's labels and annotations.
+fn identify(token: &mut Value, namespace: &str, name: &str, uid: &str) {
+    let mut metadata = json!({"name": name, "namespace": namespace, "uid": uid});
+    for field in ["annotations", "labels"] {
+        meta::copy(&mut metadata, &token["metadata"], field);
+    }
+    token["metadata"] = metadata;
+}
+
+/// The token, and for how many seconds it is said to hold.
+fn issue(call: &Call<'_>, mut private: Private, audiences: Vec<String>, asked: i64) -> Result<(String, i64), ApiError> {
+    let Call { api, request, .. } = *call;
+    let granted = api.rest_options().accounts.granted_seconds(asked);
+    if granted < asked {
+        request.warn(format!("requested expiration of {asked} seconds shortened to {granted} seconds"));
+    }
+    // Others than this server may not look whether the pod is still there.
+    let dies_with_pod = private.pod.is_some() && audiences.iter().all(|one| api.tokens().audiences().contains(one));
+    let extended = api.rest_options().accounts.extended_seconds(granted).filter(|_| dies_with_pod);
+    private.warnafter = extended.map(|_| request.now.as_second() + granted);
+    let signed = api.tokens().sign(private, audiences, request.now, extended.unwrap_or(granted));
+    let (signed, id) = signed.map_err(ApiError::internal)?;
+    // By which its later requests are found in the log.
+    request
+        .audit(|trail| trail.annotate("authentication.kubernetes.io/issued-credential-id".into(), format!("JTI={id}")));
+    Ok((signed, granted))
+}
+
+/// Who names the account's uid gets no token of another one that has taken its name.
+fn check_uid(token: &Value, uid: &str) -> Result<(), ApiError> {
+    let given = meta::uid(token);
+    if given.is_empty() || given == uid {
+        return Ok(());
+    }
+    let why = format!("the UID in the token request ({given}) does not match the UID of the service account ({uid})");
+    Err(ApiError::conflict(
+        api::status::GroupResource { group: GROUP, resource: "TokenRequest" },
+        meta::name(token),
+        &why,
+    ))
+}
+
+fn validate(seconds: i64) -> Result<(), ApiError> {
+    let path = Path::new("spec").child("expirationSeconds");
+    let why = match seconds {
+        s if s < MIN_SECONDS => "may not specify a duration less than 10 minutes",
+        s if s > MAX_SECONDS => "may not specify a duration larger than 2^32 seconds",
+        _ => return Ok(()),
+    };
+    let errors = ErrorList::from_iter([Error::invalid(&path, seconds, why)]);
+    Err(ApiError::invalid(GROUP, "TokenRequest", "", &errors))
+}
+
+/// What the token dies with.
+fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private, ApiError> {
+    let Call { api, request, .. } = *call;
+    let namespace = &request.info.namespace;
+    let by_entry = |e: &Entry| Ref { name: e.name().to_owned(), uid: e.uid.to_string() };
+    let mut private = Private { namespace: namespace.clone(), serviceaccount: by_entry(account), ..Private::default() };
+    if reference.is_null() {
+        return Ok(private);
+    }
+    let text = |field: &str| reference[field].as_str().unwrap_or_default();
+    let (kind, name, uid) = (text("kind"), text("name"), text("uid"));
+    let (group, version) = text("apiVersion").split_once('/').unwrap_or(("", text("apiVersion")));
+    let (path, plural, key) = match (group, kind) {
+        ("", "Pod") => ("pods", "pods", format!("{namespace}/{name}")),
+        ("", "Secret") => ("secrets", "secrets", format!("{namespace}/{name}")),
+        ("", "Node") => ("minions", "nodes", name.to_owned()),
+        _ => {
+            let why = format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
+            return Err(ApiError::bad_request(why));
+        }
+    };
+    let gr = api::status::GroupResource { group: "", resource: plural };
+    let found = api.cached(path).get(&key).ok_or_else(|| ApiError::not_found(gr, name))?;
+    if !uid.is_empty() && uid != &*found.uid {
+        let why = format!(
+            "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
+        );
+        return Err(ApiError::conflict(gr, name, &why));
+    }
+    let reference = Some(by_entry(&found));
+    match kind {
+        "Pod" => {
+            check_pod(call, account, &found, &mut private)?;
+            private.pod = reference;
+        }
+        "Secret" => private.secret = reference,
+        _ => private.node = reference,
+    }
+    Ok(private)
+}
+
+/// A pod's token is for the pod's own account; a kubelet asks only for pods on its node.
+fn check_pod(call: &Call<'_>, account: &Entry, pod: &Entry, private: &mut Private) -> Result<(), ApiError> {
+    let value = pod.value();
+    let runs_as = value["spec"]["serviceAccountName"].as_str().unwrap_or_default();
+    if runs_as != account.name() {
+        return Err(ApiError::bad_request(format!(
+            "cannot bind token for serviceaccount {:?} to pod running with different serviceaccount name.",
+            account.name()
+        )));
+    }
+    let node = value["spec"]["nodeName"].as_str().unwrap_or_default();
+    if let Some(asking) = call.request.user.node_name().filter(|n| *n != node) {
+        let why = format!("node {asking:?} can only request tokens for pods scheduled on itself");
+        return Err(ApiError::forbidden(call.kind.row.group_resource(), account.name(), &why));
+    }
+    if !node.is_empty() {
+        let uid = call.api.cached("minions").get(node).map(|n| n.uid.to_string()).unwrap_or_default();
+        private.node = Some(Ref { name: node.to_owned(), uid });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_has_the_accounts_uid_and_the_clients_labels() {
+        let mut token = json!({"metadata": {"labels": {"a": "b"}, "selfLink": "x"}});
+        identify(&mut token, "n", "a", "u");
+        assert_eq!(token["metadata"], json!({"name": "a", "namespace": "n", "uid": "u", "labels": {"a": "b"}}));
+    }
+}

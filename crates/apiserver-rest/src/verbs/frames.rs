@@ -1,0 +1,147 @@
+//! The frames of a watch.
+
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_model::catalog::Kind;
+use apiserver_model::http::accept::{Encoding, Shape};
+use apiserver_model::http::{reply, wire};
+use apiserver_model::object::{self, EventType};
+use apiserver_request::request::Request;
+use apiserver_storage::cache::{Entry, Event, Selection, WatchLost, message_frame};
+use bytes::Bytes;
+use jiff::Timestamp;
+use schema::Node;
+use serde_json::{Value, json};
+
+use super::list_encoding::partial_head;
+use crate::response::{self, Include, Table};
+
+const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
+const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+
+/// Objects in the shape and the encoding that one watcher asked for.
+pub struct Encoder {
+    pub kind: Arc<Kind>,
+    shape: Shape,
+    protobuf: bool,
+    include: Include,
+    first: bool,
+}
+
+impl Encoder {
+    pub fn new(kind: &Arc<Kind>, request: &Request) -> Result<Self, ApiError> {
+        let shape = request.accept.shape;
+        let protobuf = request.accept.encoding == Encoding::Protobuf;
+        Ok(Self { kind: kind.clone(), shape, protobuf, include: Include::parse(request)?, first: true })
+    }
+
+    pub fn content_type(&self) -> &'static str {
+        if self.protobuf { CONTENT_TYPE_PROTOBUF } else { reply::JSON }
+    }
+
+    /// The model of the message, for whole objects as protobuf.
+    fn node(&self) -> Option<&Node> {
+        let whole = self.protobuf && self.shape == Shape::Object;
+        self.kind.message.as_ref().filter(|_| whole)
+    }
+
+    /// What an event is to this watcher; nothing when its selector sees the object neither before nor after.
+    pub fn event(&mut self, event: &Event, selection: &Selection) -> Option<Bytes> {
+        let now = selection.matches(&event.entry);
+        let before = event.previous.as_ref().is_some_and(|p| selection.matches(p));
+        let kind = match (event.event_type, before, now) {
+            (EventType::Deleted, true, _) => EventType::Deleted,
+            (EventType::Deleted, false, _) | (_, false, false) => return None,
+            (_, false, true) => EventType::Added,
+            (_, true, true) => EventType::Modified,
+            (_, true, false) => {
+                let previous = event.previous.as_ref()?;
+                let body = object::at_revision(&previous.body, event.revision);
+                return Some(self.entry(EventType::Deleted, &Arc::new(previous.with_body(body))));
+            }
+        };
+        if kind != event.event_type || self.kind.turns() {
+            return Some(self.entry(kind, &event.entry));
+        }
+        match self.node() {
+            Some(node) => Some(event.message_frame(&self.kind, node).clone()),
+            None if self.is_plain() => Some(event.frame.clone()),
+            None => Some(self.entry(kind, &event.entry)),
+        }
+    }
+
+    pub fn entry(&mut self, kind: EventType, entry: &Arc<Entry>) -> Bytes {
+        let entry = entry.served_as(&self.kind);
+        match (self.shape, self.node()) {
+            (Shape::Object, Some(node)) => message_frame(kind, &entry, &self.kind, node),
+            (Shape::Object, None) => object::reframe(kind, &entry.body),
+            (Shape::Metadata(version) | Shape::MetadataList(version), _) => self.metadata(kind, &entry, version),
+            (Shape::Table(version), _) => {
+                let table = self.table(&entry.value(), version);
+                self.frame(kind.name(), &table)
+            }
+        }
+    }
+
+    /// Nothing is decoded for it: the garbage collector watches everything this way.
+    fn metadata(&self, kind: EventType, entry: &Entry, api_version: &'static str) -> Bytes {
+        if self.protobuf {
+            let object = protobuf::wrap(api_version, "PartialObjectMetadata", &entry.partial_message());
+            return protobuf::watch_frame(kind.name(), &object).into();
+        }
+        let head = partial_head(api_version).concat();
+        [kind.head(), head.as_bytes(), &entry.metadata(), b"}", object::FRAME_TAIL].concat().into()
+    }
+
+    /// Whether objects are sent as they are kept.
+    fn is_plain(&self) -> bool {
+        self.shape == Shape::Object && !self.protobuf
+    }
+
+    fn frame(&self, event_type: &str, object: &Value) -> Bytes {
+        match self.protobuf.then(|| wire::object(object)).flatten() {
+            Some(object) => protobuf::watch_frame(event_type, &object).into(),
+            None => Bytes::from(format!("{}\n", json!({"type": event_type, "object": object}))),
+        }
+    }
+
+    /// Column definitions come once; later tables go without.
+    fn table(&mut self, value: &Value, api_version: &'static str) -> Value {
+        let version = value["metadata"]["resourceVersion"].clone();
+        let rows = vec![response::row(&self.kind.row, value, Timestamp::now(), self.include, api_version)];
+        let mut table = json!(Table::new(&self.kind.row, api_version, json!({"resourceVersion": version}), rows));
+        if !std::mem::take(&mut self.first) {
+            table["columnDefinitions"] = json!([]);
+        }
+        table
+    }
+
+    pub fn lost(&self, lost: &WatchLost) -> Bytes {
+        self.error(&ApiError::expired(lost.to_string()))
+    }
+
+    pub fn error(&self, error: &ApiError) -> Bytes {
+        let mut status = serde_json::to_value(error.status()).expect("a Status always encodes");
+        status["metadata"] = json!({});
+        self.frame("ERROR", &status)
+    }
+
+    pub fn bookmark(&self, revision: u64, initial_end: bool) -> Bytes {
+        let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
+        if initial_end {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        let row = &self.kind.row;
+        let object = json!({"kind": row.kind, "apiVersion": row.api_version(), "metadata": metadata});
+        let object = match self.shape {
+            Shape::Object => object,
+            Shape::Metadata(version) | Shape::MetadataList(version) => response::partial(&object, version),
+            Shape::Table(version) => json!({
+                "kind": "Table", "apiVersion": version, "metadata": {"resourceVersion": revision.to_string()},
+                "columnDefinitions": [], "rows": [{"cells": [], "object": response::partial(&object, version)}],
+            }),
+        };
+        self.frame("BOOKMARK", &object)
+    }
+}

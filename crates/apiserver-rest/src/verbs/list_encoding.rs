@@ -1,0 +1,170 @@
+//! Lists, written while they are sent, an object at a time: what goes out as it is kept is shared, what is printed is made
+//! just then. However long a list is, it takes no memory of its own.
+
+use std::sync::Arc;
+
+use apiserver_model::catalog::Kind;
+use apiserver_model::http::parts::Parts;
+use apiserver_model::http::reply::Payload;
+use apiserver_model::http::yaml;
+use apiserver_model::object;
+use apiserver_storage::cache::Entry;
+use bytes::Bytes;
+use jiff::Timestamp;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::response::{Include, Table};
+
+const ENCODES: &str = "API types have string keys and encode into memory";
+
+/// Objects as they are kept, between commas. The list says of which kind they are, so they do not, but for custom ones, as
+/// upstream has it.
+pub fn objects(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) -> Payload {
+    let row = &kind.row;
+    let (head, tail) = ends(&List::new(&row.list_kind(), &row.api_version(), metadata));
+    let type_meta = kind.custom.is_none().then(|| object::type_meta(row));
+    let lengths = items.iter().map(|item| 1 + untyped(&item.body, &type_meta).len());
+    let length = head.len() + tail.len() + items.len().saturating_sub(1) + lengths.sum::<usize>();
+    let braces = std::iter::once(&b"{"[..]).chain(std::iter::repeat(&b",{"[..]));
+    let pieces = items.into_iter().zip(braces).flat_map(move |(item, brace)| {
+        [Bytes::from_static(brace), item.body.slice_ref(untyped(&item.body, &type_meta))]
+    });
+    Payload::Parts(Parts::sized(length, around(head, pieces, tail)))
+}
+
+/// The same as YAML, of at least one.
+pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) -> Payload {
+    let (row, is_custom) = (&kind.row, kind.custom.is_some());
+    let head = yaml::write(&json!({"apiVersion": row.api_version(), "kind": row.list_kind(), "metadata": metadata}));
+    let pieces = items.into_iter().map(move |item| {
+        item.yaml(|mut object| {
+            if let Some(members) = object.as_object_mut().filter(|_| !is_custom) {
+                members.retain(|name, _| !matches!(name.as_str(), "kind" | "apiVersion"));
+            }
+            yaml::write(&Value::Array(vec![object]))
+        })
+    });
+    Parts::written([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
+}
+
+/// What follows the brace of an object, and its kind and version where these are left out.
+fn untyped<'a>(body: &'a [u8], type_meta: &Option<String>) -> &'a [u8] {
+    type_meta.as_ref().and_then(|known| body.strip_prefix(known.as_bytes())).unwrap_or(&body[1..])
+}
+
+/// A list without items, which are the last of its fields.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct List<'a> {
+    kind: &'a str,
+    api_version: &'a str,
+    metadata: &'a Value,
+    items: [(); 0],
+}
+
+impl<'a> List<'a> {
+    fn new(kind: &'a str, api_version: &'a str, metadata: &'a Value) -> Self {
+        Self { kind, api_version, metadata, items: [] }
+    }
+}
+
+/// What stands before and behind the items, from the same list without any.
+fn ends(empty: &impl Serialize) -> (Bytes, Bytes) {
+    let mut written = serde_json::to_vec(empty).expect(ENCODES);
+    written.push(b'\n');
+    let head = Bytes::from(written);
+    let items = head.len() - b"]}\n".len();
+    (head.slice(..items), head.slice(items..))
+}
+
+fn around(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> impl Iterator<Item = Bytes> {
+    std::iter::once(head).chain(pieces).chain(std::iter::once(tail))
+}
+
+/// Items that are put together when it is their turn: some text of their own, a part of their object, closing braces.
+fn written(
+    empty: &impl Serialize,
+    items: Vec<Arc<Entry>>,
+    write: impl Fn(&Entry, &mut String) -> (Bytes, &'static str) + Send + 'static,
+) -> Payload {
+    let (head, tail) = ends(empty);
+    let pieces = items.into_iter().enumerate().flat_map(move |(at, item)| {
+        let mut text = String::with_capacity(256);
+        text.extend((at > 0).then_some(','));
+        let (shared, end) = write(&item, &mut text);
+        [text.into(), shared, end.into()]
+    });
+    Parts::written(around(head, pieces, tail))
+}
+
+/// A `PartialObjectMetadata` up to its metadata.
+pub fn partial_head(api_version: &str) -> [&str; 3] {
+    [r#"{"kind":"PartialObjectMetadata","apiVersion":""#, api_version, r#"","metadata":"#]
+}
+
+/// A `PartialObjectMetadataList`.
+pub fn metadata(api_version: &'static str, list: &Value, items: Vec<Arc<Entry>>) -> Payload {
+    written(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
+        text.extend(partial_head(api_version));
+        (entry.metadata(), "}")
+    })
+}
+
+pub fn table(
+    kind: &Kind,
+    api_version: &'static str,
+    list: Value,
+    items: Vec<Arc<Entry>>,
+    now: Timestamp,
+    include: Include,
+) -> Payload {
+    let row = kind.row.clone();
+    written(&Table::new(&row, api_version, list, [(); 0]), items, move |entry, text| {
+        text.push_str(r#"{"cells":"#);
+        entry.line(&row).write(now, text);
+        text.push_str(r#","object":"#);
+        match include {
+            Include::None => (Bytes::new(), "null}"),
+            Include::Object => (entry.body.clone(), "}"),
+            Include::Metadata => {
+                text.extend(partial_head(api_version));
+                (entry.metadata(), "}}")
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::borrow::Cow;
+
+    use apiserver_model::catalog::Catalog;
+    use apiserver_model::http::accept::META_V1;
+    use apiserver_model::object::EventType;
+
+    use super::*;
+
+    #[test]
+    fn lists_send_the_memory_of_the_cache() {
+        const ITEMS: usize = 5000;
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("", "v1", "events").expect("built in");
+        let stored =
+            object::encode(&json!({"kind": "Event", "apiVersion": "v1", "metadata": {"name": "a", "uid": "u"}}));
+        let entry = Arc::new(Entry::decode(kind, EventType::Added, "n/a", &stored, 1).expect("an event").0);
+        let items = || vec![entry.clone(); ITEMS];
+        let table = |include| table(kind, META_V1, json!({}), items(), Timestamp::UNIX_EPOCH, include);
+        let plain = [objects(kind, &json!({}), items()), metadata(META_V1, &json!({}), items())];
+        for list in plain.into_iter().chain([Include::Metadata, Include::Object].map(table)) {
+            let Payload::Parts(parts) = list else { panic!("it was written whole") };
+            let pieces: Vec<Bytes> = parts.collect();
+            serde_json::from_slice::<Value>(&pieces.concat()).expect("JSON");
+            assert_eq!(
+                pieces.iter().filter(|piece| entry.body.as_ptr_range().contains(&piece.as_ptr())).count(),
+                ITEMS
+            );
+        }
+        assert!(matches!(entry.line(&kind.row), Cow::Borrowed(_)), "the cells were made once");
+    }
+}

@@ -1,0 +1,12 @@
+//! Handlers of the standard verbs, for any kind.
+
+pub(crate) mod component_status;
+mod frames;
+mod list_encoding;
+mod list_options;
+pub mod mutating;
+pub mod patch;
+mod patch_errors;
+mod protobuf_list;
+pub mod read;
+pub mod watch;

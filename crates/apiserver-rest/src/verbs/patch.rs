@@ -1,0 +1,418 @@
+//! PATCH: JSON patch, merge patch, strategic merge patch and server-side apply, on whatever the object is at that
+//! moment.
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use apiserver_model::authz::Attributes;
+use apiserver_model::form::Form;
+use apiserver_model::http::query::Query;
+use apiserver_model::http::reply::Reply;
+use apiserver_model::http::{body, yaml};
+use apiserver_model::options::WriteOptions;
+use apiserver_model::patch_operations::{self, Refused, carry_out};
+use apiserver_model::{object, validation};
+use apiserver_request::request::{Request, Writer};
+use apiserver_storage::conversion;
+use bytes::Bytes;
+use http::StatusCode;
+use schema::{DecodeError, FieldValidation};
+use serde_json::Value;
+
+use super::patch_errors;
+use crate::call::Call;
+use crate::response;
+use crate::write::update::{self, Mutation, Owns, Rules, Target};
+use crate::write::{create, managed_fields};
+
+const JSON_PATCH: &str = "application/json-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
+const STRATEGIC: &str = "application/strategic-merge-patch+json";
+const APPLY: &str = "application/apply-patch+yaml";
+/// A configuration that nobody has applied yet makes the object, unless somebody else just did.
+const MAX_TURNS: usize = 5;
+/// Upstream's bound on the operations of one JSON patch.
+const MAX_OPERATIONS: usize = 10_000;
+
+enum Content {
+    Json(json_patch::Patch),
+    Merge(Value),
+    Strategic(Value),
+    /// A configuration.
+    Apply(Value),
+}
+
+pub struct Patch {
+    content: Content,
+    /// Fields that the text has twice.
+    repeats: Vec<String>,
+}
+
+impl Patch {
+    pub fn parse(media_type: &str, bytes: &Bytes) -> Result<Self, ApiError> {
+        let mut repeats = schema::repeats(bytes);
+        let mut content = match media_type {
+            JSON_PATCH => Content::Json(operations(bytes)?),
+            MERGE_PATCH => {
+                let mut patch = map(bytes)?;
+                drop_nulls(&mut patch, false);
+                Content::Merge(patch)
+            }
+            STRATEGIC if bytes.trim_ascii() == b"null" => Content::Strategic(Value::Null),
+            STRATEGIC => Content::Strategic(map(bytes)?),
+            APPLY => Content::Apply(configuration(bytes, &mut repeats)?),
+            _ => {
+                return Err(ApiError::new(415, "UnsupportedMediaType", "415: Unsupported Media Type").without_details());
+            }
+        };
+        // Upstream reads these without a type, and 2.0 is 2 then.
+        if let Content::Strategic(value) | Content::Apply(value) = &mut content {
+            meta::whole_numbers(value);
+        }
+        Ok(Self { content, repeats })
+    }
+
+    /// What is to be applied, if it is an apply.
+    pub fn config(&self) -> Option<&Value> {
+        match &self.content {
+            Content::Apply(config) => Some(config),
+            _ => None,
+        }
+    }
+
+    /// An apply settles itself what is whose.
+    pub fn owns(&self) -> Owns {
+        if self.config().is_some() { Owns::Settled } else { Owns::Changes }
+    }
+
+    pub fn options(&self, query: &Query) -> Result<WriteOptions, ApiError> {
+        if self.config().is_some() { WriteOptions::of_apply(query) } else { WriteOptions::of_patch(query) }
+    }
+
+    fn apply(&self, form: Form<'_>, old: &Value) -> Result<Value, ApiError> {
+        let mut new = match &self.content {
+            Content::Strategic(_) => Value::Null,
+            Content::Merge(patch) if patch["metadata"].get("managedFields").is_none() => object::unowned(old),
+            _ => old.clone(),
+        };
+        match &self.content {
+            Content::Json(patch) => carry_out(&mut new, patch).map_err(|error| match error {
+                Refused::Test(_) | Refused::Path(_) => patch_errors::rejected(),
+                Refused::Copies | Refused::Depth | Refused::Shifts => ApiError::too_large(error.to_string()),
+            })?,
+            Content::Merge(patch) => json_patch::merge(&mut new, patch),
+            Content::Strategic(patch) => new = strategic(form, old, patch)?,
+            Content::Apply(_) => return Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, STRATEGIC])),
+        }
+        if !new.is_object() {
+            return Err(ApiError::bad_request(format!("the result of the patch is not a {} object", form.row.kind)));
+        }
+        Ok(new)
+    }
+
+    /// What the patch makes of an object, checked as an object that a client sent would be.
+    pub fn checked(
+        &self,
+        request: &Request,
+        form: Form<'_>,
+        old: &Value,
+        validation: FieldValidation,
+    ) -> Result<Value, ApiError> {
+        let mut new = self.apply(form, old)?;
+        // Owners that are left out stay as they are, and need not be decoded again.
+        if let Some(Value::Object(metadata)) = new.get_mut("metadata")
+            && metadata.get("managedFields") == old["metadata"].get("managedFields")
+        {
+            metadata.remove("managedFields");
+        }
+        let is_strategic = matches!(self.content, Content::Strategic(_));
+        match form.decode_value(&new, validation) {
+            Ok((_, _)) if validation == FieldValidation::Strict && !self.repeats.is_empty() => {
+                Err(self.refused(&new, &format!("strict decoding error: {}", self.repeats.join(", "))))
+            }
+            Ok((mut object, warnings)) => {
+                // Decoding drops empty lists; this one says that nobody is to own anything.
+                if new["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
+                    object["metadata"]["managedFields"] = Value::Array(Vec::new());
+                }
+                let repeats = self.repeats.iter().filter(|_| validation == FieldValidation::Warn).cloned();
+                repeats.chain(warnings).for_each(|w| request.warn(w));
+                Ok(object)
+            }
+            Err(error @ DecodeError::Unfit { .. }) if !is_strategic || new["kind"] == *form.row.kind => {
+                Err(self.refused(&new, &error.cause()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether it has nothing but a status and metadata, as those of kubelets, and those about labels and finalizers.
+    fn leaves_spec(&self) -> bool {
+        let (Content::Merge(patch) | Content::Strategic(patch)) = &self.content else { return false };
+        patch.as_object().is_some_and(|parts| parts.keys().all(|part| part == "status" || part == "metadata"))
+    }
+
+    /// Whether it says of which version the object must be.
+    pub fn names_version(&self) -> bool {
+        match &self.content {
+            Content::Json(patch) => {
+                patch.iter().any(|operation| operation.path().as_str() == "/metadata/resourceVersion")
+            }
+            Content::Merge(patch) | Content::Strategic(patch) | Content::Apply(patch) => object::names_version(patch),
+        }
+    }
+
+    fn refused(&self, new: &Value, why: &str) -> ApiError {
+        match &self.content {
+            Content::Strategic(patch) => {
+                patch_errors::invalid(&patch_errors::go_text(patch), &patch_errors::converter_words(why))
+            }
+            Content::Json(_) | Content::Merge(_) | Content::Apply(_) => patch_errors::invalid(&new.to_string(), why),
+        }
+    }
+}
+
+/// YAML, of which JSON is a part.
+fn configuration(bytes: &[u8], repeats: &mut Vec<String>) -> Result<Value, ApiError> {
+    let value = match serde_json::from_slice(bytes) {
+        Ok(value) => value,
+        Err(_) => {
+            let (value, repeated) =
+                yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error decoding YAML: {why}")))?;
+            repeats.extend(repeated);
+            value
+        }
+    };
+    match value {
+        Value::Object(_) => Ok(value),
+        _ => {
+            let why = "error decoding YAML: json: cannot unmarshal into Go value of type map[string]interface {}";
+            Err(ApiError::bad_request(why))
+        }
+    }
+}
+
+fn map(bytes: &[u8]) -> Result<Value, ApiError> {
+    let map = serde_json::from_slice(bytes).ok().filter(Value::is_object);
+    map.ok_or_else(|| {
+        ApiError::bad_request(format!("error decoding patch: {}", malformed(bytes, "map[string]interface {}")))
+    })
+}
+
+/// Neither the text nor its type is what it should be, in the words of Go's decoder.
+fn malformed(bytes: &[u8], wanted: &str) -> ApiError {
+    let found = match serde_json::from_slice(bytes) {
+        Ok(Value::Array(_)) => "array",
+        Ok(Value::Object(_)) => "object",
+        Ok(Value::String(_)) => "string",
+        Ok(Value::Bool(_)) => "bool",
+        _ => "number",
+    };
+    let unfit = || format!("json: cannot unmarshal {found} into Go value of type {wanted}");
+    ApiError::bad_request(schema::syntax_error(bytes).unwrap_or_else(unfit))
+}
+
+fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
+    let list: Value = serde_json::from_slice(bytes).map_err(|_| malformed(bytes, "jsonpatch.Patch"))?;
+    let count =
+        if list.is_null() { 0 } else { list.as_array().ok_or_else(|| malformed(bytes, "jsonpatch.Patch"))?.len() };
+    if count > MAX_OPERATIONS {
+        return Err(ApiError::too_large(format!(
+            "The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {count}"
+        )));
+    }
+    // An operation that there is not cannot be carried out.
+    patch_operations::read(list).map_err(|_| patch_errors::rejected())
+}
+
+/// By RFC 7386 a list is taken as it stands. Upstream takes a null in its items for "no such member", too, and charts count on it.
+fn drop_nulls(patch: &mut Value, in_list: bool) {
+    match patch {
+        Value::Array(items) => items.iter_mut().for_each(|item| drop_nulls(item, true)),
+        Value::Object(members) => {
+            members.retain(|_, member| !(in_list && member.is_null()));
+            members.values_mut().for_each(|member| drop_nulls(member, in_list));
+        }
+        _ => {}
+    }
+}
+
+fn strategic(form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
+    let node = form.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
+    let mut new = schema::strategic_merge(old, patch, node)?;
+    // A patch that was made from an old manifest may name another version.
+    meta::set_type(&mut new, form.row);
+    Ok(new)
+}
+
+pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
+    let Call { api, kind, request } = *call;
+    let patch = read(call).await?;
+    let options = patch.options(&request.query)?;
+    let info = &request.info;
+    let target = Target {
+        kind,
+        namespace: &info.namespace,
+        name: &info.name,
+        subresource: &info.subresource,
+        rules: if status { Rules::Status } else { Rules::Main },
+        conditional: patch.names_version(),
+        owns: patch.owns(),
+    };
+    let writer = Writer::of(request, options.dry_run);
+    let makes = patch.config().filter(|_| !status);
+    let whole = |old: &Value| {
+        let mut new = patched(call, &patch, old, &options)?;
+        kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+        Ok(new)
+    };
+    let spares_spec = kind.strategy.is_status_apart() && patch.leaves_spec();
+    let change = |old: &Value| if spares_spec { around_spec(old, &whole) } else { whole(old) };
+    for _ in 0..MAX_TURNS {
+        let updated = update::update_served(api, &writer, &target, &change).await;
+        let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
+            return response::object(call, StatusCode::OK, updated?.bytes);
+        };
+        match make(call, config, &options, &writer).await {
+            Err(error) if error.reason() == "AlreadyExists" => {}
+            created => {
+                let created = conversion::bytes(api, kind, &created?).await?;
+                return response::object(call, StatusCode::CREATED, created);
+            }
+        }
+    }
+    Err(ApiError::conflict(
+        kind.row.group_resource(),
+        &info.name,
+        "the object was repeatedly created and deleted during apply; please try again",
+    ))
+}
+
+/// Makes a change that has nothing to do with the spec, which is then neither decoded nor given defaults.
+fn around_spec(old: &Value, change: Mutation<'_>) -> Result<Value, ApiError> {
+    // A refusal may quote the whole.
+    let Ok(mut new) = change(&object::unowned_parts(old, |part| part != "spec")) else { return change(old) };
+    new["spec"] = old["spec"].clone();
+    Ok(new)
+}
+
+/// Makes the object that a configuration describes.
+async fn make(call: &Call<'_>, config: &Value, options: &WriteOptions, writer: &Writer<'_>) -> Result<Bytes, ApiError> {
+    let Call { api, kind, request } = *call;
+    let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
+    api.authorizer().authorize(&request.user, &asked)?;
+    let mut object = applied(call, config, None, options)?;
+    let uid = meta::uid(&object);
+    if !uid.is_empty() {
+        let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
+        return Err(ApiError::conflict(kind.row.group_resource(), &request.info.name, &why));
+    }
+    update::check_name(&object, &request.info.name)?;
+    validation::settle_namespace(kind, &mut object, &request.info.namespace)?;
+    kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
+    meta::set_type(&mut object, &kind.row);
+    meta::metadata_mut(&mut object).remove("resourceVersion");
+    create::owned_object(api, kind, writer, object).await
+}
+
+pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
+    let media_type = body::media_type(&call.request.headers);
+    let bytes = call.request.read_body().await?;
+    let is_yaml = media_type == APPLY && !bytes.starts_with(b"{\"");
+    let patch = Patch::parse(media_type, &if is_yaml { bytes } else { body::as_text(bytes) })?;
+    if patch.config().is_some() && !patch.repeats.is_empty() {
+        let words = format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.repeats.join(", "));
+        match WriteOptions::of_apply(&call.request.query)?.field_validation {
+            FieldValidation::Strict => return Err(ApiError::bad_request(words)),
+            FieldValidation::Warn => patch.repeats.iter().for_each(|repeat| call.request.warn(yaml::warning(repeat))),
+            FieldValidation::Ignore => {}
+        }
+    }
+    Ok(patch)
+}
+
+/// The patched object, which must still be the same one.
+pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptions) -> Result<Value, ApiError> {
+    let Call { kind, request, .. } = call;
+    let mut new = match patch.config() {
+        Some(config) => applied(call, config, Some(old), options)?,
+        None => patch.checked(request, kind.form(), old, options.field_validation)?,
+    };
+    update::check_name(&new, meta::name(old))?;
+    if !kind.row.namespaced() || meta::namespace(&new).is_empty() {
+        meta::set_text(&mut new, "namespace", meta::namespace(old));
+    }
+    if meta::namespace(&new) != meta::namespace(old) {
+        return Err(ApiError::bad_request(format!(
+            "the namespace of the object ({}) does not match the namespace on the request ({})",
+            meta::namespace(&new),
+            meta::namespace(old)
+        )));
+    }
+    // In a patch a uid is no precondition but a field that cannot change; a stale version is refused before it.
+    let (uid, is_current) = (meta::uid(&new), meta::resource_version(&new) == meta::resource_version(old));
+    if is_current && !uid.is_empty() && uid != meta::uid(old) {
+        let error = Error::invalid(&Path::new("metadata.uid"), uid, "field is immutable");
+        validation::refuse(kind, old, &ErrorList::from_iter([error]))?;
+    }
+    Ok(new)
+}
+
+fn applied(call: &Call<'_>, config: &Value, live: Option<&Value>, options: &WriteOptions) -> Result<Value, ApiError> {
+    let Call { kind, request, .. } = call;
+    let writer = Writer::of(request, options.dry_run);
+    let object = managed_fields::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
+    Ok(kind.form().decode_applied(&object)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(media_type: &str, body: &'static str, expected: Result<(), u16>) {
+        let got = Patch::parse(media_type, &Bytes::from_static(body.as_bytes()));
+        assert_eq!(got.map(drop).map_err(|e| e.code()), expected, "{media_type} {body}");
+    }
+
+    #[test]
+    fn versions_named() {
+        let check = |media_type: &str, body: &'static str, expected: bool| {
+            let patch = Patch::parse(media_type, &Bytes::from_static(body.as_bytes())).expect("a patch");
+            assert_eq!(patch.names_version(), expected, "{body}");
+        };
+        check(MERGE_PATCH, r#"{"metadata":{"resourceVersion":"7"}}"#, true);
+        check(MERGE_PATCH, r#"{"metadata":{"labels":{"a":"b"}}}"#, false);
+        check(STRATEGIC, r#"{"metadata":{"resourceVersion":"0"}}"#, false);
+        check(JSON_PATCH, r#"[{"op":"test","path":"/metadata/resourceVersion","value":"7"}]"#, true);
+        check(JSON_PATCH, r#"[{"op":"add","path":"/data/a","value":"7"}]"#, false);
+    }
+
+    #[test]
+    fn kinds_of_patches() {
+        check(MERGE_PATCH, "{}", Ok(()));
+        check(STRATEGIC, r#"{"spec":{}}"#, Ok(()));
+        check(JSON_PATCH, r#"[{"op":"remove","path":"/a"}]"#, Ok(()));
+        check(JSON_PATCH, r#"{"a":1}"#, Err(400));
+        check(MERGE_PATCH, "[]", Err(400));
+        check(STRATEGIC, "{", Err(400));
+        check(JSON_PATCH, r#"[{"op":"bogus","path":"/a"}]"#, Err(422));
+        check(APPLY, "apiVersion: v1\nkind: Pod\n", Ok(()));
+        check(APPLY, r#"{"kind":"Pod"}"#, Ok(()));
+        check(APPLY, "[a]", Err(400));
+        check(APPLY, "a: [", Err(400));
+        check("application/apply-patch+cbor", "", Err(415));
+        check("application/json", "{}", Err(415));
+    }
+
+    #[test]
+    fn what_may_reach_the_spec_is_more_than_a_status() {
+        for (media_type, body, expected) in [
+            (STRATEGIC, r#"{"metadata":{"uid":"a"},"status":{}}"#, true),
+            (STRATEGIC, r#"{"$patch":"replace","status":{}}"#, false),
+            (MERGE_PATCH, r#"{"spec":null,"status":{}}"#, false),
+            (JSON_PATCH, r#"[{"op":"copy","from":"/spec/nodeName","path":"/status/message"}]"#, false),
+            (APPLY, r#"{"status":{}}"#, false),
+        ] {
+            assert_eq!(Patch::parse(media_type, &body.into()).expect("a patch").leaves_spec(), expected, "{body}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Protobuf encoding of lists, from the messages that the watch cache holds.
+
+use std::sync::Arc;
+
+use apiserver_model::blocking;
+use apiserver_model::catalog::Kind;
+use apiserver_model::http::accept::META_V1_BETA1;
+use apiserver_model::http::parts::Parts;
+use apiserver_model::http::reply::Payload;
+use apiserver_model::http::wire::{METADATA, encoded, named};
+use apiserver_storage::cache::Entry;
+use bytes::Bytes;
+use serde_json::Value;
+
+const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
+const ITEMS: u32 = 2;
+/// Other requests do not wait while more than these are encoded.
+const MANY_ITEMS: usize = 1000;
+
+/// A list in its envelope, whose objects are sent as they keep them; `None` for a kind that has no message.
+pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
+    let node = kind.message.clone()?;
+    let length = items_length(items, |entry| entry.message_length(&node));
+    let messages = Vec::from(items).into_iter().map(move |entry| entry.message(&node));
+    enveloped(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
+}
+
+/// A `PartialObjectMetadataList`.
+pub fn metadata_list(version: &str, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
+    let length = items_length(items, Entry::partial_message_length);
+    let messages = Vec::from(items).into_iter().map(|entry| entry.partial_message());
+    enveloped(version, "PartialObjectMetadataList", metadata, length, messages)
+}
+
+/// What stands before an item of this length.
+fn before(number: u32, length: usize) -> Vec<u8> {
+    let mut head = Vec::with_capacity(6);
+    protobuf::field_head(number, length, &mut head);
+    head
+}
+
+fn items_length(items: &[Arc<Entry>], length: impl Fn(&Entry) -> usize) -> usize {
+    let sum = || items.iter().map(|entry| length(entry)).map(|length| before(ITEMS, length).len() + length).sum();
+    if items.len() > MANY_ITEMS { blocking::apart(sum) } else { sum() }
+}
+
+fn enveloped(
+    version: &str,
+    kind: &str,
+    metadata: &Value,
+    items_length: usize,
+    messages: impl Iterator<Item = Bytes> + Send + 'static,
+) -> Option<Payload> {
+    // That one list had its items before it had metadata.
+    let (of_metadata, of_items) = if version == META_V1_BETA1 { (ITEMS, METADATA) } else { (METADATA, ITEMS) };
+    let metadata = protobuf::field(of_metadata, &encoded(metadata, &named(LIST_META)?)?);
+    let mut head = protobuf::envelope_head(version, kind, metadata.len() + items_length);
+    head.extend(metadata);
+    let pieces = messages.flat_map(move |message| [before(of_items, message.len()).into(), message]);
+    Some(Payload::Parts(Parts::sized(head.len() + items_length, std::iter::once(head.into()).chain(pieces))))
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::catalog::Catalog;
+    use apiserver_model::http::accept::META_V1;
+    use apiserver_model::object::{self, EventType};
+    use serde_json::json;
+
+    use super::*;
+
+    fn raw(bytes: &[u8], kind: &str) -> Vec<u8> {
+        let unknown = protobuf::envelope(bytes).expect("an envelope");
+        assert_eq!(unknown.kind, kind);
+        unknown.raw.to_vec()
+    }
+
+    #[test]
+    fn a_list_is_made_of_the_messages_of_its_objects() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("", "v1", "configmaps").expect("built in");
+        let entry = |name: &str| {
+            let object =
+                json!({"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": name}, "data": {"k": "v"}});
+            let stored = object::encode(&object);
+            Arc::new(Entry::decode(kind, EventType::Added, name, &stored, 7).expect("JSON").0)
+        };
+        let entries = [entry("a"), entry("b")];
+        let metadata = json!({"resourceVersion": "9", "remainingItemCount": 3});
+        let Some(Payload::Parts(pieces)) = list(kind, &metadata, &entries) else { panic!("a list in parts") };
+        let pieces: Vec<Bytes> = pieces.collect();
+        assert!(raw(&pieces.concat(), "ConfigMapList").ends_with(&pieces[4]));
+        let node = kind.message.as_ref().expect("a message");
+        assert_eq!(protobuf::decode(&pieces[4], node).expect("a message")["metadata"], entries[1].value()["metadata"]);
+        assert_eq!(entries[0].message(node).as_ptr(), pieces[2].as_ptr(), "no object is copied");
+
+        let Some(Payload::Parts(pieces)) = metadata_list(META_V1, &metadata, &entries) else {
+            panic!("a list in parts")
+        };
+        let pieces: Vec<Bytes> = pieces.collect();
+        assert!(raw(&pieces.concat(), "PartialObjectMetadataList").ends_with(&pieces[4]));
+        let last = Value::Object(protobuf::decode(&pieces[4], node).expect("a message"));
+        assert_eq!(last, json!({"metadata": {"name": "b", "resourceVersion": "7"}}));
+    }
+}

@@ -1,0 +1,307 @@
+//! WATCH: the initial state when it is asked for, then events as they come. A watcher whose selector passes an event
+//! gets the very bytes that every other watcher gets.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_model::http::query::Query;
+use apiserver_model::http::reply::{BoxError, Reply};
+use apiserver_model::http::revocable::Revocable;
+use apiserver_model::http::stall::{self, Handed};
+use apiserver_model::metrics;
+use apiserver_model::object::EventType;
+use apiserver_storage::cache::{Entry, Event, Selection, Start, Watcher};
+use apiserver_storage::conversion;
+use apiserver_storage::objects::Storage;
+use bytes::Bytes;
+use futures::{FutureExt as _, Stream};
+use tokio::time::{Instant, Sleep};
+use tokio_util::sync::WaitForCancellationFutureOwned;
+
+use super::frames::Encoder;
+use super::list_options;
+use crate::call::Call;
+use crate::websocket;
+
+/// Of the initial objects that are converted and encoded at once, but for the last.
+const BATCH_BYTES: usize = 64 << 10;
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// A watch that is resumed for no longer than this is about to end, and says how far it has come as soon as it has caught up.
+const BRIEF: Duration = Duration::from_secs(2);
+/// Clocks cannot count to every time that a client can name.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// What the query asks of a watch.
+struct Options {
+    start: Start,
+    /// As it was asked for, else zero.
+    revision: u64,
+    fresh: Fresh,
+    is_brief: bool,
+    bookmarks: bool,
+    /// After the initial state comes a bookmark that says so.
+    initial_end: bool,
+    timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fresh {
+    Any,
+    Latest,
+    Reached(u64),
+}
+
+impl Options {
+    /// Without timeoutSeconds a watch ends after a random time between `least` and its double.
+    fn parse(query: &Query, least: Duration) -> Result<Self, ApiError> {
+        let version = query.filled("resourceVersion").unwrap_or_default();
+        // Upstream takes it for its own mistake.
+        let why = "strconv.ParseUint: parsing";
+        let invalid = || {
+            ApiError::new(
+                500,
+                "",
+                format!("resourceVersion: Invalid value: {version:?}: {why} {version:?}: invalid syntax"),
+            )
+        };
+        let revision: u64 = if version.is_empty() { 0 } else { version.parse().map_err(|_| invalid())? };
+        let bookmarks = query.truthy("allowWatchBookmarks");
+        let initial = query.get("sendInitialEvents").map(|_| query.truthy("sendInitialEvents"));
+        list_options::check(query, true)?;
+        let (start, fresh) = match (initial, version, revision) {
+            (Some(true), "", _) => (Start::Now, Fresh::Latest),
+            (Some(true), _, revision) => (Start::Now, Fresh::Reached(revision)),
+            (Some(false), "" | "0", _) => (Start::After(u64::MAX), Fresh::Latest),
+            (None, "", _) => (Start::Now, Fresh::Latest),
+            (None, _, 0) => (Start::Now, Fresh::Any),
+            (_, _, revision) => (Start::After(revision), Fresh::Any),
+        };
+        let timeout = match query.integer("timeoutSeconds")?.unwrap_or(0) {
+            0 => least.mul_f64(1.0 + rand::random::<f64>()),
+            seconds => Duration::from_secs(seconds.try_into().unwrap_or(0)),
+        };
+        let timeout = timeout.min(MAX_TIMEOUT);
+        let is_brief = bookmarks && timeout <= BRIEF && start == Start::After(revision);
+        let fresh = if is_brief { Fresh::Latest } else { fresh };
+        Ok(Self {
+            start,
+            revision,
+            fresh,
+            is_brief,
+            bookmarks,
+            initial_end: bookmarks && initial == Some(true),
+            timeout,
+        })
+    }
+}
+
+pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let Call { api, kind, request } = *call;
+    let options = Options::parse(&request.query, api.rest_options().min_watch_timeout)?;
+    // The path of a Namespace names it as its own.
+    let namespace = if kind.row.namespaced() { &request.info.namespace } else { "" };
+    let mut selection = Selection::parse(&kind.row, namespace, &request.query)?;
+    // That is the name for which it was authorized.
+    if !request.info.name.is_empty() {
+        selection = selection.named(&request.info.name)?;
+    }
+    match options.fresh {
+        Fresh::Any => {}
+        Fresh::Latest => drop(api.caches().fresh().await?),
+        Fresh::Reached(revision) => api.caches().wait_for(revision).await?,
+    }
+    // Not before: a custom resource may have got another cache meanwhile.
+    let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
+    let start = match options.start {
+        Start::After(u64::MAX) => Start::After(api.caches().revision()),
+        start => start,
+    };
+    let encoder = Encoder::new(kind, request)?;
+    let content_type = encoder.content_type();
+    let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
+    // Read first: a bookmark must not stand for events that have yet to be sent.
+    let reached = api.caches().revision();
+    match cache.intact(|hole| first.may_take(hole), || Watcher::open(&cache, start, &first))? {
+        Ok((watcher, initial, revision)) => {
+            let revision = revision.max(reached);
+            // The initial state is a list, and has a seat for as long as one may.
+            let (seat, timeout) = (request.seat.lock().take(), api.rest_options().request_timeout);
+            let seated = tokio::time::sleep(timeout).map(move |()| drop(seat));
+            let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
+            let initial = (!initial.is_empty()).then(|| Revocable::until(due, initial.into_iter()));
+            let session = Session::new(call, watcher, selection, encoder, &options, initial, revision);
+            Ok(Reply::stream(content_type, session.stream(websocket::is_asked_for(&request.headers))))
+        }
+        Err(lost) => {
+            let frame = encoder.lost(&lost);
+            Ok(Reply::stream(content_type, futures::stream::once(async move { Ok(frame) })))
+        }
+    }
+}
+
+type Entries = std::vec::IntoIter<Arc<Entry>>;
+
+fn first_few(entries: &mut Entries) -> Vec<Arc<Entry>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while bytes < BATCH_BYTES
+        && let Some(entry) = entries.next()
+    {
+        bytes += entry.body.len();
+        batch.push(entry);
+    }
+    batch
+}
+
+/// One watch in progress.
+struct Session {
+    api: Arc<dyn Storage>,
+    request_timeout: Duration,
+    watcher: Watcher,
+    selection: Selection,
+    encoder: Encoder,
+    /// The least revision of a bookmark, if any are wanted: the client may come from a server that is ahead.
+    bookmarks_from: Option<u64>,
+    /// Of a watch that is [`BRIEF`].
+    owes_bookmark: bool,
+    deadline: Instant,
+    /// For the next bookmark, or the deadline.
+    timer: Pin<Box<Sleep>>,
+    stopped: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Frames ready to be sent.
+    ready: std::collections::VecDeque<Bytes>,
+    initial: Option<Revocable<Entries>>,
+    initial_end: Option<u64>,
+    done: bool,
+    _count: Option<Arc<metrics::GaugeGuard>>,
+}
+
+impl Session {
+    fn new(
+        &Call { api, request, .. }: &Call<'_>,
+        watcher: Watcher,
+        selection: Selection,
+        encoder: Encoder,
+        options: &Options,
+        initial: Option<Revocable<Entries>>,
+        revision: u64,
+    ) -> Self {
+        let now = Instant::now();
+        Self {
+            api: api.shared_storage(),
+            request_timeout: api.rest_options().request_timeout,
+            watcher,
+            selection,
+            bookmarks_from: options.bookmarks.then_some(options.revision),
+            owes_bookmark: options.is_brief,
+            deadline: now + options.timeout,
+            timer: Box::pin(tokio::time::sleep_until(now + BOOKMARK_INTERVAL.min(options.timeout))),
+            // One of its own: to look at a token takes its lock.
+            stopped: Box::pin(api.stop().child_token().cancelled_owned()),
+            ready: std::collections::VecDeque::new(),
+            initial_end: options.initial_end.then_some(revision),
+            initial,
+            done: false,
+            _count: request.lasting.clone(),
+            encoder,
+        }
+    }
+
+    /// `whole`: each frame is a message, and cannot come in pieces.
+    fn stream(self, whole: bool) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
+        futures::stream::unfold((self, None), move |(mut session, last): (Self, Option<Handed>)| async move {
+            drop(last);
+            let mut frame = session.frame().await?;
+            if !whole && let Some(rest) = stall::cut(&mut frame) {
+                session.ready.push_front(rest);
+            }
+            let handed = Handed::within(session.request_timeout);
+            Some((Ok(frame), (session, Some(handed))))
+        })
+    }
+
+    async fn frame(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(frame) = self.ready.pop_front() {
+                return Some(frame);
+            }
+            if let Some(initial) = self.initial.take() {
+                if let Err(error) = self.take_initial(initial).await {
+                    self.initial_end = None;
+                    self.end(self.encoder.error(&error));
+                }
+                continue;
+            }
+            if let Some(revision) = self.initial_end.take() {
+                return Some(self.encoder.bookmark(revision, true));
+            }
+            if self.done {
+                return None;
+            }
+            if self.owes_bookmark
+                && let Some(bookmark) = self.bookmark()
+            {
+                self.owes_bookmark = false;
+                return Some(bookmark);
+            }
+            self.wait().await;
+        }
+    }
+
+    /// Makes some more of the initial events ready.
+    async fn take_initial(&mut self, initial: Revocable<Entries>) -> Result<(), ApiError> {
+        let mut batch = initial.with(first_few).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
+        self.initial = (!batch.is_empty()).then_some(initial);
+        // Others are turned as they are encoded.
+        if self.encoder.kind.converter.is_some() {
+            batch = conversion::entries(&*self.api, &self.encoder.kind, batch).await?;
+            batch.retain(|entry| self.selection.matches(entry));
+        }
+        self.ready.extend(batch.iter().map(|entry| self.encoder.entry(EventType::Added, entry)));
+        Ok(())
+    }
+
+    /// Waits for something to send, or for the end.
+    async fn wait(&mut self) {
+        tokio::select! {
+            biased;
+            () = &mut self.stopped => self.done = true,
+            () = &mut self.timer => self.tick(),
+            batch = self.watcher.next() => match batch {
+                // The kind is served no longer.
+                Ok(None) => self.done = true,
+                Ok(Some(batch)) => self.take(batch).await,
+                Err(lost) => self.end(self.encoder.lost(&lost)),
+            },
+        }
+    }
+
+    async fn take(&mut self, batch: Vec<Arc<Event>>) {
+        match conversion::events(&*self.api, &self.encoder.kind, batch).await {
+            Ok(batch) => {
+                let frames = batch.iter().filter_map(|event| self.encoder.event(event, &self.selection));
+                self.ready.extend(frames);
+            }
+            Err(error) => self.end(self.encoder.error(&error)),
+        }
+    }
+
+    fn end(&mut self, frame: Bytes) {
+        self.ready.push_back(frame);
+        self.done = true;
+    }
+
+    fn bookmark(&self) -> Option<Bytes> {
+        // The revision is read first: a cursor that is at the end after that has seen everything up to it.
+        let revision = self.api.caches().revision().max(self.watcher.seen);
+        (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
+    }
+
+    fn tick(&mut self) {
+        let now = Instant::now();
+        self.done = now >= self.deadline;
+        self.ready.extend(self.bookmark());
+        self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
+    }
+}

@@ -1,0 +1,244 @@
+//! Which addresses services have: an IPAddress object each, whose name is the address. Whoever creates it has the
+//! address, so any number of API servers may give them; the ranges are those of the ServiceCIDRs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use api::{ApiError, meta};
+use apiserver_model::options::Deletion;
+use apiserver_model::user::User;
+use apiserver_request::request::Writer;
+use futures::future::BoxFuture;
+use ipnet::IpNet;
+use jiff::{SignedDuration, Timestamp};
+use registry::kinds::service::families;
+use serde_json::{Value, json};
+
+use crate::write::{WriteContext, create, delete};
+
+pub const DEFAULT_RANGE: &str = "kubernetes";
+const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
+const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
+const MANAGER: &str = "ipallocator.k8s.io";
+/// A service is written after its address.
+const GRACE: SignedDuration = SignedDuration::from_secs(60);
+
+#[derive(Debug)]
+pub enum Error {
+    Taken,
+    OutOfRange,
+    Full,
+    Api(ApiError),
+}
+
+/// Ranges that give addresses: those that are to go, or said not to be ready, give none.
+fn ranges(api: &dyn WriteContext) -> Vec<IpNet> {
+    let all = api.cached("servicecidrs").all().into_iter().map(|entry| entry.value());
+    let of = |range: Value| -> Vec<IpNet> {
+        let cidrs = range.pointer("/spec/cidrs").and_then(Value::as_array).cloned().unwrap_or_default();
+        cidrs.iter().filter_map(|cidr| cidr.as_str()?.parse().ok()).collect()
+    };
+    let unready = |range: &Value| {
+        let conditions = range.pointer("/status/conditions").and_then(Value::as_array).into_iter().flatten();
+        conditions.into_iter().any(|condition| condition["type"] == "Ready" && condition["status"] != "True")
+    };
+    let mut found: Vec<IpNet> = all.filter(|range| !meta::is_deleting(range) && !unready(range)).flat_map(of).collect();
+    found.sort();
+    found.dedup();
+    found
+}
+
+/// The first and the last address that a range gives, unless it has none: its own is nobody's, nor that of a broadcast.
+pub fn bounds(range: IpNet) -> Option<(IpAddr, IpAddr)> {
+    let first = number(range.network()).checked_add(1)?;
+    let last = number(range.broadcast()).checked_sub(range.addr().is_ipv4().into())?;
+    (first <= last).then(|| (address(range, first), address(range, last)))
+}
+
+fn contains(range: IpNet, address: IpAddr) -> bool {
+    bounds(range).is_some_and(|(first, last)| (first..=last).contains(&address))
+}
+
+fn number(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+fn address(range: IpNet, number: u128) -> IpAddr {
+    match range {
+        IpNet::V4(_) => Ipv4Addr::from_bits(u32::try_from(number).expect("it lies in the range")).into(),
+        IpNet::V6(_) => Ipv6Addr::from_bits(number).into(),
+    }
+}
+
+/// What this server has written itself is seen: a range that was added, an address that was given back.
+async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
+    for path in ["servicecidrs", "ipaddresses"] {
+        api.caches().own_writes(api.cached(path)).await.map_err(Error::Api)?;
+    }
+    Ok(())
+}
+
+/// Takes one address for a service.
+pub async fn take(api: &dyn WriteContext, address: IpAddr, service: &Value, dry_run: bool) -> Result<(), Error> {
+    catch_up(api).await?;
+    if !ranges(api).into_iter().any(|range| contains(range, address)) {
+        return Err(Error::OutOfRange);
+    }
+    match dry_run {
+        true if api.cached("ipaddresses").get(&address.to_string()).is_some() => Err(Error::Taken),
+        true => Ok(()),
+        false => claim(api, address, service).await,
+    }
+}
+
+/// Takes any of a family: one that nobody is known to have, from a place that `seed` says.
+pub async fn next(
+    api: &dyn WriteContext,
+    family: &str,
+    seed: u64,
+    service: &Value,
+    dry_run: bool,
+) -> Result<IpAddr, Error> {
+    catch_up(api).await?;
+    let cache = api.cached("ipaddresses").clone();
+    for range in ranges(api).into_iter().filter(|range| families::of(range.addr()) == family) {
+        for address in order(range, seed) {
+            if cache.get(&address.to_string()).is_some() {
+                continue;
+            }
+            if dry_run {
+                return Ok(address);
+            }
+            match claim(api, address, service).await {
+                Err(Error::Taken) => {}
+                claimed => return claimed.map(|()| address),
+            }
+        }
+    }
+    Err(Error::Full)
+}
+
+/// What is chosen for a user comes from the upper part of the range, so that addresses which users pick by hand from the
+/// lower part rarely collide: min(max(16, size/16), 256) are kept back, none of a small range (KEP-3070).
+fn order(range: IpNet, seed: u64) -> impl Iterator<Item = IpAddr> {
+    let numbers = bounds(range).into_iter().flat_map(move |(first, last)| {
+        let (first, last) = (number(first), number(last));
+        let size = last - first + 1;
+        let from = first + if size <= 16 { 0 } else { (size / 16).clamp(16, 256) };
+        let start = from + u128::from(seed) % (last - from + 1);
+        (start..=last).chain(from..start).chain(first..from)
+    });
+    numbers.map(move |number| address(range, number))
+}
+
+async fn claim(api: &dyn WriteContext, address: IpAddr, service: &Value) -> Result<(), Error> {
+    let object = json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
+        "metadata": {"name": address.to_string(), "labels": {FAMILY: families::of(address), MANAGED_BY: MANAGER}},
+        "spec": {"parentRef": {"resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)}},
+    });
+    let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
+    match Box::pin(create::new_object(api, kind, &on_own_account(&user), object)).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.reason() == "AlreadyExists" => Err(Error::Taken),
+        Err(error) => Err(Error::Api(error)),
+    }
+}
+
+fn on_own_account(user: &User) -> Writer<'_> {
+    Writer { user, now: Timestamp::now(), dry_run: false, request: None }
+}
+
+/// Gives addresses back; what fails now the next repair does.
+pub async fn release(api: &dyn WriteContext, addresses: &[IpAddr]) {
+    for address in addresses {
+        Box::pin(release_one(api, &address.to_string(), None)).await;
+    }
+}
+
+async fn release_one(api: &dyn WriteContext, address: &str, uid: Option<String>) {
+    let (kind, user) = (api.kind("networking.k8s.io", "v1", "ipaddresses"), User::loopback());
+    let gone =
+        delete::one(api, kind, &on_own_account(&user), "", address, &Deletion { uid, ..Deletion::default() }).await;
+    if let Some(error) = gone.err().filter(|error| !matches!(error.code(), 404 | 409)) {
+        tracing::warn!(address, %error, "failed to release ClusterIP: cannot delete its IPAddress object");
+    }
+}
+
+/// Each service has its address written down, and what no service has is given back: after a crash between two writes,
+/// and for services from before there were such objects.
+pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
+    Box::pin(async move {
+        api.caches().fresh().await?;
+        let mut held: BTreeMap<IpAddr, Value> = BTreeMap::new();
+        // One that cannot be read keeps its address.
+        let Ok(services) = api.cached("services/specs").whole("") else { return Ok(()) };
+        for service in services.into_iter().map(|entry| entry.value()) {
+            held.extend(of(&service).into_iter().map(|address| (address, service.clone())));
+        }
+        let known: Vec<Value> = api.cached("ipaddresses").all().into_iter().map(|entry| entry.value()).collect();
+        let named: BTreeSet<IpAddr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
+        for (address, service) in held.iter().filter(|(address, _)| !named.contains(address)) {
+            if let Err(Error::Api(error)) = claim(api, *address, service).await {
+                return Err(error);
+            }
+        }
+        let now = Timestamp::now();
+        let old = |object: &Value| {
+            let made = meta::time(meta::text(object, "creationTimestamp"));
+            made.is_none_or(|made| now.duration_since(made) > GRACE)
+        };
+        let ours =
+            |object: &Value| object.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == MANAGER);
+        let is_unused = |object: &Value| meta::name(object).parse().is_ok_and(|address| !held.contains_key(&address));
+        for object in &known {
+            if ours(object) && old(object) && is_unused(object) {
+                tracing::warn!(address = meta::name(object), "releasing leaked ClusterIP that no Service uses");
+                // Another server may have been faster, and have given it out again.
+                Box::pin(release_one(api, meta::name(object), Some(meta::uid(object).to_owned()))).await;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// The addresses that a service has.
+pub fn of(service: &Value) -> Vec<IpAddr> {
+    let named = service["spec"]["clusterIPs"].as_array().into_iter().flatten();
+    named.filter_map(|address| address.as_str()?.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn given(range: &str, seed: u64) -> impl Iterator<Item = String> {
+        order(range.parse().expect("a range"), seed).map(|address| address.to_string())
+    }
+
+    #[test]
+    fn addresses_for_users_come_from_the_upper_part() {
+        let all: Vec<String> = given("10.0.0.0/24", 7).collect();
+        assert_eq!((&*all[0], &*all[237], &*all[238], &*all[253]), ("10.0.0.24", "10.0.0.23", "10.0.0.1", "10.0.0.16"));
+        assert_eq!((all.len(), all.iter().collect::<BTreeSet<_>>().len()), (254, 254));
+        assert_eq!(given("10.0.0.0/30", 1).collect::<Vec<_>>(), ["10.0.0.2", "10.0.0.1"]);
+        assert_eq!(given("fd00::/126", 0).collect::<Vec<_>>(), ["fd00::1", "fd00::2", "fd00::3"]);
+        assert_eq!(given("fd00::/64", 0).next().as_deref(), Some("fd00::101"));
+    }
+
+    /// Whoever may make ranges may make these, too.
+    #[test]
+    fn ranges_at_the_ends() {
+        let top = "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/128";
+        for range in ["255.255.255.255/32", "0.0.0.0/32", "10.0.0.0/31", "::/128", top] {
+            assert_eq!(given(range, u64::MAX).next(), None, "{range}");
+        }
+        for range in ["0.0.0.0/0", "::/0"] {
+            assert_eq!(given(range, u64::MAX).take(100).count(), 100, "{range}");
+        }
+        assert!(!contains("::/0".parse().expect("a range"), Ipv4Addr::LOCALHOST.into()));
+    }
+}

@@ -1,0 +1,356 @@
+//! Cluster IPs and node ports of services. A port is taken if a service has it, and one write at a time chooses
+//! among the others; among several servers it has the [`NodePortLock`] for that. Addresses are objects of their own ([`cluster_ips`]), and are given
+//! back when their write has failed.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use apiserver_model::catalog::Kind;
+use apiserver_storage::objects;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::ServiceSpec;
+use registry::kinds::service::families;
+use serde::Deserialize as _;
+use serde_json::Value;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::allocator::{self, Allocator};
+use super::cluster_ips;
+use super::node_port_lock::NodePortLock;
+use crate::write::{WriteContext, loopback};
+
+pub struct ServiceAllocator {
+    /// Of the cluster, the first one first.
+    families: Vec<&'static str>,
+    range: (u16, u16),
+    ports: Arc<Mutex<Ports>>,
+    /// Another server has been seen.
+    is_shared: AtomicBool,
+}
+
+#[derive(Default)]
+struct Ports {
+    /// By a service's key: its revision and its ports, as they were last read.
+    known: HashMap<Box<str>, (u64, Vec<u32>)>,
+    /// Of the writes that are under way.
+    pending: Vec<Weak<Vec<u32>>>,
+}
+
+/// The addresses that a write has taken, given back unless it goes through; those that it gives up are only given up if it does.
+#[must_use = "addresses are given back by settling"]
+#[derive(Default)]
+pub struct Allocated {
+    taken: Vec<IpAddr>,
+    given_up: Vec<IpAddr>,
+    dry_run: bool,
+    ports: Arc<Vec<u32>>,
+    turn: Option<(NodePortLock, OwnedMutexGuard<Ports>)>,
+}
+
+impl Allocated {
+    /// By whether the write of that service went through.
+    pub async fn settle(mut self, api: &dyn WriteContext, service: &Value, outcome: Result<bool, &ApiError>) {
+        self.turn = None;
+        // The store may have taken it without being heard. What cannot be found out is left to the repair.
+        if !self.taken.is_empty() && outcome.is_err_and(|error| error.code() >= 500) {
+            let live =
+                objects::live(api, api.kind("", "v1", "services"), meta::namespace(service), meta::name(service));
+            let Ok(live) = Box::pin(live).await else { return };
+            self.taken.retain(|taken| live.iter().all(|live| !cluster_ips::of(&live.value).contains(taken)));
+        }
+        cluster_ips::release(api, if outcome == Ok(true) && !self.dry_run { &self.given_up } else { &self.taken })
+            .await;
+    }
+}
+
+impl ServiceAllocator {
+    pub fn new(ranges: &[IpNet], range: (u16, u16)) -> Self {
+        let families = ranges.iter().map(|range| families::of(range.addr())).collect();
+        Self { families, range, ports: Arc::default(), is_shared: false.into() }
+    }
+
+    pub fn note_servers(&self, running: usize) {
+        self.is_shared.fetch_or(running > 1, Ordering::Relaxed);
+    }
+
+    pub fn is_shared(&self) -> bool {
+        self.is_shared.load(Ordering::Relaxed)
+    }
+
+    /// Learns what has been given out, and keeps others from giving out more.
+    async fn turn(
+        &self,
+        api: &dyn WriteContext,
+        Ports { known, pending }: &mut Ports,
+    ) -> Result<(Allocator, Option<NodePortLock>), ApiError> {
+        api.cached("services/specs").intact(|_| true, || ())?;
+        let servers = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
+        self.note_servers(servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0));
+        let turn = if self.is_shared() { Some(NodePortLock::take(api.store()).await?) } else { None };
+        // First: a write that has ended by now is in the cache afterwards.
+        pending.retain(|ports| ports.strong_count() > 0);
+        let under_way = Vec::from_iter(pending.iter().filter_map(Weak::upgrade));
+        api.caches().fresh().await?;
+        let (mut before, mut pool) = (std::mem::take(known), Allocator::new(self.range.0.into(), self.range.1.into()));
+        for entry in api.cached("services/specs").all() {
+            let read = || if entry.mentions("odePort") { ports_of(&entry.value()) } else { Vec::new() };
+            let same = before.remove_entry(&entry.key).filter(|(_, (revision, _))| *revision == entry.revision);
+            let (key, held) = same.unwrap_or_else(|| (entry.key.clone(), (entry.revision, read())));
+            for (number, error) in held.1.iter().filter_map(|number| Some((number, pool.take(*number).err()?))) {
+                tracing::warn!(
+                    service = %key,
+                    number,
+                    ?error,
+                    "NodePort of Service is already allocated or outside --service-node-port-range"
+                );
+            }
+            known.insert(key, held);
+        }
+        for number in under_way.iter().flat_map(|ports| ports.iter()) {
+            let _ = pool.take(*number);
+        }
+        Ok((pool, turn))
+    }
+
+    /// Gives back what a deleted service had. Its Endpoints go, too: a namesake must not inherit those that were written by hand.
+    pub async fn release(&self, api: &dyn WriteContext, kind: &Kind, service: &Value, dry_run: bool) {
+        if dry_run || !kind.is("", "services") {
+            return;
+        }
+        cluster_ips::release(api, &cluster_ips::of(service)).await;
+        let (namespace, name) = (meta::namespace(service), meta::name(service));
+        if let Err(error) = loopback::remove(api, api.kind("", "v1", "endpoints"), namespace, name).await {
+            tracing::warn!(namespace, name, %error, "failed to delete the Endpoints of a deleted Service");
+        }
+    }
+
+    /// Completes a service with addresses and ports.
+    pub async fn allocate(
+        &self,
+        api: &dyn WriteContext,
+        kind: &Kind,
+        old: Option<&Value>,
+        service: &mut Value,
+        dry_run: bool,
+    ) -> Result<Allocated, ApiError> {
+        let mut allocated = Allocated { dry_run, ..Allocated::default() };
+        if !kind.is("", "services") || !service.get("spec").is_some_and(Value::is_object) {
+            return Ok(allocated);
+        }
+        if let Err(error) = self.take(api, old, service, &mut allocated).await {
+            allocated.settle(api, service, Ok(false)).await;
+            return Err(error);
+        }
+        allocated.given_up = old.map(cluster_ips::of).unwrap_or_default();
+        allocated.given_up.retain(|address| !cluster_ips::of(service).contains(address));
+        Ok(allocated)
+    }
+
+    async fn take(
+        &self,
+        api: &dyn WriteContext,
+        old: Option<&Value>,
+        service: &mut Value,
+        allocated: &mut Allocated,
+    ) -> Result<(), ApiError> {
+        let (before, mut errors) = (old.map(|old| &old["spec"]), ErrorList::new());
+        settle(service, before, &self.families)?;
+        allocate_addresses(api, old, service, allocated).await?;
+        let is_unchanged = before.is_some_and(|before| *before == service["spec"]);
+        let may_get = matches!(service["spec"]["type"].as_str(), Some("NodePort" | "LoadBalancer"));
+        // An ExternalName may name ports, and keeps them when it changes its type.
+        if is_unchanged || (!may_get && ports_of(service).is_empty()) {
+            return Ok(());
+        }
+        let (mut ports, mut taken) = (self.ports.clone().lock_owned().await, Vec::new());
+        let (mut pool, turn) = Box::pin(self.turn(api, &mut ports)).await?;
+        allocate_ports(&mut pool, service, before, &mut taken, &mut errors);
+        if !errors.is_empty() {
+            return Err(refused(service, &errors));
+        }
+        allocate_health_check(&mut pool, &mut service["spec"], before, &mut taken).map_err(ApiError::internal)?;
+        if !allocated.dry_run {
+            allocated.ports = Arc::new(taken);
+        }
+        let is_needed = !allocated.ports.is_empty();
+        ports.pending.push(Arc::downgrade(&allocated.ports));
+        // Other servers do not know what is pending here. Else nobody waits for this write's webhooks.
+        allocated.turn = turn.filter(|_| is_needed).map(|turn| (turn, ports));
+        Ok(())
+    }
+}
+
+fn refused(service: &Value, errors: &ErrorList) -> ApiError {
+    ApiError::invalid("", "Service", meta::name(service), errors)
+}
+
+/// One for each family that has none yet.
+async fn allocate_addresses(
+    api: &dyn WriteContext,
+    old: Option<&Value>,
+    service: &mut Value,
+    allocated: &mut Allocated,
+) -> Result<(), ApiError> {
+    let (spec, dry_run) = (&service["spec"], allocated.dry_run);
+    if spec["type"] == "ExternalName" || spec["clusterIP"] == "None" {
+        return Ok(());
+    }
+    let had = old.and_then(|old| old["spec"]["clusterIPs"].as_array()).map_or(&[][..], Vec::as_slice);
+    let mut all = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
+    // A change of address is left for validation to refuse.
+    if !all.starts_with(had) {
+        return Ok(());
+    }
+    for (at, family) in spec["ipFamilies"].as_array().into_iter().flatten().enumerate().skip(had.len()) {
+        let given = all.get(at).and_then(|given| given.as_str()?.parse().ok());
+        let taken = match given {
+            Some(address) => cluster_ips::take(api, address, service, dry_run).await.map(|()| address),
+            None => cluster_ips::next(api, family.as_str().unwrap_or_default(), rand::random(), service, dry_run).await,
+        };
+        let address = taken.map_err(|error| unallocated(service, given, error))?;
+        allocated.taken.extend((!dry_run).then_some(address));
+        all.extend(given.is_none().then(|| address.to_string().into()));
+    }
+    if let Some(first) = all.first() {
+        service["spec"]["clusterIP"] = first.clone();
+        service["spec"]["clusterIPs"] = all.into();
+    }
+    Ok(())
+}
+
+fn unallocated(service: &Value, given: Option<IpAddr>, error: cluster_ips::Error) -> ApiError {
+    let why = match error {
+        cluster_ips::Error::Api(error) => return error,
+        cluster_ips::Error::Full => return ApiError::internal("failed to allocate a serviceIP: range is full"),
+        cluster_ips::Error::Taken => "provided IP is already allocated",
+        cluster_ips::Error::OutOfRange => "the provided network does not match the current range",
+    };
+    let why = format!("failed to allocate IP {}: {why}", given.map(|given| given.to_string()).unwrap_or_default());
+    let error = Error::invalid(&Path::new("spec.clusterIPs"), service["spec"]["clusterIPs"].clone(), &why);
+    refused(service, &ErrorList::from_iter([error]))
+}
+
+/// Fields that follow from the type and from the cluster's families. What an update keeps or gives up, the strategy has seen to.
+fn settle(service: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), ApiError> {
+    let read = |spec: &Value| ServiceSpec::deserialize(spec).map_err(ApiError::internal);
+    let mut spec = read(&service["spec"])?;
+    families::settle(&mut spec, old.map(read).transpose()?.as_ref(), served).map_err(|all| refused(service, &all))?;
+    if spec.type_.as_deref() == Some("ExternalName") {
+        // A policy says nothing here; a misspelt one is left for validation to refuse.
+        spec.internal_traffic_policy.take_if(|policy| policy == "Cluster" || policy == "Local");
+    }
+    service["spec"] = serde_json::to_value(spec).map_err(ApiError::internal)?;
+    Ok(())
+}
+
+fn wants_ports(spec: &Value) -> bool {
+    spec["type"] == "NodePort"
+        || (spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] != Value::Bool(false))
+}
+
+/// Whether load balancers ask the nodes on a port of its own which of them have endpoints.
+fn wants_health_check(spec: &Value) -> bool {
+    spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local"
+}
+
+/// The error is in upstream's words.
+fn allocate_health_check(
+    pool: &mut Allocator,
+    spec: &mut Value,
+    old: Option<&Value>,
+    taken: &mut Vec<u32>,
+) -> Result<(), String> {
+    if !wants_health_check(spec) {
+        return Ok(());
+    }
+    // What is no port, or another than before, is left for validation to refuse.
+    let Ok(given) = u16::try_from(spec["healthCheckNodePort"].as_i64().unwrap_or(0)).map(u32::from) else {
+        return Ok(());
+    };
+    if given != 0 && old.is_some_and(|old| old["healthCheckNodePort"].as_u64() > Some(0)) {
+        return Ok(());
+    }
+    let number = take(pool, (given != 0).then_some(given)).map_err(|why| {
+        let what = if given == 0 { "a" } else { "requested" };
+        format!("failed to allocate {what} HealthCheck NodePort {given}: {why}")
+    })?;
+    taken.push(number);
+    spec["healthCheckNodePort"] = number.into();
+    Ok(())
+}
+
+fn allocate_ports(
+    pool: &mut Allocator,
+    service: &mut Value,
+    old: Option<&Value>,
+    taken: &mut Vec<u32>,
+    errors: &mut ErrorList,
+) {
+    // Validation refuses any that it names.
+    if service["spec"]["type"] == "ClusterIP" {
+        return;
+    }
+    let wanted = wants_ports(&service["spec"]);
+    let Some(ports) = service.pointer_mut("/spec/ports").and_then(Value::as_array_mut) else { return };
+    let mut held =
+        BTreeSet::from_iter(old.and_then(|old| old["ports"].as_array()).into_iter().flatten().filter_map(node_port));
+    // The protocols of one port of a new service share their node port.
+    let mut shared: HashMap<_, _> =
+        ports.iter().rev().filter_map(|port| Some((port["port"].as_i64(), node_port(port)?))).collect();
+    for (at, port) in ports.iter_mut().enumerate() {
+        let (key, path) = (port["port"].as_i64(), Path::new("spec.ports").index(at).child("nodePort"));
+        let given = node_port(port).or(shared.get(&key).copied().filter(|_| wanted && old.is_none()));
+        // No range has what is negative.
+        let asked = given.map(|number| u32::try_from(number).unwrap_or(u32::MAX));
+        let allocated = match given {
+            None if !wanted => continue,
+            Some(own) if held.contains(&own) => Ok(own),
+            _ => take(pool, asked).inspect(|number| taken.push(*number)).map(i64::from),
+        };
+        match (allocated, given) {
+            (Ok(number), _) => {
+                held.insert(number);
+                shared.entry(key).or_insert(number);
+                port["nodePort"] = number.into();
+            }
+            (Err(why), Some(given)) => errors.push(Error::invalid(&path, given, &why)),
+            (Err(why), None) => {
+                return errors.push(Error::internal(&path, &format!("failed to allocate a nodePort: {why}")));
+            }
+        }
+    }
+}
+
+fn node_port(port: &Value) -> Option<i64> {
+    port["nodePort"].as_i64().filter(|number| *number != 0)
+}
+
+/// That one or any.
+fn take(pool: &mut Allocator, given: Option<u32>) -> Result<u32, String> {
+    let allocated = match given {
+        Some(given) => pool.take(given).map(|()| given),
+        None => pool.next(rand::random()),
+    };
+    allocated.map_err(|error| match error {
+        allocator::Error::Taken => "provided port is already allocated".to_owned(),
+        allocator::Error::Full => "range is full".to_owned(),
+        allocator::Error::OutOfRange => {
+            format!("provided port is not in the valid range. The range of valid ports is {}", pool.range())
+        }
+    })
+}
+
+/// Each once.
+fn ports_of(service: &Value) -> Vec<u32> {
+    let ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
+    let numbers = ports.filter_map(|p| p.get("nodePort")).chain(service.pointer("/spec/healthCheckNodePort"));
+    let numbers = numbers.filter_map(Value::as_u64).filter(|n| *n > 0).filter_map(|n| u32::try_from(n).ok());
+    numbers.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! Marks a deleted CRD as terminating, so that the CRD controller deletes its custom resources.
+
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinitionCondition as Condition;
+use api::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+pub const GROUP: &str = "apiextensions.k8s.io";
+pub const PLURAL: &str = "customresourcedefinitions";
+/// On a definition until the objects of its kind are gone.
+pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+
+const TERMINATING: &str = "Terminating";
+
+/// What a delete makes of a definition, before anything else happens to it.
+pub fn mark(definition: &mut Value, now: Timestamp) {
+    let finalizers = &mut definition["metadata"]["finalizers"];
+    match finalizers.as_array_mut() {
+        Some(list) if list.iter().any(|finalizer| finalizer == CLEANUP) => {}
+        Some(list) => list.push(CLEANUP.into()),
+        None => *finalizers = json!([CLEANUP]),
+    }
+    let why = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
+    set_terminating(definition, ("True", "InstanceDeletionPending", why), now);
+}
+
+/// Sets the status, reason and message of a CRD's Terminating condition.
+pub fn set_terminating(definition: &mut Value, (status, reason, message): (&str, &str, &str), now: Timestamp) {
+    let conditions = &mut definition["status"]["conditions"];
+    let mut typed = serde_json::from_value(conditions.take()).unwrap_or_default();
+    set_condition(&mut typed, TERMINATING, (status, reason, message.to_owned()), now);
+    *conditions = json!(typed);
+}
+
+/// The time is that of the last change of `status`.
+pub fn set_condition(
+    conditions: &mut Vec<Condition>,
+    kind: &str,
+    (status, reason, message): (&str, &str, String),
+    now: Timestamp,
+) {
+    let mut condition = Condition {
+        type_: kind.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message),
+        last_transition_time: Some(Time(whole_seconds(now))),
+        observed_generation: None,
+    };
+    match conditions.iter_mut().find(|known| known.type_ == kind) {
+        Some(known) => {
+            if known.status == condition.status {
+                condition.last_transition_time.clone_from(&known.last_transition_time);
+            }
+            *known = condition;
+        }
+        None => conditions.push(condition),
+    }
+}
+
+/// As the API writes times.
+fn whole_seconds(now: Timestamp) -> Timestamp {
+    Timestamp::from_second(now.as_second()).unwrap_or(now)
+}

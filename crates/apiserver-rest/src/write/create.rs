@@ -1,0 +1,208 @@
+//! Creates an object.
+
+use api::status::GroupResource;
+use api::{ApiError, meta, names};
+use apiserver_admission::chain as admission;
+use apiserver_admission::dynamic::type_checking;
+use apiserver_admission::operation::Operation;
+use apiserver_model::catalog::Kind;
+use apiserver_model::validation;
+use apiserver_request::request::Writer;
+use apiserver_storage::conversion;
+use apiserver_storage::objects::{self, Swapped};
+use apiserver_storage::store::Precondition;
+use bytes::Bytes;
+use registry::Context;
+use serde_json::Value;
+
+use super::update::Rules;
+use super::{WriteContext, managed_fields};
+
+/// Names are made again this often when `generateName` hits one that is taken.
+const MAX_NAMES: usize = 8;
+
+/// Creates an object, from its decoded form to the store.
+pub async fn new_object(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    mut object: Value,
+) -> Result<Bytes, ApiError> {
+    kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
+    meta::set_type(&mut object, &kind.row);
+    managed_fields::created(kind, writer, &mut object);
+    owned_object(api, kind, writer, object).await
+}
+
+/// Creates an object that has its defaults and its owners. What comes back is as it is kept.
+pub async fn owned_object(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: Value,
+) -> Result<Bytes, ApiError> {
+    let Some(kept) = kind.ruled_by() else { return write_path(api, kind, writer, object).await };
+    let ctx = super::context(&object, writer, Rules::Main, "");
+    super::validate(kind, with_generated_name(&object).as_ref().unwrap_or(&object), None, &ctx)?;
+    let mut object = conversion::to_kept(api, kind, object).await?;
+    kept.strategy.default(&mut object).map_err(|e| validation::misfit(&kept.row, &e))?;
+    write_path(api, kept, writer, object).await
+}
+
+/// Runs the write path for a new object, in order. `update::write_path` is its counterpart for existing objects.
+async fn write_path(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    mut object: Value,
+) -> Result<Bytes, ApiError> {
+    check_new(kind, writer, &mut object)?;
+    admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
+    api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
+    for _ in 0..MAX_NAMES {
+        let mut generated = with_generated_name(&object);
+        let new = generated.as_mut().unwrap_or(&mut object);
+        let ctx = prepare(api, kind, writer, new)?;
+        let allocated = api.services().allocate(api, kind, None, new, writer.dry_run).await?;
+        let written = async {
+            super::validate(kind, new, None, &ctx)?.into_iter().for_each(|warning| writer.warn(warning));
+            admission::validate(api, kind, writer, Operation::Create, "", None, new).await?;
+            charge_and_store(api, kind, writer, new).await
+        }
+        .await;
+        // Releases the allocations if the object was not written.
+        allocated.settle(api, new, written.as_ref().map(Result::is_ok)).await;
+        match written? {
+            Err(_name_taken) if generated.is_some() => {}
+            outcome => return outcome,
+        }
+    }
+    Err(ApiError::already_exists(kind.row.group_resource(), meta::text(&object, "generateName")))
+}
+
+/// Rejects an object that cannot be created, and clears the metadata that the server sets.
+fn check_new(kind: &Kind, writer: &Writer<'_>, object: &mut Value) -> Result<(), ApiError> {
+    if kind.kept_as().is_closing() {
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), why));
+    }
+    let has_version = meta::resource_version(object).parse::<u64>().is_ok_and(|version| version > 0);
+    if has_version && !writer.dry_run {
+        return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
+    }
+    // Webhooks and policies know a new object by the lack of these.
+    unstamp(object);
+    meta::metadata_mut(object).remove("resourceVersion");
+    Ok(())
+}
+
+/// `None` for an object that does not ask for one.
+fn with_generated_name(object: &Value) -> Option<Value> {
+    let prefix = meta::text(object, "generateName");
+    let mut named = (meta::name(object).is_empty() && !prefix.is_empty()).then(|| object.clone())?;
+    meta::set_text(&mut named, "name", &names::generate(prefix, rand::random()));
+    Some(named)
+}
+
+/// Sets the fields that the server and the kind's strategy control.
+fn prepare(api: &dyn WriteContext, kind: &Kind, writer: &Writer<'_>, object: &mut Value) -> Result<Context, ApiError> {
+    stamp(object, writer, kind);
+    let ctx = super::context(object, writer, Rules::Main, "");
+    kind.strategy.prepare_create(object, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+    super::drop_gated(api, kind, object, None);
+    meta::set_type(object, &kind.row);
+    type_checking::settle(&api.catalog(), kind, object);
+    Ok(ctx)
+}
+
+/// Charges quota and stores the object. The inner error means that the name is taken.
+async fn charge_and_store(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: &Value,
+) -> Result<Result<Bytes, ApiError>, ApiError> {
+    let (gr, name) = (kind.row.group_resource(), meta::name(object));
+    if writer.dry_run
+        && let Some(holder) = objects::live(api, kind, meta::namespace(object), name).await?
+    {
+        return Ok(Err(taken(gr, name, &holder.value)));
+    }
+    let charge = admission::charge(api, kind, writer, Operation::Create, "", None, object).await?;
+    let stored = store(api, kind, writer, object).await?;
+    if stored.is_err() {
+        charge.give_back(api).await;
+    }
+    Ok(stored.map_err(|holder| taken(gr, name, &holder)))
+}
+
+/// Only into the namespace as it was seen: one that is deleted meanwhile, say while a webhook is asked, may have been emptied
+/// already. The inner error is who has the name.
+async fn store(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: &Value,
+) -> Result<Result<Bytes, Value>, ApiError> {
+    let key = objects::store_key(api, &api.cached("namespaces").kind, "", meta::namespace(object));
+    let beside = admission::open_namespace(api, kind, writer, object).await?.map(|revision| (&*key, revision));
+    let mut swapped = objects::swap(api, kind, object, Precondition { at: 0, beside }, writer.dry_run).await?;
+    if matches!(swapped, Swapped::Clash(None)) {
+        // One that is open just now will do: it may be changed faster than anything can be written.
+        Box::pin(api.caches().fresh()).await?;
+        admission::open_namespace(api, kind, writer, object).await?;
+        swapped = Box::pin(objects::swap(api, kind, object, 0.into(), writer.dry_run)).await?;
+    }
+    Ok(match swapped {
+        Swapped::Done(bytes) => Ok(bytes),
+        Swapped::Clash(holder) => Err(holder.map(|holder| holder.value).unwrap_or_default()),
+    })
+}
+
+/// Installers tell by these words that it is worth trying again.
+fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
+    let mut status = ApiError::already_exists(gr, name).into_status();
+    if meta::is_deleting(holder) {
+        status.message = status.message.map(|message| format!("object is being deleted: {message}"));
+    }
+    status.into()
+}
+
+/// Takes away the metadata that only the server decides.
+fn unstamp(object: &mut Value) {
+    let metadata = meta::metadata_mut(object);
+    for field in
+        ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "generation"]
+    {
+        metadata.remove(field);
+    }
+}
+
+fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
+    unstamp(object);
+    let metadata = meta::metadata_mut(object);
+    metadata.insert("uid".to_owned(), uuid::Uuid::new_v4().to_string().into());
+    metadata.insert("creationTimestamp".to_owned(), meta::format_time(writer.now).into());
+    if kind.strategy.has_generation() {
+        metadata.insert("generation".to_owned(), 1.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_name_may_be_taken_by_what_is_going() {
+        let check = |metadata: Value, expected: &str| {
+            let gr = GroupResource { group: "", resource: "pods" };
+            let error = taken(gr, "a", &json!({"metadata": metadata}));
+            assert_eq!((error.reason(), error.to_string().as_str()), ("AlreadyExists", expected));
+        };
+        check(json!({}), r#"pods "a" already exists"#);
+        let going = json!({"deletionTimestamp": "2026-01-01T00:00:00Z"});
+        check(going, r#"object is being deleted: pods "a" already exists"#);
+    }
+}

@@ -1,0 +1,320 @@
+//! Deletes an object: preconditions, grace periods, finalizers and propagation.
+
+use api::status::GroupResource;
+use api::{ApiError, meta};
+use apiserver_admission::chain as admission;
+use apiserver_model::catalog::Kind;
+use apiserver_model::options::{Deletion, Propagation};
+use apiserver_model::{object, validation};
+use apiserver_request::request::Writer;
+use apiserver_storage::objects::{self, Current, Swapped};
+use apiserver_storage::store::Written;
+use bytes::Bytes;
+use jiff::SignedDuration;
+use serde_json::Value;
+
+use super::{WriteContext, crd};
+
+/// A hundred years: no clock counts to every time that a client can name.
+const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;
+const ORPHAN: &str = "orphan";
+const FOREGROUND: &str = "foregroundDeletion";
+
+/// What a delete led to.
+pub struct Deleted {
+    pub bytes: Bytes,
+    pub uid: String,
+    /// Gone from the store, as opposed to marked for deletion.
+    pub gone: bool,
+}
+
+/// Deletes one object, or marks it for deletion.
+pub async fn one(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    namespace: &str,
+    name: &str,
+    options: &Deletion,
+) -> Result<Deleted, ApiError> {
+    let gr = kind.row.group_resource();
+    let key = objects::store_key(api, kind, namespace, name);
+    let mut turn = if options.resource_version.is_some() { None } else { Some(api.write_locks().begin(&key).await) };
+    let mut current = objects::first(api, kind, namespace, name, writer.dry_run).await?;
+    loop {
+        let Some(old) = current else { return Err(ApiError::not_found(gr, name)) };
+        match attempt(api, kind, writer, &old, options).await {
+            Ok((Swapped::Done(bytes), gone)) => {
+                return Ok(Deleted { bytes, uid: meta::uid(&old.value).to_owned(), gone });
+            }
+            Ok((Swapped::Clash(newer), _)) => {
+                current = objects::after_clash(api, kind, namespace, name, turn.as_mut(), newer).await?;
+            }
+            Err(error) if !old.live => current = objects::newer(api, kind, namespace, name, &old, error).await?,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+async fn attempt(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    old: &Current,
+    options: &Deletion,
+) -> Result<(Swapped, bool), ApiError> {
+    check_preconditions(kind, &old.value, options)?;
+    let grace = grace(kind, &old.value, options)?;
+    let shown = Deletion { grace_period_seconds: grace.or(options.grace_period_seconds), ..options.clone() };
+    admission::delete(api, kind, writer, &old.value, &shown).await?;
+    let propagation = propagation(kind, &old.value, writer, options);
+    let marked = mark(kind, &old.value, writer, propagation, grace);
+    // A namespace is Terminating first, even if its finalizers were taken off before.
+    let begins = kind.is("", "namespaces") && !meta::is_deleting(&old.value);
+    if is_done(kind, &marked) && !begins {
+        // What goes at once was never marked.
+        let last = if grace.is_some() { &marked } else { &old.value };
+        let done = if grace.is_some() && marked != old.value && !writer.dry_run {
+            Box::pin(mark_and_remove(api, kind, last, old.revision)).await?
+        } else {
+            objects::swap_away(api, kind, last, old.revision, writer.dry_run).await?
+        };
+        if matches!(done, Swapped::Done(_)) {
+            api.services().release(api, kind, &old.value, writer.dry_run).await;
+        }
+        return Ok((done, true));
+    }
+    if marked == old.value {
+        return Ok((objects::leave(api, kind, old).await?, false));
+    }
+    Ok((objects::swap(api, kind, &marked, old.revision.into(), writer.dry_run).await?, false))
+}
+
+/// Watchers of a kind with grace periods see the mark, also when there is no time to it.
+async fn mark_and_remove(api: &dyn WriteContext, kind: &Kind, marked: &Value, at: u64) -> Result<Swapped, ApiError> {
+    let key = objects::store_key(api, kind, meta::namespace(marked), meta::name(marked));
+    let encoded = object::encode(marked);
+    // Otherwise there has been a change, which the removal finds too, or there is no room for a mark.
+    let Ok(Written::At(at)) = objects::put(api, kind, &key, &encoded, at.into()).await else {
+        return objects::swap_away(api, kind, marked, at, false).await;
+    };
+    Ok(match objects::swap_away(api, kind, marked, at, false).await? {
+        // Somebody saw the mark and was faster. A successor of the same name is not meant.
+        Swapped::Clash(now) if now.as_ref().is_none_or(|now| meta::uid(&now.value) != meta::uid(marked)) => {
+            Swapped::Done(object::with_revision(&encoded, at))
+        }
+        other => other,
+    })
+}
+
+pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
+    // Here upstream names the kind.
+    let (gr, name) = (GroupResource { group: &kind.row.group, resource: &kind.row.kind }, meta::name(object));
+    if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(object)) {
+        let why = format!(
+            "the UID in the precondition ({uid}) does not match the UID in record ({}). The object might have been \
+             deleted and then recreated",
+            meta::uid(object)
+        );
+        return Err(ApiError::conflict(gr, name, &why));
+    }
+    let version = meta::resource_version(object);
+    if let Some(given) = options.resource_version.as_deref().filter(|given| *given != version) {
+        let why = format!(
+            "the ResourceVersion in the precondition ({given}) does not match the ResourceVersion in record \
+             ({version}). The object might have been modified"
+        );
+        return Err(ApiError::conflict(gr, name, &why));
+    }
+    Ok(())
+}
+
+/// How long the object may take to go; `None` for kinds that go at once.
+fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>, ApiError> {
+    let default = kind.strategy.grace_period_seconds(object).map_err(|e| validation::misfit(&kind.row, &e))?;
+    let Some(default) = default else { return Ok(None) };
+    let granted = object["metadata"]["deletionGracePeriodSeconds"].as_i64();
+    let asked = options.grace_period_seconds.or(granted).unwrap_or(default);
+    // Nothing runs yet, or nothing runs any more.
+    let phase = object.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
+    let unscheduled = object.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default().is_empty();
+    if granted.is_none() && (unscheduled || matches!(phase, "Succeeded" | "Failed")) {
+        return Ok(Some(0));
+    }
+    Ok(Some(if asked < 0 { 1 } else { asked.min(MAX_GRACE_SECONDS) }))
+}
+
+/// The object as it is marked for deletion.
+fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation, grace: Option<i64>) -> Value {
+    let mut object = old.clone();
+    let seconds = grace.unwrap_or(0);
+    let before = old.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
+    let since = meta::deletion_timestamp(old);
+    // What is on its way goes on as it was told, unless it is told to hurry.
+    let waits = before.map_or(is_being_emptied(kind, old), |before| before > 0 && seconds >= before);
+    if since.is_some() && waits {
+        return object;
+    }
+    set_propagation(&mut object, propagation);
+    if let (Some(since), Some(before)) = (since, before) {
+        // A later delete can shorten the grace period and never lengthens it.
+        if grace.is_none() || seconds >= before {
+            return object;
+        }
+        let when = since - SignedDuration::from_secs(before - seconds);
+        // Who is already late gets one more second; only zero ends it without its kubelet.
+        let seconds = if when < writer.now { seconds.min(1) } else { seconds };
+        set_deletion(&mut object, when.max(writer.now), seconds);
+        return object;
+    }
+    if since.is_some() {
+        return object;
+    }
+    set_deletion(&mut object, writer.now + SignedDuration::from_secs(seconds), seconds);
+    let is_definition = kind.is(crd::GROUP, crd::PLURAL);
+    if meta::generation(&object) > 0 && !is_definition {
+        let generation = meta::generation(&object) + 1;
+        meta::metadata_mut(&mut object).insert("generation".to_owned(), generation.into());
+    }
+    if kind.is("", "namespaces") {
+        object["status"]["phase"] = "Terminating".into();
+        meta::metadata_mut(&mut object).remove("deletionGracePeriodSeconds");
+    }
+    if is_definition {
+        meta::metadata_mut(&mut object).remove("deletionGracePeriodSeconds");
+        crd::mark(&mut object, writer.now);
+    }
+    object
+}
+
+fn set_deletion(object: &mut Value, when: jiff::Timestamp, seconds: i64) {
+    let metadata = meta::metadata_mut(object);
+    metadata.insert("deletionTimestamp".to_owned(), meta::format_time(when).into());
+    metadata.insert("deletionGracePeriodSeconds".to_owned(), seconds.into());
+}
+
+/// What was asked for; else what the object's finalizers say already; else what the kind has always done.
+fn propagation(kind: &Kind, object: &Value, writer: &Writer<'_>, options: &Deletion) -> Propagation {
+    // The garbage collector does not look at events, and would never take its finalizer off.
+    if kind.is("", "events") {
+        return Propagation::Default;
+    }
+    let decided = meta::finalizers(object).iter().any(|f| *f == ORPHAN || *f == FOREGROUND);
+    if options.propagation != Propagation::Default || decided || !kind.strategy.orphans_by_default() {
+        return options.propagation;
+    }
+    if kind.is("batch", "jobs") {
+        writer.warn(
+            "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove \
+             them or set propagationPolicy=Orphan to suppress this warning"
+                .to_owned(),
+        );
+    }
+    Propagation::Orphan
+}
+
+/// Propagation is carried to the garbage collector by a finalizer.
+fn set_propagation(object: &mut Value, propagation: Propagation) {
+    let wanted = match propagation {
+        Propagation::Default => return,
+        Propagation::Background => None,
+        Propagation::Foreground => Some(FOREGROUND),
+        Propagation::Orphan => Some(ORPHAN),
+    };
+    let held = meta::finalizers(object);
+    let missing = wanted.filter(|wanted| !held.contains(wanted));
+    let kept = held.into_iter().filter(|f| Some(*f) == wanted || (*f != ORPHAN && *f != FOREGROUND));
+    let finalizers: Vec<Value> = kept.chain(missing).map(Value::from).collect();
+    let metadata = meta::metadata_mut(object);
+    if finalizers.is_empty() {
+        metadata.remove("finalizers");
+    } else {
+        metadata.insert("finalizers".to_owned(), finalizers.into());
+    }
+}
+
+/// Whether nothing keeps a marked object.
+fn is_done(kind: &Kind, object: &Value) -> bool {
+    let grace = object.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
+    grace == 0 && meta::finalizers(object).is_empty() && !is_being_emptied(kind, object)
+}
+
+/// A namespace has finalizers in its spec too. Once they are gone, it is deleted like anything else.
+fn is_being_emptied(kind: &Kind, object: &Value) -> bool {
+    let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
+    kind.is("", "namespaces") && spec.is_some_and(|f| !f.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use apiserver_model::catalog::Catalog;
+    use apiserver_model::user::User;
+    use serde_json::json;
+
+    use super::*;
+
+    fn kind(plural: &str) -> Arc<Kind> {
+        Catalog::builtin().find("", "v1", plural).expect("built in").clone()
+    }
+
+    fn check(plural: &str, object: Value, options: Deletion, expected: (bool, Value, Value)) {
+        let (kind, user) = (kind(plural), User::loopback());
+        let now = "2026-01-01T00:00:00Z".parse().expect("a time");
+        let writer = Writer { user: &user, now, dry_run: false, request: None };
+        let grace = grace(&kind, &object, &options).expect("fits");
+        let marked = mark(&kind, &object, &writer, propagation(&kind, &object, &writer, &options), grace);
+        let metadata = &marked["metadata"];
+        let got = (is_done(&kind, &marked), metadata["deletionTimestamp"].clone(), metadata["finalizers"].clone());
+        assert_eq!(got, expected);
+    }
+
+    #[test]
+    fn marks_again() {
+        let since = "2025-12-31T00:00:00Z";
+        let asking = |propagation| Deletion { propagation, ..Deletion::default() };
+        let going = |finalizers: Value, spec: Value| json!({"metadata": {"deletionTimestamp": since, "finalizers": finalizers}, "spec": spec});
+        let held = going(json!([ORPHAN, "x/y"]), json!({}));
+        check("services", held, asking(Propagation::Orphan), (false, json!(since), json!([ORPHAN, "x/y"])));
+        let full = going(json!([FOREGROUND]), json!({"finalizers": ["kubernetes"]}));
+        check("namespaces", full, asking(Propagation::Background), (false, json!(since), json!([FOREGROUND])));
+        let empty = going(json!([FOREGROUND]), json!({}));
+        check("namespaces", empty, asking(Propagation::Background), (true, json!(since), Value::Null));
+    }
+
+    #[test]
+    fn a_shorter_grace_period_may_be_over() {
+        let (pods, user) = (kind("pods"), User::loopback());
+        let now = "2026-01-01T00:00:10Z".parse().expect("a time");
+        let writer = Writer { user: &user, now, dry_run: false, request: None };
+        let pod = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:30Z", "deletionGracePeriodSeconds": 30}});
+        for (asked, left) in [(20, 20), (5, 1), (0, 0)] {
+            let marked = mark(&pods, &pod, &writer, Propagation::Default, Some(asked));
+            assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"].as_i64(), Some(left));
+        }
+    }
+
+    #[test]
+    fn marks() {
+        let plain = || json!({"metadata": {"name": "a"}});
+        check("configmaps", plain(), Deletion::default(), (true, json!("2026-01-01T00:00:00Z"), Value::Null));
+        let foreground = Deletion { propagation: Propagation::Foreground, ..Deletion::default() };
+        check("configmaps", plain(), foreground.clone(), (false, json!("2026-01-01T00:00:00Z"), json!([FOREGROUND])));
+        let orphan = Deletion { propagation: Propagation::Orphan, ..Deletion::default() };
+        let held = json!({"metadata": {"name": "a", "finalizers": ["x/y", FOREGROUND]}});
+        check("configmaps", held.clone(), orphan, (false, json!("2026-01-01T00:00:00Z"), json!(["x/y", ORPHAN])));
+        check(
+            "configmaps",
+            held,
+            Deletion::default(),
+            (false, json!("2026-01-01T00:00:00Z"), json!(["x/y", FOREGROUND])),
+        );
+        let namespace = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["kubernetes"]}});
+        let deleted = json!("2026-01-01T00:00:00Z");
+        check("replicationcontrollers", plain(), Deletion::default(), (false, deleted, json!([ORPHAN])));
+        let background = Deletion { propagation: Propagation::Background, ..Deletion::default() };
+        check("replicationcontrollers", plain(), background, (true, json!("2026-01-01T00:00:00Z"), Value::Null));
+        check("namespaces", namespace, Deletion::default(), (false, json!("2026-01-01T00:00:00Z"), Value::Null));
+    }
+}

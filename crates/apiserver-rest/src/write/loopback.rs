@@ -1,0 +1,105 @@
+//! What the server writes on its own account. An object that is gone needs no change, and one that somebody else has just
+//! made need not be made.
+
+use api::{ApiError, meta};
+use apiserver_model::catalog::Kind;
+use apiserver_model::options::Deletion;
+use apiserver_model::user::User;
+use apiserver_model::validation;
+use apiserver_request::request::Writer;
+use apiserver_storage::objects;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::update::{self, Owns, Rules, Target};
+use super::{WriteContext, create, delete};
+
+/// Makes an object, or brings the one that is there up to date by `change(old, wanted)`.
+pub fn ensure<'a>(
+    api: &'a dyn WriteContext,
+    kind: &'a Kind,
+    wanted: Value,
+    change: &'a (dyn Fn(&Value, &Value) -> Value + Send + Sync),
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
+        if objects::current(api, kind, &namespace, &name).await?.is_none() {
+            let user = User::loopback();
+            return match create::new_object(api, kind, &writer(&user), wanted).await {
+                Err(error) if error.reason() != "AlreadyExists" => Err(error),
+                _ => Ok(()),
+            };
+        }
+        self::change(api, kind, &namespace, &name, Rules::Main, &|old| change(old, &wanted)).await
+    })
+}
+
+/// Changes an object, or with `Rules::Status` its status.
+pub fn change<'a>(
+    api: &'a dyn WriteContext,
+    kind: &'a Kind,
+    namespace: &'a str,
+    name: &'a str,
+    rules: Rules,
+    mutate: &'a (dyn Fn(&Value) -> Value + Send + Sync),
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let user = User::loopback();
+        let subresource = if rules == Rules::Status { "status" } else { "" };
+        let target = Target { kind, namespace, name, subresource, rules, conditional: false, owns: Owns::Changes };
+        let changed = update::update(api, &writer(&user), &target, &|old| {
+            let mut new = mutate(old);
+            kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+            Ok(new)
+        })
+        .await;
+        unless_gone(changed.map(drop))
+    })
+}
+
+pub fn remove<'a>(
+    api: &'a dyn WriteContext,
+    kind: &'a Kind,
+    namespace: &'a str,
+    name: &'a str,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let user = User::loopback();
+        let deleted = delete::one(api, kind, &writer(&user), namespace, name, &Deletion::default()).await;
+        unless_gone(deleted.map(drop))
+    })
+}
+
+fn writer(user: &User) -> Writer<'_> {
+    Writer { user, now: Timestamp::now(), dry_run: false, request: None }
+}
+
+fn unless_gone(done: Result<(), ApiError>) -> Result<(), ApiError> {
+    match done {
+        Err(error) if error.code() == 404 => Ok(()),
+        done => done,
+    }
+}
+
+/// Updates an object without applying defaults. Unlike [`change`], it fails if the object does not exist.
+pub fn update<'a>(
+    api: &'a dyn WriteContext,
+    target: &'a Target<'a>,
+    mutate: update::Mutation<'a>,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move { update::update(api, &writer(&User::loopback()), target, mutate).await.map(drop) })
+}
+
+/// Deletes an object with the given options. Unlike [`remove`], it fails if the object does not exist.
+pub fn delete<'a>(
+    api: &'a dyn WriteContext,
+    kind: &'a Kind,
+    namespace: &'a str,
+    name: &'a str,
+    options: &'a Deletion,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(
+        async move { delete::one(api, kind, &writer(&User::loopback()), namespace, name, options).await.map(drop) },
+    )
+}

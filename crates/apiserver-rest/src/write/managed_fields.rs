@@ -1,0 +1,381 @@
+//! Who owns which field, on the way of a write: `metadata.managedFields`.
+
+use std::borrow::Cow;
+
+use api::field::{Error, Path};
+use api::table::Sub;
+use api::{ApiError, ErrorList, meta};
+use apiserver_model::catalog::Kind;
+use apiserver_model::options::{MAX_MANAGER, check_manager};
+use apiserver_model::scale;
+use apiserver_model::webhook::WebhookTransport;
+use apiserver_request::request::{Request, Writer, conversions};
+use schema::apply::{self, FieldSet, Managed};
+use schema::{Gvk, Node};
+use serde_json::{Map, Value, json};
+
+/// For who does not say who it is.
+const UNKNOWN: &str = "unknown";
+/// Whose all is that was there when somebody applied to an object without owners.
+const BEFORE: &str = "before-first-apply";
+/// What the server does on its own account.
+const SERVER: &str = "kube-apiserver";
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// All annotations of an object together are not larger.
+const MAX_ANNOTATIONS: usize = 256 << 10;
+const MAX_SUBRESOURCE: usize = 256;
+
+/// The manager of a request: what it says, or the first word of its user agent.
+pub fn manager(request: &Request) -> Cow<'_, str> {
+    if let Some(given) = request.query.filled("fieldManager") {
+        return given.into();
+    }
+    agent(request.header("user-agent")).into()
+}
+
+fn agent(header: &str) -> String {
+    let agent = header.split('/').next().unwrap_or_default();
+    let mut name = String::new();
+    for letter in agent.chars().filter(|c| !c.is_control()) {
+        if name.len() + letter.len_utf8() > MAX_MANAGER {
+            break;
+        }
+        name.push(letter);
+    }
+    if name.is_empty() { UNKNOWN.to_owned() } else { name }
+}
+
+/// An object as another version of its API has it, and that version's schema.
+type InVersion<'a> = dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync + 'a;
+
+/// Nothing is defaulted or pruned on the way: that would look like somebody's change.
+fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object: &Value) -> Option<(Value, Node)> {
+    let to = kind.sibling(api_version)?;
+    let mut object = match object["apiVersion"].as_str().filter(|own| *own != api_version) {
+        Some(_) if to.converter.is_some() => request?.conversions.get(object, &to)?,
+        Some(own) if to.custom.is_none() => to.served(kind.sibling(own)?.to_kept(object.clone())),
+        _ => object.clone(),
+    };
+    meta::set_type(&mut object, &to.row);
+    Some((object, to.form().node()?.clone()))
+}
+
+/// One write in the eyes of ownership.
+struct Writing<'a> {
+    manager: Cow<'a, str>,
+    api_version: String,
+    now: String,
+    subresource: &'a str,
+    reset: &'a FieldSet,
+    node: &'a Node,
+    elsewhere: Box<InVersion<'a>>,
+}
+
+impl<'a> Writing<'a> {
+    /// `None`: a kind without a schema has no owners.
+    fn new(kind: &'a Kind, writer: &Writer<'a>, subresource: &'a str) -> Option<Self> {
+        let (row, request) = (&kind.row, writer.request);
+        Some(Self {
+            manager: writer.request.map_or(SERVER.into(), manager),
+            api_version: row.api_version(),
+            now: meta::format_time(writer.now),
+            subresource,
+            reset: kind.resets.at(subresource),
+            node: kind.form().node()?,
+            elsewhere: Box::new(move |version, object| in_version(kind, request, version, object)),
+        })
+    }
+
+    fn request(&self) -> apply::Request<'_> {
+        apply::Request {
+            manager: &self.manager,
+            subresource: self.subresource,
+            api_version: &self.api_version,
+            now: &self.now,
+            reset: self.reset,
+            node: self.node,
+            elsewhere: &*self.elsewhere,
+        }
+    }
+}
+
+/// A new object is its creator's.
+pub fn created(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
+    changed(kind, writer, "", &json!({}), object);
+}
+
+/// What a write changes is its writer's.
+pub async fn updated(
+    api: &dyn WebhookTransport,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    subresource: &str,
+    old: &Value,
+    new: &mut Value,
+) {
+    if kind.converter.is_some() {
+        let trial = || changed(kind, writer, subresource, old, &mut new.clone());
+        // An update is not refused for the sake of its bookkeeping.
+        if let Err(error) = conversions::with_all(api, writer, trial).await {
+            tracing::warn!(
+                %error,
+                "failed to convert custom resource for managedFields; ownership in other versions may be stale"
+            );
+        }
+    }
+    changed(kind, writer, subresource, old, new);
+}
+
+fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
+    let managed = given(old, new, subresource);
+    let metadata = meta::metadata_mut(new);
+    metadata.remove("managedFields");
+    // Without owners an object stays so until somebody applies to it. A Scale has only those of its number.
+    let is_scale = subresource == Sub::Scale.name();
+    let has_owners = managed.0.iter().any(|owner| !is_scale || scale::is_owned_by(kind, owner));
+    if !has_owners && !meta::uid(old).is_empty() {
+        return managed.write(new);
+    }
+    let Some(writing) = Writing::new(kind, writer, subresource) else { return };
+    let scaled = is_scale.then(|| scale::without_zero(&kind.row, old, new)).flatten();
+    apply::update(old, scaled.as_ref().unwrap_or(new), managed, writing.request()).write(new);
+}
+
+/// What is wrong with the names of the owners, unless the object was stored with wrong ones.
+pub fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
+    let mut errors = ErrorList::new();
+    for (at, entry) in new["metadata"]["managedFields"].as_array().into_iter().flatten().enumerate() {
+        let path = |field: &str| Path::new("metadata.managedFields").index(at).child(field);
+        check_manager(entry["manager"].as_str().unwrap_or_default(), || path("manager"), &mut errors);
+        if entry["subresource"].as_str().is_some_and(|name| name.len() > MAX_SUBRESOURCE) {
+            errors.push(Error::too_long(&path("subresource"), MAX_SUBRESOURCE));
+        }
+    }
+    if errors.is_empty() || old.is_none_or(|old| validate(old, None).is_empty()) { errors } else { ErrorList::new() }
+}
+
+/// The owners as the client sent them, which may change them, or as they are.
+fn given(old: &Value, new: &Value, subresource: &str) -> Managed {
+    let before = || Managed::of(old).unwrap_or_default();
+    if !subresource.is_empty() {
+        return before();
+    }
+    let sent = new["metadata"].get("managedFields").and_then(Value::as_array);
+    let is_reset = |list: &Vec<Value>| match &list[..] {
+        [] => true,
+        [one] => one.as_object().is_some_and(Map::is_empty),
+        _ => false,
+    };
+    if sent.is_some_and(is_reset) {
+        return Managed::default();
+    }
+    // A client that knows nothing of owners, or writes nonsense, does not take them away.
+    Managed::of(new).ok().filter(|managed| !managed.0.is_empty()).map_or_else(before, Managed::distinct)
+}
+
+/// An object with a configuration applied; `live` is absent when there is none yet.
+pub fn applied(
+    kind: &Kind,
+    writer: &Writer<'_>,
+    subresource: &str,
+    live: Option<&Value>,
+    config: &Value,
+    force: bool,
+) -> Result<Value, ApiError> {
+    let row = &kind.row;
+    let own = Gvk::new(&row.group, &row.version, &row.kind);
+    let text = |field: &str| config.get(field).and_then(Value::as_str).unwrap_or_default();
+    let claimed = Gvk::from_type(text("apiVersion"), text("kind"));
+    if claimed != own {
+        let Gvk { group, version, kind } = claimed;
+        return Err(ApiError::bad_request(format!("invalid object type: {group}/{version}, Kind={kind}")));
+    }
+    if config["metadata"].get("managedFields").is_some_and(|list| !list.is_null()) {
+        return Err(ApiError::bad_request("metadata.managedFields must be nil"));
+    }
+    let writing = Writing::new(kind, writer, subresource)
+        .ok_or_else(|| ApiError::internal(format!("{} has no schema", row.kind)))?;
+    let empty = json!({});
+    let live = live.unwrap_or(&empty);
+    let managed = Managed::of(live)
+        .map_err(|error| ApiError::new(500, "", format!("failed to decode managed fields: {error}")))?;
+    let request = writing.request();
+    let managed = if managed.0.is_empty() && !meta::uid(live).is_empty() {
+        apply::update(&empty, live, managed, apply::Request { manager: BEFORE, subresource: "", ..request })
+    } else {
+        managed
+    };
+    let mut outcome = apply::apply(live, config, managed.clone(), request, force);
+    // What is applied to a scale is no manifest of its object.
+    let migrates = &*writing.manager == "kubectl" && subresource != Sub::Scale.name();
+    if let (Err(apply::ApplyError::Conflicts(conflicts)), true) = (&outcome, migrates) {
+        outcome = match unsettled(live, conflicts, request) {
+            Some(conflicts) if conflicts.is_empty() => apply::apply(live, config, managed, request, true),
+            Some(conflicts) => Err(apply::ApplyError::Conflicts(conflicts)),
+            None => outcome,
+        };
+    }
+    let name =
+        format!("{}/{}; {}, Kind={}", meta::namespace(config), meta::name(config), writing.api_version, row.kind);
+    let (mut object, managed) = outcome.map_err(|error| error.into_api_error(&name))?;
+    if migrates {
+        note_last_applied(&mut object, config);
+    }
+    meta::metadata_mut(&mut object);
+    managed.write(&mut object);
+    Ok(object)
+}
+
+/// What is left of conflicts when those count as settled that client-side apply made; `None` without any.
+fn unsettled(live: &Value, conflicts: &[apply::Conflict], request: apply::Request<'_>) -> Option<Vec<apply::Conflict>> {
+    let text = meta::annotation(live, LAST_APPLIED).filter(|text| !text.is_empty())?;
+    let last: Value = serde_json::from_str(text).ok()?;
+    if last["apiVersion"] != request.api_version {
+        return None;
+    }
+    let kept = apply::unchanged(&last, live, request.node)?;
+    Some(conflicts.iter().filter(|conflict| !kept.has(&conflict.path)).cloned().collect())
+}
+
+/// Who applied on the client's side before finds what it goes by up to date.
+fn note_last_applied(object: &mut Value, config: &Value) {
+    if meta::annotation(object, LAST_APPLIED).is_none_or(str::is_empty) {
+        return;
+    }
+    let mut config = config.clone();
+    if let Some(annotations) = config.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(LAST_APPLIED);
+    }
+    let Some(annotations) = object["metadata"]["annotations"].as_object_mut() else { return };
+    annotations.insert(LAST_APPLIED.to_owned(), format!("{}\n", protobuf::escaped(&config.to_string())).into());
+    let sizes = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len));
+    if sizes.sum::<usize>() > MAX_ANNOTATIONS {
+        annotations.remove(LAST_APPLIED);
+    }
+}
+
+/// A write that changes nothing but when owners wrote last changes nothing.
+pub fn settle_times(old: &Value, new: &mut Value) {
+    let (before, after) = (&old["metadata"], &new["metadata"]);
+    let same_owners = || match (before["managedFields"].as_array(), after["managedFields"].as_array()) {
+        (Some(one), Some(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same_but(one, other, "time"))
+        }
+        _ => false,
+    };
+    if before["managedFields"] != after["managedFields"]
+        && same_owners()
+        && same_but(before, after, "managedFields")
+        && same_but(old, new, "metadata")
+    {
+        new["metadata"]["managedFields"] = before["managedFields"].clone();
+    }
+}
+
+/// Whether two objects differ in this member at most.
+fn same_but(one: &Value, other: &Value, member: &str) -> bool {
+    let (Some(one), Some(other)) = (one.as_object(), other.as_object()) else { return one == other };
+    let others = |members: &Map<String, Value>| members.len() - usize::from(members.contains_key(member));
+    others(one) == others(other)
+        && one.iter().filter(|(name, _)| *name != member).all(|(name, value)| other.get(name) == Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::catalog::Catalog;
+    use apiserver_model::user::User;
+
+    use super::*;
+
+    #[test]
+    fn who_applied_in_another_version_is_asked_too() {
+        let catalog = Catalog::builtin();
+        let of = |version: &str| catalog.find("autoscaling", version, "horizontalpodautoscalers").expect("built in");
+        let (user, now) = (User::loopback(), "2026-01-01T00:00:00Z".parse().expect("a time"));
+        let writer = Writer { user: &user, now, dry_run: false, request: None };
+        let config = |version: &str, spec: Value| {
+            let mut spec = spec;
+            spec["scaleTargetRef"] = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "a"});
+            spec["maxReplicas"] = 3.into();
+            json!({"apiVersion": format!("autoscaling/{version}"), "kind": "HorizontalPodAutoscaler",
+                "metadata": {"name": "a"}, "spec": spec})
+        };
+        let target = json!({"type": "Utilization", "averageUtilization": 50});
+        let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
+        let mut live =
+            applied(of("v2"), &writer, "", None, &config("v2", json!({"metrics": metrics})), false).expect("new");
+        live["metadata"]["uid"] = "u".into();
+        live["metadata"]["managedFields"][0]["manager"] = "other".into();
+        let in_v1 = of("v1").served(live);
+        let apply = |percent: i64| {
+            let config = config("v1", json!({"targetCPUUtilizationPercentage": percent}));
+            applied(of("v1"), &writer, "", Some(&in_v1), &config, false)
+        };
+        assert!(apply(50).is_ok(), "what is the same is no conflict");
+        let refused = apply(70).expect_err("a conflict").to_string();
+        assert!(refused.contains("other") && refused.contains(".spec.metrics"), "{refused}");
+
+        let first = config("v1", json!({"targetCPUUtilizationPercentage": 70}));
+        let live = of("v1").to_kept(applied(of("v1"), &writer, "", None, &first, false).expect("new"));
+        let moved = applied(of("v2"), &writer, "", Some(&live), &config("v2", json!({})), false).expect("its own");
+        assert_eq!(moved["spec"], config("v2", json!({}))["spec"], "what was applied in another version is taken back");
+    }
+
+    #[test]
+    fn what_was_there_before_the_first_apply_has_an_owner() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("", "v1", "configmaps").expect("built in");
+        let (user, now) = (User::loopback(), "2026-01-01T00:00:00Z".parse().expect("a time"));
+        let writer = Writer { user: &user, now, dry_run: false, request: None };
+        let object = |data: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "uid": "u"}, "data": {"a": data}});
+        let (live, mut changed) = (object("1"), object("2"));
+        super::changed(kind, &writer, "", &live, &mut changed);
+        assert_eq!(changed["metadata"]["managedFields"], Value::Null, "an update owns nothing there");
+        let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"a": "3"}});
+        let refused = applied(kind, &writer, "", Some(&live), &config, false).expect_err("a conflict");
+        assert!(refused.status().message.as_deref().is_some_and(|words| words.contains(BEFORE)), "{refused}");
+        assert!(applied(kind, &writer, "", Some(&live), &config, true).is_ok());
+    }
+
+    #[test]
+    fn what_was_last_applied_is_noted_as_kubectl_writes_it() {
+        for (before, after) in [("", ""), ("{}", "{\"a\":\"\\u0026\"}\n")] {
+            let mut object = json!({"metadata": {"annotations": {LAST_APPLIED: before}}});
+            note_last_applied(&mut object, &json!({"a": "&"}));
+            assert_eq!(meta::annotation(&object, LAST_APPLIED), Some(after));
+        }
+    }
+
+    #[test]
+    fn managers_by_their_agents() {
+        let check = |header: &str, expected: &str| assert_eq!(agent(header), expected, "{header}");
+        check("kubectl/v1.36.0 (linux/amd64) kubernetes/abc", "kubectl");
+        check("kubelet", "kubelet");
+        check("", UNKNOWN);
+        check("a\tb/1", "ab");
+        check(&"é".repeat(100), &"é".repeat(64));
+    }
+
+    #[test]
+    fn only_times_that_tell_something_change() {
+        let owners = |time: &str| json!({"metadata": {"managedFields": [{"manager": "a", "time": time}]}, "data": 1});
+        let mut new = owners("2");
+        settle_times(&owners("1"), &mut new);
+        assert_eq!(new, owners("1"));
+        let mut changed = owners("2");
+        changed["data"] = 2.into();
+        let before = changed.clone();
+        settle_times(&owners("1"), &mut changed);
+        assert_eq!(changed, before);
+    }
+
+    #[test]
+    fn the_names_of_owners_are_short_and_printable() {
+        for (manager, bytes, faults) in [("a".repeat(128), 256, 0), ("\t".repeat(129), 257, 3)] {
+            let owner = json!({"manager": manager, "subresource": "s".repeat(bytes)});
+            let object = json!({"metadata": {"managedFields": [owner]}});
+            assert_eq!(validate(&object, Some(&json!({}))).len(), faults);
+            assert!(validate(&object, Some(&object)).is_empty());
+        }
+    }
+}

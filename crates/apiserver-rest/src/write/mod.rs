@@ -1,0 +1,147 @@
+//! The write path, shared by request handlers and built-in controllers. `create::write_path` and `update::write_path`
+//! list its steps in order.
+
+pub mod allocation;
+pub mod crd;
+pub mod create;
+pub mod delete;
+pub mod loopback;
+pub mod managed_fields;
+pub mod update;
+
+use std::ops::Deref;
+
+use api::field::Path;
+use api::table::Sub;
+use api::{ApiError, ErrorList, meta};
+use apiserver_admission::chain::AdmissionContext;
+use apiserver_model::blocking;
+use apiserver_model::catalog::Kind;
+use apiserver_model::validation::{self, refuse};
+use apiserver_request::request::Writer;
+use apiserver_storage::conversion;
+use apiserver_storage::keyed_mutex::KeyedMutex;
+use apiserver_storage::objects::{Storage, in_stored_version};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use registry::Context;
+use serde_json::Value;
+
+use self::allocation::ServiceAllocator;
+use self::update::Rules;
+
+/// The same as it would be read again, if nothing but its metadata is new then: a default that the stored version has no
+/// place for is no change.
+pub async fn if_in_vain(api: &dyn Storage, kind: &Kind, new: &Value, old: &Value) -> Result<Option<Value>, ApiError> {
+    if kind.custom.is_none() || kind.kept.is_none() || !spec_changed(kind, new, old) {
+        return Ok(None);
+    }
+    let Some(stored) = in_stored_version(api, kind, new).await? else { return Ok(None) };
+    Ok(Some(conversion::served(api, kind, stored).await?).filter(|again| !spec_changed(kind, again, old)))
+}
+
+/// Provides the dependencies of the write path: storage, admission and Service allocation.
+pub trait WriteContext: Storage + AdmissionContext {
+    /// Returns the locks that serialize conflicting writers of one object.
+    fn write_locks(&self) -> &KeyedMutex;
+
+    /// Returns the allocator of ClusterIPs and NodePorts.
+    fn services(&self) -> &ServiceAllocator;
+
+    /// Returns whether the GenericWorkload feature gate is enabled.
+    fn generic_workload(&self) -> bool;
+}
+
+impl<P: Deref<Target: WriteContext> + Send + Sync> WriteContext for P {
+    fn write_locks(&self) -> &KeyedMutex {
+        (**self).write_locks()
+    }
+
+    fn services(&self) -> &ServiceAllocator {
+        (**self).services()
+    }
+
+    fn generic_workload(&self) -> bool {
+        (**self).generic_workload()
+    }
+}
+
+/// Drops the fields whose gates are off.
+pub fn drop_gated(api: &dyn WriteContext, kind: &Kind, new: &mut Value, old: Option<&Value>) {
+    if !api.generic_workload() && kind.custom.is_none() {
+        registry::kinds::pod_group::drop_membership(new, old);
+    }
+}
+
+pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &str) -> Context {
+    Context {
+        now: writer.now,
+        namespace: meta::namespace(object).to_owned(),
+        seed: rand::random(),
+        status: rules == Rules::Status,
+        approval: subresource == Sub::Approval.name(),
+    }
+}
+
+/// Groups whose kinds have expressions and patterns in them: a small object can take seconds to compile.
+const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io", "resource.k8s.io"];
+
+/// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
+pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
+    let (row, own, path) = (&kind.row, metadata(kind, new)?, Path::new("metadata"));
+    let mut errors = match old {
+        Some(old) => api::objectmeta::validate_update(&own, &metadata(kind, old)?, &path),
+        None => api::objectmeta::validate_create(&own, row.scope, row.name_rule, &path),
+    };
+    errors.extend(managed_fields::validate(new, old));
+    errors.extend(known_finalizers(kind, &own));
+    let check = || kind.strategy.check(new, old, ctx);
+    let checked = if WITH_EXPRESSIONS.contains(&&*row.group) { blocking::apart(check) } else { check() };
+    let (faults, warnings) = checked.map_err(|e| validation::misfit(row, &e))?;
+    errors.extend(faults);
+    refuse(kind, new, &errors).map(|()| warnings)
+}
+
+fn known_finalizers(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {
+    const LENIENT: [&str; 6] = [
+        crd::GROUP,
+        "admissionregistration.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    ];
+    if kind.custom.is_some() || LENIENT.contains(&&*kind.row.group) || kind.is("", "events") {
+        return ErrorList::new();
+    }
+    api::objectmeta::validate_known_finalizers(metadata, &Path::new("metadata"))
+}
+
+fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
+    let metadata = object.get("metadata").unwrap_or(&Value::Null);
+    if metadata.is_null() {
+        return Ok(ObjectMeta::default());
+    }
+    registry::unowned_metadata(metadata).map_err(|e| validation::misfit(&kind.row, &e))
+}
+
+/// Everything that a generation counts: all but metadata and a status that is written apart.
+pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
+    if kind.is("scheduling.k8s.io", "priorityclasses") {
+        return false;
+    }
+    let counts_status = kind.custom.is_some() && !kind.row.has(Sub::Status);
+    let counts = |name: &str| match name {
+        "metadata" | "kind" | "apiVersion" => false,
+        "status" => counts_status,
+        _ => true,
+    };
+    let counted = |v| Value::as_object(v).into_iter().flatten().filter(|(name, _)| counts(name));
+    let differ = |field: &str| new["metadata"][field] != old["metadata"][field];
+    // A Deployment hands its annotations on to its ReplicaSets; the labels of a slice say whose it is.
+    let annotated = kind.is("apps", "deployments") && differ("annotations");
+    let labelled = kind.is("discovery.k8s.io", "endpointslices") && differ("labels");
+    annotated
+        || labelled
+        || counted(new).count() != counted(old).count()
+        || counted(new).any(|(name, value)| old.get(name) != Some(value))
+}

@@ -1,0 +1,407 @@
+//! Updates an object: read, change, check and compare-and-swap, repeated after a conflict.
+
+use api::field::{Error, Path};
+use api::{ApiError, ErrorList, meta};
+use apiserver_admission::chain as admission;
+use apiserver_admission::dynamic::type_checking;
+use apiserver_admission::operation::Operation;
+use apiserver_model::catalog::Kind;
+use apiserver_model::object::{self, names_version};
+use apiserver_model::validation;
+use apiserver_request::request::{Writer, conversions};
+use apiserver_storage::conversion;
+use apiserver_storage::objects::{self, Current, Swapped};
+use bytes::Bytes;
+use registry::Context;
+use serde_json::Value;
+
+use super::{WriteContext, managed_fields};
+
+/// How a change is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// As an update of the main resource.
+    Main,
+    /// As an update of the status half.
+    Status,
+    /// The subresource has checked all it needs to.
+    Trusted,
+}
+
+/// Which object, and as what.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    pub kind: &'a Kind,
+    pub namespace: &'a str,
+    pub name: &'a str,
+    pub subresource: &'a str,
+    pub rules: Rules,
+    /// Of that version, or not at all.
+    pub conditional: bool,
+    pub owns: Owns,
+}
+
+/// Whose the changed fields are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owns {
+    /// The writer's.
+    Changes,
+    /// As the mutation has it.
+    Settled,
+}
+
+pub type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
+pub type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send + Sync);
+
+/// A subresource with rules of its own. Both take the old object, then the new one.
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    /// The old object with what the subresource may change of the new one.
+    pub fold: fn(&Value, &Value) -> Value,
+    /// Of what was folded, once admission has changed it.
+    pub check: Check<'a>,
+}
+
+/// The object after the change, as it is served.
+pub struct Updated {
+    pub bytes: Bytes,
+    pub deleted: bool,
+}
+
+pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
+    match meta::name(object) {
+        "" => Err(ApiError::bad_request(format!(
+            "the name of the object ({name} based on URL) was undeterminable: name must be provided"
+        ))),
+        given if given == name => Ok(()),
+        given => Err(ApiError::bad_request(format!(
+            "the name of the object ({given}) does not match the name on the URL ({name})"
+        ))),
+    }
+}
+
+/// Changes an object of a kind that may be kept in another version: `mutate` and what comes back are in this one.
+pub async fn update_served(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    mutate: Mutation<'_>,
+) -> Result<Updated, ApiError> {
+    let kind = target.kind;
+    let updated = match kind.ruled_by() {
+        Some(kept) => {
+            let of_kept = Target { kind: kept, owns: Owns::Settled, ..*target };
+            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target), part: None }).await?
+        }
+        None => update(api, writer, target, mutate).await?,
+    };
+    Ok(Updated { bytes: conversion::bytes(api, kind, &updated.bytes).await?, ..updated })
+}
+
+/// Changes an object. `mutate` makes the new object from the old one and may run several times.
+pub async fn update(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    mutate: Mutation<'_>,
+) -> Result<Updated, ApiError> {
+    carry_through(api, writer, target, &Change { mutate, spoken: None, part: None }).await
+}
+
+/// The same for a part, whose rules hold for what plugins and webhooks change as well.
+pub async fn update_part(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    part: Part<'_>,
+    mutate: Mutation<'_>,
+) -> Result<Updated, ApiError> {
+    carry_through(api, writer, target, &Change { mutate, spoken: None, part: Some(part) }).await
+}
+
+/// What is to be changed, and as what, if the client speaks another version than the one that is kept.
+struct Change<'a> {
+    mutate: Mutation<'a>,
+    spoken: Option<&'a Target<'a>>,
+    part: Option<Part<'a>>,
+}
+
+impl Change<'_> {
+    /// The new object in the version that is kept.
+    async fn of(
+        &self,
+        api: &dyn WriteContext,
+        writer: &Writer<'_>,
+        kept: &Kind,
+        old: &Value,
+    ) -> Result<Value, ApiError> {
+        let Some(target) = self.spoken else { return conversions::with_all(api, writer, || (self.mutate)(old)).await? };
+        let kind = target.kind;
+        let old = conversion::served(api, kind, old.clone()).await?;
+        let mut new = (self.mutate)(&old)?;
+        if target.owns == Owns::Changes {
+            managed_fields::updated(api, kind, writer, target.subresource, &old, &mut new).await;
+        }
+        let ctx = super::context(&old, writer, target.rules, target.subresource);
+        // What only the server sets need not have been sent; which version was is asked later.
+        let mut whole = new.clone();
+        keep_metadata(&mut whole, &old);
+        super::validate(kind, &whole, Some(&old), &ctx)?;
+        let mut new = conversion::to_kept(api, kind, new).await?;
+        kept.strategy.default(&mut new).map_err(|e| validation::misfit(&kept.row, &e))?;
+        Ok(new)
+    }
+}
+
+async fn carry_through(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    change: &Change<'_>,
+) -> Result<Updated, ApiError> {
+    let Target { kind, namespace, name, .. } = *target;
+    let gr = kind.row.group_resource();
+    let key = objects::store_key(api, kind, namespace, name);
+    let mut turn = if target.conditional { None } else { Some(api.write_locks().begin(&key).await) };
+    let mut current = objects::first(api, kind, namespace, name, writer.dry_run).await?;
+    loop {
+        let Some(old) = current else { return Err(ApiError::not_found(gr, name)) };
+        match write_path(api, writer, target, &old, change).await {
+            Ok(Swapped::Done(bytes)) => {
+                let deleted = false;
+                return Ok(Updated { bytes, deleted });
+            }
+            Ok(Swapped::Clash(newer)) => {
+                current = objects::after_clash(api, kind, namespace, name, turn.as_mut(), newer).await?;
+            }
+            // The refusal may be due to an old view; the store has the last word.
+            Err(error) if !old.live => current = objects::newer(api, kind, namespace, name, &old, error).await?,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Runs the write path for one attempt to update an object, in order.
+async fn write_path(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    old: &Current,
+    change: &Change<'_>,
+) -> Result<Swapped, ApiError> {
+    let Target { kind, subresource, rules, .. } = *target;
+    let mut new = requested(api, writer, target, old, change).await?;
+    let ctx = super::context(&old.value, writer, rules, subresource);
+    // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
+    admission::mutate(api, kind, writer, Operation::Update, subresource, Some(&old.value), &mut new).await?;
+    prepare(api, writer, target, old, change, &mut new, &ctx).await?;
+    let allocated = match rules {
+        Rules::Main => Some(api.services().allocate(api, kind, Some(&old.value), &mut new, writer.dry_run).await?),
+        Rules::Status | Rules::Trusted => None,
+    };
+    let written = async {
+        validate(writer, target, old, &new, &ctx)?;
+        admission::validate(api, kind, writer, Operation::Update, subresource, Some(&old.value), &new).await?;
+        charge_and_store(api, writer, target, old, &mut new).await
+    }
+    .await;
+    if let Some(allocated) = allocated {
+        allocated.settle(api, &new, written.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
+    }
+    written
+}
+
+/// Applies the change to the stored object, checks its preconditions and updates `managedFields`.
+async fn requested(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    old: &Current,
+    change: &Change<'_>,
+) -> Result<Value, ApiError> {
+    let kind = target.kind;
+    let mut new = change.of(api, writer, kind, &old.value).await?;
+    check_preconditions(kind, &new, old)?;
+    api::objectmeta::drop_repeated_owners(&mut new).into_iter().for_each(|warning| writer.warn(warning));
+    if target.owns == Owns::Changes {
+        managed_fields::updated(api, kind, writer, target.subresource, &old.value, &mut new).await;
+    }
+    meta::set_type(&mut new, &kind.row);
+    Ok(new)
+}
+
+/// Restores the fields that this write may not change, and sets those that the server controls.
+async fn prepare(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    old: &Current,
+    change: &Change<'_>,
+    new: &mut Value,
+    ctx: &Context,
+) -> Result<(), ApiError> {
+    let (kind, status) = (target.kind, target.rules == Rules::Status);
+    // A webhook that adds an owner adds it at every update.
+    api::objectmeta::drop_repeated_owners(new).into_iter().for_each(|warning| writer.warn(warning));
+    // A webhook may have made the write depend on another version.
+    if names_version(new) {
+        check_preconditions(kind, new, old)?;
+    }
+    keep_metadata(new, &old.value);
+    if let Some(part) = change.part {
+        let mutated = std::mem::take(new);
+        *new = (part.fold)(&old.value, &mutated);
+        keep(meta::metadata_mut(new), &mutated["metadata"], "managedFields");
+        (part.check)(&old.value, new)?;
+    }
+    apply_strategy(target, new, &old.value, ctx)?;
+    super::drop_gated(api, kind, new, Some(&old.value));
+    if target.owns == Owns::Settled
+        && let Some(same) = Box::pin(super::if_in_vain(api, kind, new, &old.value)).await?
+    {
+        *new = same;
+    }
+    // A binding completes the spec that was asked for; it is not another one.
+    let binding = target.subresource == "binding";
+    if kind.strategy.has_generation() && !status && !binding && super::spec_changed(kind, new, &old.value) {
+        let generation = meta::generation(&old.value) + 1;
+        meta::metadata_mut(new).insert("generation".to_owned(), generation.into());
+    }
+    if target.rules == Rules::Main {
+        type_checking::settle(&api.catalog(), kind, new);
+    }
+    Ok(())
+}
+
+fn validate(
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    old: &Current,
+    new: &Value,
+    ctx: &Context,
+) -> Result<(), ApiError> {
+    let kind = target.kind;
+    if target.rules != Rules::Trusted {
+        let warnings = super::validate(kind, new, Some(&old.value), ctx)?;
+        // Who only labels an object is not told again what is amiss in its spec.
+        let same_spec =
+            !ctx.status && kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
+        warnings.into_iter().filter(|_| !same_spec).for_each(|warning| writer.warn(warning));
+    }
+    Ok(())
+}
+
+async fn charge_and_store(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    old: &Current,
+    new: &mut Value,
+) -> Result<Swapped, ApiError> {
+    let kind = target.kind;
+    let charge =
+        admission::charge(api, kind, writer, Operation::Update, target.subresource, Some(&old.value), new).await?;
+    managed_fields::settle_times(&old.value, new);
+    let done = finish(api, writer, kind, old, new).await;
+    if matches!(done, Ok(Swapped::Clash(_))) {
+        charge.give_back(api).await;
+    }
+    done
+}
+
+/// Takes back what this write may not change.
+fn apply_strategy(target: &Target<'_>, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), ApiError> {
+    let kind = target.kind;
+    if target.rules != Rules::Trusted {
+        kind.strategy.prepare_update(new, old, ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+    }
+    keep_metadata(new, old);
+    meta::set_type(new, &kind.row);
+    Ok(())
+}
+
+/// Writes the change; one that changes nothing is not written, unless the object would be stored otherwise today, and one
+/// that takes the last finalizer deletes.
+async fn finish(
+    api: &dyn WriteContext,
+    writer: &Writer<'_>,
+    kind: &Kind,
+    old: &Current,
+    new: &Value,
+) -> Result<Swapped, ApiError> {
+    if is_finally_deleted(kind, old, new) {
+        let done = objects::swap_away(api, kind, new, old.revision, writer.dry_run).await?;
+        if matches!(done, Swapped::Done(_)) {
+            api.services().release(api, kind, new, writer.dry_run).await;
+        }
+        return Ok(done);
+    }
+    if !old.renewed && object::is_same(new, &old.value) {
+        return objects::leave(api, kind, old).await;
+    }
+    objects::swap(api, kind, new, old.revision.into(), writer.dry_run).await
+}
+
+fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {
+    let namespace_kept = kind.is("", "namespaces")
+        && new.pointer("/spec/finalizers").and_then(Value::as_array).is_some_and(|f| !f.is_empty());
+    let grace = new["metadata"].get("deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
+    meta::is_deleting(&old.value) && meta::finalizers(new).is_empty() && grace == 0 && !namespace_kept
+}
+
+pub fn check_uid(kind: &Kind, sent: &Value, uid: &str) -> Result<(), ApiError> {
+    let given = meta::uid(sent);
+    if given.is_empty() || given == uid {
+        return Ok(());
+    }
+    let why = format!("Precondition failed: UID in precondition: {given}, UID in object meta: {uid}");
+    Err(ApiError::conflict(kind.row.group_resource(), meta::name(sent), &why))
+}
+
+/// The resourceVersion and uid that the client named must be the object's.
+fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), ApiError> {
+    let gr = kind.row.group_resource();
+    let name = meta::name(&old.value);
+    check_uid(kind, new, meta::uid(&old.value))?;
+    match meta::resource_version(new) {
+        "" | "0" if kind.strategy.allow_unconditional_update() => Ok(()),
+        "" | "0" => {
+            let path = Path::new("metadata").child("resourceVersion");
+            let error = Error::invalid(&path, 0, "must be specified for an update");
+            Err(ApiError::invalid(gr.group, gr.resource, name, &ErrorList::from_iter([error])))
+        }
+        version => match version.parse::<u64>() {
+            Ok(revision) if revision == old.revision => Ok(()),
+            Ok(_) => Err(ApiError::stale(gr, name)),
+            Err(_) => {
+                let path = Path::new("metadata").child("resourceVersion");
+                let error = Error::invalid(&path, version, "strconv.ParseUint: parsing: invalid syntax");
+                Err(ApiError::invalid(gr.group, gr.resource, name, &ErrorList::from_iter([error])))
+            }
+        },
+    }
+}
+
+/// What an update cannot change, whatever the client sent; absent means unchanged.
+fn keep_metadata(new: &mut Value, old: &Value) {
+    let revision = meta::resource_version(old).to_owned();
+    let before = old.get("metadata").unwrap_or(&Value::Null);
+    let metadata = meta::metadata_mut(new);
+    metadata.insert("resourceVersion".to_owned(), revision.into());
+    for field in ["uid", "deletionTimestamp", "deletionGracePeriodSeconds"] {
+        if metadata.get(field).is_none_or(Value::is_null) || field == "deletionTimestamp" && meta::is_deleting(old) {
+            keep(metadata, before, field);
+        }
+    }
+    for field in ["creationTimestamp", "generation"] {
+        keep(metadata, before, field);
+    }
+    metadata.remove("selfLink");
+}
+
+fn keep(metadata: &mut serde_json::Map<String, Value>, before: &Value, field: &str) {
+    match before.get(field) {
+        Some(value) if !value.is_null() => metadata.insert(field.to_owned(), value.clone()),
+        _ => metadata.remove(field),
+    };
+}

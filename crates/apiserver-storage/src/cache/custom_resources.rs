@@ -1,0 +1,116 @@
+//! The caches of custom resources, which come and go while the server runs.
+//!
+//! Only the feed changes them, between two batches of events, so a new cache misses none: it is read at some revision,
+//! and events that are not newer are skipped. A changed definition has all its objects read again; that is done beside the
+//! feed, which only adds what has happened to them meanwhile.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_model::catalog::Kind;
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use super::Cache;
+use super::corrupt_objects::Contents;
+use crate::store::{Error, Store};
+
+#[derive(Default)]
+pub struct CustomCaches {
+    by_path: ArcSwap<HashMap<String, Arc<Cache>>>,
+    /// The newest wish counts for all who wait.
+    asked: Mutex<Option<Wanted>>,
+    changed: Notify,
+}
+
+pub(super) struct Wanted {
+    /// With the cache that was read beforehand, if any.
+    kinds: Vec<(Arc<Kind>, Option<Arc<Cache>>)>,
+    with: Box<dyn FnOnce() + Send>,
+    waiting: Vec<oneshot::Sender<()>>,
+}
+
+impl CustomCaches {
+    pub fn get(&self, storage_path: &str) -> Option<Arc<Cache>> {
+        self.by_path.load().get(storage_path).cloned()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Cache>> {
+        self.by_path.load().values().cloned().collect()
+    }
+
+    pub async fn ask(
+        &self,
+        asked: Vec<Arc<Kind>>,
+        store: &Store,
+        with: Box<dyn FnOnce() + Send>,
+    ) -> Result<(), ApiError> {
+        let mut kinds = Vec::with_capacity(asked.len());
+        for kind in asked {
+            let has_changed = self.get(&kind.storage_path).is_some_and(|cache| !Arc::ptr_eq(&cache.kind, &kind));
+            let read = if has_changed { Some(load(&kind, store).await?) } else { None };
+            kinds.push((kind, read));
+        }
+        let (done, settled) = oneshot::channel();
+        {
+            let mut asked = self.asked.lock();
+            let mut waiting = asked.take().map(|wanted| wanted.waiting).unwrap_or_default();
+            waiting.push(done);
+            *asked = Some(Wanted { kinds, with, waiting });
+        }
+        self.changed.notify_one();
+        settled.await.map_err(|_| ApiError::service_unavailable("the server is shutting down"))
+    }
+
+    pub async fn wanted(&self) -> Wanted {
+        loop {
+            if let Some(wanted) = self.asked.lock().take() {
+                return wanted;
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    /// Reads what is not cached yet. After an error it is still wanted.
+    pub async fn settle(&self, wanted: Wanted, store: &Store) -> Result<(), Error> {
+        let before = self.by_path.load_full();
+        let mut after = HashMap::new();
+        for (kind, read) in &wanted.kinds {
+            let old = before.get(&kind.storage_path);
+            let same = old.filter(|cache| Arc::ptr_eq(&cache.kind, kind));
+            let cache = match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.catch_up(old)))) {
+                Some(cache) => cache.clone(),
+                None => match load(kind, store).await {
+                    Ok(cache) => cache,
+                    Err(error) => {
+                        self.asked.lock().get_or_insert(wanted);
+                        self.changed.notify_one();
+                        return Err(error);
+                    }
+                },
+            };
+            after.insert(kind.storage_path.clone(), cache);
+        }
+        let gone = before.values().filter(|cache| !after.values().any(|kept| Arc::ptr_eq(cache, kept)));
+        let gone: Vec<Arc<Cache>> = gone.cloned().collect();
+        self.by_path.store(Arc::new(after));
+        (wanted.with)();
+        gone.iter().for_each(|cache| cache.retire());
+        for waiter in wanted.waiting {
+            // Whoever went away needs no answer.
+            let _ = waiter.send(());
+        }
+        Ok(())
+    }
+}
+
+async fn load(kind: &Arc<Kind>, store: &Store) -> Result<Arc<Cache>, Error> {
+    let prefix = format!("{}/{}/", store.prefix(), kind.storage_path);
+    let mut contents = Contents::default();
+    let revision = store.scan(&prefix, |stored| contents.add(kind, &stored.key[prefix.len()..], &stored)).await?;
+    let cache = Arc::new(Cache::new(kind.clone()));
+    cache.install(contents, revision);
+    Ok(cache)
+}

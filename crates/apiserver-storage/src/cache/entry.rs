@@ -1,0 +1,272 @@
+//! One cached object: its bytes and what selectors, authorizers and keys need of it, parsed once.
+
+use std::borrow::{Borrow, Cow};
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use api::printers::Line;
+use api::table::Resource;
+use apiserver_model::catalog::Kind;
+use apiserver_model::http::wire;
+use apiserver_model::object::{self, EventType};
+use bytes::Bytes;
+use schema::Node;
+use serde_json::Value;
+
+use super::encodings::{Message, OfRow, Share};
+use super::outline;
+
+type Text = Box<str>;
+
+const PARSED: &str = "an entry's body was parsed when the entry was made";
+
+#[derive(Debug)]
+pub struct Entry {
+    /// `namespace/name`, or the name alone for what has no namespace.
+    pub key: Text,
+    pub uid: Text,
+    pub revision: u64,
+    /// Sorted.
+    labels: Box<[(Text, Text)]>,
+    /// In the order of the resource row's `selectable`.
+    pub fields: Box<[Text]>,
+    /// The object as it is served.
+    pub body: Bytes,
+    /// It would be stored otherwise today: its definition has changed since.
+    pub renewed: bool,
+    forms: Forms,
+}
+
+#[derive(Debug, Default)]
+struct Forms {
+    /// Where in the body.
+    metadata: OnceLock<Range<usize>>,
+    message: Message,
+    partial_message: Message,
+    yaml: Message,
+    line: OfRow<Line>,
+    turned: OfRow<(Arc<Entry>, Share)>,
+}
+
+impl Entry {
+    /// Parses a stored value; the frame that announces it shares its memory with the entry's body.
+    pub fn decode(
+        kind: &Kind,
+        event_type: EventType,
+        key: &str,
+        stored: &[u8],
+        revision: u64,
+    ) -> Result<(Self, Bytes), serde_json::Error> {
+        let parsed = if kind.custom.is_some() { serde_json::from_slice(stored)? } else { outline::read(stored)? };
+        let refreshed = kind.refreshed(&parsed);
+        let anew = refreshed.as_ref().map(object::encode);
+        let (frame, body) = object::frame(event_type, anew.as_deref().unwrap_or(stored), revision);
+        let renewed = refreshed.is_some();
+        let parsed = refreshed.unwrap_or(parsed);
+        let metadata = &parsed["metadata"];
+        let labels = metadata["labels"].as_object().into_iter().flatten();
+        let mut labels: Box<[(Text, Text)]> =
+            labels.map(|(k, v)| (k.as_str().into(), v.as_str().unwrap_or_default().into())).collect();
+        labels.sort_unstable();
+        let entry = Self {
+            key: key.into(),
+            uid: metadata["uid"].as_str().unwrap_or_default().into(),
+            revision,
+            labels,
+            fields: kind.row.selectable.iter().map(|(_, field)| field.read(&parsed).into_boxed_str()).collect(),
+            body,
+            renewed,
+            forms: Forms::default(),
+        };
+        Ok((entry, frame))
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.key.split_once('/').map_or("", |(namespace, _)| namespace)
+    }
+
+    pub fn name(&self) -> &str {
+        self.key.split_once('/').map_or(&*self.key, |(_, name)| name)
+    }
+
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.labels.binary_search_by(|(k, _)| (**k).cmp(key)).ok().map(|at| &*self.labels[at].1)
+    }
+
+    /// Whether it has that text anywhere: what has not need not be decoded.
+    pub fn mentions(&self, text: &str) -> bool {
+        std::str::from_utf8(&self.body).is_ok_and(|body| body.contains(text))
+    }
+
+    /// The same object, told otherwise.
+    pub fn with_body(&self, body: Bytes) -> Self {
+        Self {
+            key: self.key.clone(),
+            uid: self.uid.clone(),
+            revision: self.revision,
+            labels: self.labels.clone(),
+            fields: self.fields.clone(),
+            body,
+            renewed: self.renewed,
+            forms: Forms::default(),
+        }
+    }
+
+    /// The same object in another version, if that was kept.
+    pub fn turned(&self, row: &Arc<Resource>) -> Option<Arc<Self>> {
+        self.forms.turned.get(row).map(|(entry, _)| entry.clone())
+    }
+
+    /// Makes it from `value`, which is the object in that version. Its selectable fields may be others there.
+    pub fn turn(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
+        let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
+        let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
+        if let Some(share) = Share::take(entry.body.len() + size_of::<Self>()) {
+            self.forms.turned.offer(row, (entry.clone(), share));
+        }
+        entry
+    }
+
+    /// In the version of a kind, as far as no webhook has to be asked.
+    pub fn served_as(self: &Arc<Self>, kind: &Kind) -> Arc<Self> {
+        if !kind.turns() {
+            return self.clone();
+        }
+        self.turned(&kind.row).unwrap_or_else(|| self.turn(&kind.row, &kind.served(self.value())))
+    }
+
+    /// Its cells in a table.
+    pub fn line(&self, row: &Arc<Resource>) -> Cow<'_, Line> {
+        if let Some(line) = self.forms.line.get(row) {
+            return Cow::Borrowed(line);
+        }
+        let line = row.line(&self.value());
+        // The columns of a custom resource may show all of it, many times over.
+        if line.size() < self.body.len() {
+            self.forms.line.offer(row, line.clone());
+        }
+        Cow::Owned(line)
+    }
+
+    /// The object as a protobuf message, of the kind that `node` models.
+    pub fn message(&self, node: &Node) -> Bytes {
+        self.forms.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
+    }
+
+    pub fn message_length(&self, node: &Node) -> usize {
+        self.forms.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
+    }
+
+    /// The message of a `PartialObjectMetadata`.
+    pub fn partial_message(&self) -> Bytes {
+        self.forms.partial_message.get(|| wire::partial(&self.metadata()))
+    }
+
+    pub fn partial_message_length(&self) -> usize {
+        self.forms.partial_message.length(|| wire::partial(&self.metadata()))
+    }
+
+    /// The object as an item of a list in YAML, which `write` makes of it.
+    pub fn yaml(&self, write: impl FnOnce(Value) -> Vec<u8>) -> Bytes {
+        self.forms.yaml.get(|| write(self.value()))
+    }
+
+    /// That part of the body.
+    pub fn metadata(&self) -> Bytes {
+        self.body.slice(self.forms.metadata.get_or_init(|| object::metadata(&self.body)).clone())
+    }
+
+    /// The object, decoded anew.
+    pub fn value(&self) -> Value {
+        serde_json::from_str(std::str::from_utf8(&self.body).expect(PARSED)).expect(PARSED)
+    }
+
+    /// The same without its lists, for a fraction of the time.
+    pub fn outline(&self) -> Value {
+        outline::read(&self.body).expect(PARSED)
+    }
+
+    pub fn typed<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
+        codec::from_slice(&self.body)
+    }
+}
+
+/// One change, as watchers see it.
+#[derive(Debug)]
+pub struct Event {
+    pub event_type: EventType,
+    /// The object after the change; for a deletion its last state under the deletion's revision.
+    pub entry: Arc<Entry>,
+    pub previous: Option<Arc<Entry>>,
+    pub revision: u64,
+    /// What is written to watchers whose selector saw the object before and after.
+    pub frame: Bytes,
+    /// The same for watchers that read protobuf.
+    message_frame: OnceLock<Bytes>,
+}
+
+impl Event {
+    pub fn new(
+        event_type: EventType,
+        entry: Arc<Entry>,
+        previous: Option<Arc<Entry>>,
+        revision: u64,
+        frame: Bytes,
+    ) -> Self {
+        Self { event_type, entry, previous, revision, frame, message_frame: OnceLock::new() }
+    }
+
+    pub fn message_frame(&self, kind: &Kind, node: &Node) -> &Bytes {
+        self.message_frame.get_or_init(|| message_frame(self.event_type, &self.entry, kind, node))
+    }
+
+    pub fn deleted(previous: Arc<Entry>, revision: u64) -> Self {
+        let body = object::at_revision(&previous.body, revision);
+        let frame = object::reframe(EventType::Deleted, &body);
+        let entry = Arc::new(Entry { revision, ..previous.with_body(object::unframe(EventType::Deleted, &frame)) });
+        Self::new(EventType::Deleted, entry, Some(previous), revision, frame)
+    }
+
+    /// Bytes this event keeps alive.
+    pub fn weight(&self) -> usize {
+        self.frame.len() + self.previous.as_ref().map_or(0, |p| p.body.len())
+    }
+}
+
+/// An object in a frame of a watch that is read as protobuf.
+pub fn message_frame(event_type: EventType, entry: &Entry, kind: &Kind, node: &Node) -> Bytes {
+    let row = &kind.row;
+    let object = protobuf::wrap(&row.api_version(), &row.kind, &entry.message(node));
+    protobuf::watch_frame(event_type.name(), &object).into()
+}
+
+/// Orders entries by key, so that a set of them can be searched by it.
+#[derive(Debug)]
+pub struct ByKey(pub Arc<Entry>);
+
+impl Borrow<str> for ByKey {
+    fn borrow(&self) -> &str {
+        &self.0.key
+    }
+}
+
+impl PartialEq for ByKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.key == other.0.key
+    }
+}
+
+impl Eq for ByKey {}
+
+impl PartialOrd for ByKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for ByKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.key.cmp(&other.0.key)
+    }
+}

@@ -1,0 +1,283 @@
+//! The watch cache: every object of one resource as shared bytes beside a small parsed index, and the recent events.
+//!
+//! A LIST clones pointers under a read lock and streams the bytes afterwards; a WATCH is a cursor into the ring of
+//! events, so a watcher holds no buffer of its own and one that falls behind the ring is ended.
+
+mod by_node;
+pub mod caches;
+mod corrupt_objects;
+mod custom_resources;
+pub mod encodings;
+mod entry;
+mod outline;
+mod pages;
+mod reflector;
+mod ring;
+pub mod selection;
+mod watch_notifier;
+mod watcher;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use apiserver_model::catalog::Kind;
+use apiserver_model::object::{self, EventType};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+
+use self::by_node::ByNode;
+use self::corrupt_objects::Contents;
+use self::entry::ByKey;
+use self::ring::Ring;
+use self::watch_notifier::WatchNotifier;
+
+pub use self::caches::Caches;
+pub use self::entry::{Entry, Event, message_frame};
+pub use self::pages::Listed;
+pub use self::selection::Selection;
+pub use self::watcher::{Start, WatchLost, Watcher};
+
+/// The cache of one resource.
+pub struct Cache {
+    pub kind: Arc<Kind>,
+    state: RwLock<State>,
+    /// Of watchers; locked after the state by who needs both.
+    notifier: Mutex<WatchNotifier>,
+    /// Counts applied batches, for the server's own loops.
+    changed: watch::Sender<u64>,
+    /// The newest revision of this resource that this server itself has written.
+    written: AtomicU64,
+    /// Nothing will come any more: the kind has gone, or has another cache.
+    retired: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    objects: BTreeSet<ByKey>,
+    by_node: ByNode,
+    /// The keys of those that cannot be read.
+    corrupt: BTreeSet<String>,
+    ring: Ring,
+    /// The last change of this resource, or the revision at which it was read whole.
+    revision: u64,
+    /// Where the state was last read as a whole: what is not newer is in it.
+    loaded: u64,
+    /// Grows when the state is replaced as a whole; cursors of an older epoch are lost.
+    epoch: u64,
+}
+
+impl Cache {
+    pub fn new(kind: Arc<Kind>) -> Self {
+        Self {
+            state: RwLock::new(State { by_node: ByNode::new(&kind.row), ..State::default() }),
+            kind,
+            notifier: Mutex::default(),
+            changed: watch::Sender::new(0),
+            written: AtomicU64::new(0),
+            retired: AtomicBool::new(false),
+        }
+    }
+
+    /// Ends the watches.
+    pub(super) fn retire(&self) {
+        self.retired.store(true, Ordering::Release);
+        self.notifier.lock().wake_all();
+        self.changed.send_modify(|n| *n += 1);
+    }
+
+    /// Returns whether the cache was replaced or removed because its CRD changed.
+    pub fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Acquire)
+    }
+
+    /// `key` is `namespace/name`, or the name alone.
+    pub fn get(&self, key: &str) -> Option<Arc<Entry>> {
+        self.state.read().objects.get(key).map(|o| o.0.clone())
+    }
+
+    pub fn len(&self) -> usize {
+        self.state.read().objects.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        let state = self.state.read();
+        state.objects.is_empty() && state.corrupt.is_empty()
+    }
+
+    pub(super) fn written(&self) -> u64 {
+        self.written.load(Ordering::Acquire)
+    }
+
+    /// The last change of this resource.
+    pub fn revision(&self) -> u64 {
+        self.state.read().revision
+    }
+
+    /// Wakes when something of this resource has changed.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Ends when an object is no longer of that revision; with `None`, when it is there.
+    pub async fn until_changed(&self, key: &str, revision: Option<u64>) {
+        let mut changed = self.subscribe();
+        while self.get(key).map(|entry| entry.revision) == revision {
+            changed.changed().await.expect("the sender is this cache's");
+        }
+    }
+
+    pub fn all(&self) -> Vec<Arc<Entry>> {
+        self.state.read().objects.iter().map(|o| o.0.clone()).collect()
+    }
+
+    /// What was written or deleted after a revision; `None` when that is not known any more.
+    pub fn changed_since(&self, revision: u64) -> Option<Vec<Arc<Entry>>> {
+        let ring = &self.state.read().ring;
+        (revision >= ring.floor()).then(|| ring.after(revision).map(|event| event.entry.clone()).collect())
+    }
+
+    /// Everything in a namespace (all namespaces when empty).
+    pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry>> {
+        self.list(&Selection::within(namespace), None, 0).items
+    }
+
+    /// What the selection takes, in key order after `after`, at most `limit` (0: all).
+    pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
+        let state = self.state.read();
+        let revision = state.revision;
+        pages::read(state, selection, after, limit, revision)
+    }
+
+    /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
+    pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
+        let state = self.state.read();
+        let is_kept = revision >= state.ring.floor();
+        is_kept.then(|| pages::read(state, selection, after, limit, revision))
+    }
+
+    /// Ends when the ring no longer reaches back to a revision, which is looked at once a period. Until then a list of that
+    /// revision keeps no object alive that the cache does not.
+    pub async fn left_behind(self: Arc<Self>, revision: u64, period: Duration) {
+        loop {
+            tokio::time::sleep(period).await;
+            if self.is_retired() || self.state.read().ring.floor() > revision {
+                return;
+            }
+        }
+    }
+
+    /// Forgets the large events that are kept beyond the ring's bound.
+    pub fn tighten(&self) {
+        let state = &mut *self.state.write();
+        state.ring.tighten(state.objects.len());
+    }
+
+    /// Replaces the contents with a snapshot taken at `revision`. Open watches expire.
+    pub fn install(&self, contents: impl Into<Contents>, revision: u64) {
+        let (Contents { entries, corrupt }, mut state) = (contents.into(), self.state.write());
+        state.by_node = ByNode::new(&self.kind.row);
+        entries.iter().for_each(|entry| state.by_node.insert(entry));
+        (state.objects, state.corrupt) = (entries.into_iter().map(ByKey).collect(), corrupt);
+        state.loaded = revision;
+        state.forget_history(revision);
+        drop(state);
+        self.notifier.lock().wake_all();
+        self.changed.send_modify(|n| *n += 1);
+    }
+
+    /// Applies what another cache of the same objects has seen since this one was read. False when that one has forgotten some
+    /// of it, or knows an object only as it serves it.
+    pub(super) fn catch_up(&self, other: &Self) -> bool {
+        let (revision, other) = (self.revision(), other.state.read());
+        let change = |event: &Arc<Event>| {
+            let is_put = event.event_type != EventType::Deleted;
+            let value = is_put.then(|| object::encode(&event.entry.value()));
+            let change = RawChange { key: event.entry.key.to_string(), revision: event.revision, value };
+            (!is_put || !event.entry.renewed).then_some(change)
+        };
+        let changes: Option<Vec<RawChange>> = other.ring.after(revision).map(change).collect();
+        changes.filter(|_| other.ring.floor() <= revision).map(|changes| self.apply(changes)).is_some()
+    }
+
+    /// Applies what the store told, in order; all of one revision become visible together.
+    pub(crate) fn apply(&self, changes: Vec<RawChange>) {
+        let (mut state, mut events) = (self.state.write(), Vec::with_capacity(changes.len()));
+        let began = state.epoch;
+        for change in changes {
+            let epoch = state.epoch;
+            let event = state.apply(&self.kind, change);
+            if state.epoch != epoch {
+                events.clear();
+            } else if let Some(event) = event.map(Arc::new) {
+                state.revision = event.revision;
+                events.push((state.ring.end(), event.clone()));
+                let objects = state.objects.len();
+                state.ring.push(event, objects);
+            }
+        }
+        let are_all_lost = state.epoch != began;
+        // Those who wake can read at once. The feed does not call a revision reached before this has returned.
+        drop(state);
+        let notifier = self.notifier.lock();
+        if are_all_lost {
+            notifier.wake_all();
+        }
+        events.iter().for_each(|(cursor, event)| notifier.notify(event, *cursor));
+        self.changed.send_modify(|n| *n += 1);
+    }
+}
+
+/// A change of one key, relative to the resource's prefix.
+pub(crate) struct RawChange {
+    pub key: String,
+    pub revision: u64,
+    /// `None`: deleted.
+    pub value: Option<Vec<u8>>,
+}
+
+impl State {
+    fn remove(&mut self, key: &str) {
+        if let Some(ByKey(entry)) = self.objects.take(key) {
+            self.by_node.remove(&entry);
+        }
+    }
+
+    fn apply(&mut self, kind: &Kind, change: RawChange) -> Option<Event> {
+        if change.revision <= self.loaded {
+            return None;
+        }
+        if self.corrupt.remove(&change.key) {
+            self.forget_history(change.revision);
+        }
+        let previous = self.objects.get(change.key.as_str()).map(|o| o.0.clone());
+        let Some(value) = change.value else {
+            let previous = previous?;
+            self.remove(&change.key);
+            return Some(Event::deleted(previous, change.revision));
+        };
+        let event_type = if previous.is_some() { EventType::Modified } else { EventType::Added };
+        let (entry, frame) = match Entry::decode(kind, event_type, &change.key, &value, change.revision) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                tracing::error!(kind.storage_path, key = change.key, %error, "failed to decode object stored in etcd");
+                // A rule of the whole cluster goes on to hold as it was.
+                if !kind.is_vital() {
+                    self.remove(&change.key);
+                }
+                self.corrupt.insert(change.key);
+                self.forget_history(change.revision);
+                return None;
+            }
+        };
+        let entry = Arc::new(entry);
+        previous.iter().for_each(|previous| self.by_node.remove(previous));
+        self.by_node.insert(&entry);
+        self.objects.replace(ByKey(entry.clone()));
+        Some(Event::new(event_type, entry, previous, change.revision, frame))
+    }
+}
+
+#[cfg(test)]
+mod tests;

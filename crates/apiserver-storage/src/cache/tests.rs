@@ -1,0 +1,195 @@
+use apiserver_model::catalog::Catalog;
+use apiserver_model::http::query::Query;
+use apiserver_model::http::revocable::Revocable;
+use futures::FutureExt as _;
+use serde_json::json;
+
+use super::watcher::{Start, WatchLost, Watcher};
+use super::*;
+
+fn pods() -> Arc<Cache> {
+    Arc::new(Cache::new(Catalog::builtin().find("", "v1", "pods").expect("built in").clone()))
+}
+
+/// Puts a pod on a node, or deletes it.
+fn write(cache: &Cache, key: &str, node: Option<&str>) {
+    let value = node.map(|node| object::encode(&json!({"spec": {"nodeName": node}})));
+    cache.apply(vec![RawChange { key: key.to_owned(), revision: cache.revision() + 1, value }]);
+}
+
+fn selection(cache: &Cache, namespace: &str, fields: &str) -> Selection {
+    Selection::parse(&cache.kind.row, namespace, &Query::parse(&format!("fieldSelector={fields}"))).expect("valid")
+}
+
+fn watch(cache: &Arc<Cache>, start: Start, namespace: &str, fields: &str) -> Watcher {
+    Watcher::open(cache, start, &selection(cache, namespace, fields)).expect("not too old").0
+}
+
+/// The revisions that are ready.
+fn news(watcher: &mut Watcher) -> Result<Vec<u64>, WatchLost> {
+    let batch = watcher.next().now_or_never().transpose()?.flatten();
+    Ok(batch.iter().flatten().map(|event| event.revision).collect())
+}
+
+#[test]
+fn pages_of_the_past_are_what_a_list_was_then() {
+    let cache = pods();
+    let shown = |items: &[Arc<Entry>]| items.iter().map(|e| (e.key.clone(), e.revision)).collect::<Vec<_>>();
+    let mut lists = Vec::new();
+    for n in 0..150 {
+        let key = format!("{}/{}", ["a", "a-b", "a0"][n % 3], n * n % 7);
+        write(&cache, &key, [Some("x"), Some("y"), None, Some("x"), None][n % 5]);
+        for (namespace, fields) in
+            [("", ""), ("a", ""), ("", "spec.nodeName=x"), ("a", "spec.nodeName=y"), ("a", "metadata.name=1")]
+        {
+            let selection = selection(&cache, namespace, fields);
+            let then: Vec<_> = cache.all().into_iter().filter(|entry| selection.matches(entry)).collect();
+            lists.push((cache.revision(), selection, then));
+        }
+    }
+    for (revision, selection, then) in lists {
+        let (mut items, mut after) = (Vec::new(), None);
+        loop {
+            let page = cache.list_at(&selection, after.as_deref(), 2, revision).expect("the ring has it");
+            items.extend(page.items);
+            let left = (then.len() - items.len()) as u64;
+            assert_eq!(page.remaining, (left > 0 && selection.is_plain()).then_some(left));
+            after = page.next_after;
+            if after.is_none() {
+                break;
+            }
+        }
+        assert_eq!(shown(&items), shown(&then), "at {revision}");
+    }
+}
+
+#[test]
+fn a_page_stays_in_its_namespace_wherever_it_is_told_to_begin() {
+    let cache = pods();
+    ["a/p", "b/p", "c/p"].iter().for_each(|key| write(&cache, key, Some("x")));
+    let found =
+        ["", "a", "b/p", "b0", "z"].map(|after| cache.list(&Selection::within("b"), Some(after), 0).items.len());
+    assert_eq!(found, [1, 1, 0, 0, 0]);
+}
+
+#[test]
+fn a_watcher_is_woken_by_what_is_or_was_its_own() {
+    let cache = pods();
+    let asked = [("", ""), ("a", ""), ("a", "metadata.name=p"), ("", "spec.nodeName=x"), ("", "spec.nodeName!=x")];
+    let mut watchers = asked.map(|(namespace, fields)| watch(&cache, Start::Now, namespace, fields));
+    let mut check = |key: &str, node: Option<&str>, expected: [usize; 5]| {
+        write(&cache, key, node);
+        assert_eq!(watchers.each_mut().map(|w| news(w).expect("not lost").len()), expected, "{key} {node:?}");
+    };
+    check("b/q", Some("y"), [1, 0, 0, 0, 1]);
+    check("a/q", Some("x"), [1, 1, 0, 1, 1]);
+    check("a/q", Some("y"), [1, 1, 0, 1, 1]);
+    check("a/p", Some("x"), [1, 1, 1, 1, 1]);
+    check("a/p", None, [1, 1, 1, 1, 1]);
+}
+
+#[test]
+fn only_who_has_missed_something_is_lost() {
+    let cache = pods();
+    let [mut idle, mut slow] = ["a", "b"].map(|namespace| watch(&cache, Start::Now, namespace, ""));
+    while cache.list_at(&Selection::default(), None, 1, 0).is_some() {
+        (0..1000).for_each(|_| write(&cache, "b/p", Some("x")));
+    }
+    assert!(idle.is_drained() && !slow.is_drained());
+    write(&cache, "a/p", Some("x"));
+    assert_eq!(news(&mut idle), Ok(vec![cache.revision()]));
+    assert!(news(&mut slow).is_err());
+    cache.install(Vec::new(), cache.revision() + 1);
+    assert!(news(&mut idle).is_err());
+}
+
+#[test]
+fn a_watcher_that_is_ahead_of_the_cache_is_told_once_that_has_caught_up() {
+    let cache = pods();
+    let mut watcher = watch(&cache, Start::After(600), "", "");
+    (0..601).for_each(|_| write(&cache, "a/p", Some("x")));
+    assert_eq!(news(&mut watcher), Ok(vec![601]));
+    assert_eq!((watcher.seen, watch(&cache, Start::Now, "", "").seen), (601, 601));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_keeps_a_list_only_while_the_cache_has_all_of_it() {
+    let (cache, period) = (pods(), Duration::from_secs(60));
+    write(&cache, "a/p", Some("x"));
+    let pod = Arc::downgrade(&cache.all()[0]);
+    let loan = Revocable::until(cache.clone().left_behind(1, period), cache.all());
+    write(&cache, "a/p", None);
+    tokio::time::sleep(period * 10).await;
+    assert_eq!(loan.with(|list| list.len()), Ok(1));
+    while cache.list_at(&Selection::default(), None, 1, 1).is_some() {
+        (0..1000).for_each(|_| write(&cache, "b/p", Some("x")));
+    }
+    tokio::time::sleep(period * 2).await;
+    assert!(pod.upgrade().is_none() && loan.with(|_| ()).is_err());
+}
+
+#[test]
+fn a_cache_that_was_read_beside_another_catches_up_with_it() {
+    let shown = |cache: &Cache| cache.all().iter().map(|entry| entry.body.clone()).collect::<Vec<_>>();
+    let (old, new) = (pods(), pods());
+    ["a/stays", "a/changes", "a/goes"].into_iter().for_each(|key| write(&old, key, Some("x")));
+    new.install(old.all(), old.revision());
+    for (key, node) in [("a/changes", Some("y")), ("a/goes", None), ("a/comes", Some("z"))] {
+        write(&old, key, node);
+    }
+    assert!(new.catch_up(&old));
+    assert_eq!((shown(&new), new.revision()), (shown(&old), 6));
+    old.install(Vec::new(), 9);
+    assert!(!new.catch_up(&old), "nobody knows what has happened up to 9");
+}
+
+#[test]
+fn watchers_list_again_when_a_hole_comes_or_goes() {
+    let cache = pods();
+    write(&cache, "a/p", Some("x"));
+    let mut before = watch(&cache, Start::Now, "a", "");
+    cache.apply(vec![RawChange { key: "a/p".to_owned(), revision: 2, value: Some(Vec::new()) }]);
+    assert!(news(&mut before).is_err() && cache.whole("a").is_err() && cache.whole("ab").is_ok());
+    let mut meanwhile = watch(&cache, Start::After(2), "a", "");
+    write(&cache, "a/p", Some("y"));
+    assert!(news(&mut meanwhile).is_err() && cache.whole("").is_ok_and(|all| all.len() == 1));
+    assert!(cache.list_at(&Selection::default(), None, 0, 2).is_none(), "it was not absent then");
+}
+
+#[test]
+fn a_retired_cache_vouches_for_no_revision() {
+    let cache = pods();
+    let watcher = watch(&cache, Start::Now, "", "");
+    cache.retire();
+    assert!(!watcher.is_drained());
+}
+
+#[test]
+fn many_terms_over_many_labels_select_page_by_page() {
+    let cache = pods();
+    let labels: serde_json::Value = (0..30_000).map(|n| (format!("a{n}"), "")).collect();
+    let value = Some(object::encode(&json!({"metadata": {"labels": labels}})));
+    cache.apply(vec![RawChange { key: "a/p".to_owned(), revision: 1, value }]);
+    ["a/q", "b/p"].iter().for_each(|key| write(&cache, key, Some("x")));
+    let check = |last: &str, after: Option<&str>, expected: (&str, Option<&str>)| {
+        let query = Query::parse(&format!("labelSelector={}{last}", "!b00000,".repeat(20_000)));
+        let selection = Selection::parse(&cache.kind.row, "a", &query).expect("valid");
+        let page = cache.list(&selection, after, 1);
+        assert_eq!((&*page.items[0].key, page.next_after.as_deref()), expected);
+    };
+    check("a7", None, ("a/p", None));
+    check("!c", None, ("a/p", Some("a/p")));
+    check("!c", Some("a/p"), ("a/q", None));
+}
+
+#[test]
+fn who_waits_for_one_object_sleeps_through_the_others() {
+    let cache = pods();
+    for node in [Some("made"), Some("moved"), None] {
+        let mut waiting = Box::pin(cache.until_changed("n/a", cache.get("n/a").map(|entry| entry.revision)));
+        write(&cache, "n/b", Some("other"));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        write(&cache, "n/a", node);
+        assert!(waiting.now_or_never().is_some(), "{node:?}");
+    }
+}

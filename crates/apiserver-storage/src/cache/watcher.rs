@@ -1,0 +1,111 @@
+//! A cursor into one resource's events.
+
+use std::sync::Arc;
+
+use super::watch_notifier::Subscription;
+use super::{Cache, Entry, Event, Selection, pages};
+
+/// Events handed out at once.
+const BATCH: usize = 256;
+
+/// Where a watch begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// The present state as a list of additions, then what follows.
+    Now,
+    /// What follows a revision.
+    After(u64),
+}
+
+/// Events are gone that this watcher had not seen.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("too old resource version: {asked} ({oldest})")]
+pub struct WatchLost {
+    pub asked: u64,
+    pub oldest: u64,
+}
+
+pub struct Watcher {
+    cache: Arc<Cache>,
+    /// Events before this one have been handed out, or were of no concern.
+    cursor: u64,
+    epoch: u64,
+    /// Events up to here are skipped: the client has seen them.
+    after: u64,
+    /// The revision of the last that was handed out. The caches together reach it a moment later.
+    pub seen: u64,
+    subscription: Arc<Subscription>,
+}
+
+impl Watcher {
+    /// Opens a cursor; the second value is the initial state when it was asked for, the third its revision.
+    pub fn open(
+        cache: &Arc<Cache>,
+        start: Start,
+        selection: &Selection,
+    ) -> Result<(Self, Vec<Arc<Entry>>, u64), WatchLost> {
+        let state = cache.state.read();
+        let (cursor, after) = match start {
+            Start::Now => (state.ring.end(), 0),
+            Start::After(revision) => {
+                let lost = WatchLost { asked: revision, oldest: state.ring.floor() };
+                (state.ring.cursor_after(revision).ok_or(lost)?, revision)
+            }
+        };
+        let (epoch, revision) = (state.epoch, state.revision);
+        let subscription = cache.notifier.lock().subscribe(selection.topic());
+        if cursor < state.ring.end() {
+            subscription.notify(cursor);
+        }
+        let (initial, seen) = match start {
+            Start::Now => (pages::read(state, selection, None, 0, revision).items, revision),
+            Start::After(_) => (Vec::new(), 0),
+        };
+        Ok((Self { cache: cache.clone(), cursor, epoch, after, seen, subscription }, initial, revision))
+    }
+
+    /// Waits for events; never returns an empty batch. `None`: there will be no more.
+    pub async fn next(&mut self) -> Result<Option<Vec<Arc<Event>>>, WatchLost> {
+        loop {
+            let mut batch = self.poll()?;
+            batch.retain(|e| e.revision > self.after);
+            if let Some(last) = batch.last() {
+                self.seen = last.revision;
+                return Ok(Some(batch));
+            }
+            if self.cache.is_retired() {
+                return Ok(None);
+            }
+            self.subscription.notified.notified().await;
+        }
+    }
+
+    /// Whether this watcher has seen all that concerns it, up to the revision that the caches had reached before the call.
+    pub fn is_drained(&self) -> bool {
+        // What happens after its cache was retired goes to another.
+        !self.cache.is_retired() && self.cache.state.read().epoch == self.epoch && self.subscription.is_silent()
+    }
+
+    fn poll(&mut self) -> Result<Vec<Arc<Event>>, WatchLost> {
+        let state = self.cache.state.read();
+        let lost = WatchLost { asked: self.after, oldest: state.ring.floor() };
+        if state.epoch != self.epoch {
+            return Err(lost);
+        }
+        let Some(news) = self.subscription.take() else { return Ok(Vec::new()) };
+        // A subscription may be notified for what was read along with something earlier.
+        self.cursor = self.cursor.max(news);
+        let batch = state.ring.read(self.cursor, BATCH).ok_or(lost)?;
+        self.cursor += batch.len() as u64;
+        if self.cursor < state.ring.end() {
+            self.subscription.notify(self.cursor);
+        }
+        Ok(batch)
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.cache.notifier.lock().remove(&self.subscription);
+    }
+}

@@ -1,0 +1,168 @@
+//! Encryption at rest, with upstream's configuration and upstream's bytes in the store: the first provider of a kind
+//! writes, any of them reads. https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/
+//!
+//! What cannot be decrypted is an error, never an object that is missing: controllers would act on its absence.
+
+mod cipher;
+mod file;
+mod kms;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use apiserver_model::catalog::Catalog;
+use apiserver_model::config_file::{Configuration, Reloadable};
+use apiserver_model::metrics::Transformations;
+use daemon::metrics::Metrics;
+
+use self::cipher::Cipher;
+use self::kms::Kms;
+use super::{Config, Error, Stored};
+
+const ENCRYPTED: &[u8] = b"k8s:enc:";
+
+pub struct Encryption {
+    prefix: String,
+    /// (group, plural) of built-in kinds, by their storage paths.
+    builtin: HashMap<String, (String, String)>,
+    rules: Option<Reloadable<Rules>>,
+    done: Transformations,
+}
+
+struct Rule {
+    /// (group, plural); either may be `*`.
+    resources: Vec<(String, String)>,
+    /// With what their values begin.
+    providers: Vec<(String, Provider)>,
+}
+
+enum Provider {
+    Identity,
+    Local(Box<Cipher>),
+    Kms(Arc<Kms>),
+}
+
+/// The rules of an EncryptionConfiguration, in order.
+#[derive(Default)]
+struct Rules(Vec<Rule>);
+
+impl Configuration for Rules {
+    const SUBJECT: &str = "encryption";
+
+    async fn works(&self) -> Result<(), String> {
+        for plugin in Vec::from_iter(plugins(&self.0)) {
+            plugin.check().await?;
+        }
+        Ok(())
+    }
+}
+
+fn plugins(rules: &[Rule]) -> impl Iterator<Item = &Kms> {
+    rules.iter().flat_map(|rule| &rule.providers).filter_map(|(_, provider)| match provider {
+        Provider::Kms(kms) => Some(&**kms),
+        Provider::Identity | Provider::Local(_) => None,
+    })
+}
+
+impl Encryption {
+    pub fn new(config: &Config, prefix: &str, catalog: &Catalog, metrics: &Metrics) -> anyhow::Result<Self> {
+        let named = catalog
+            .stored()
+            .map(|kind| (kind.storage_path.clone(), (kind.row.group.to_string(), kind.row.plural.to_string())));
+        let builtin: HashMap<_, _> = named.collect();
+        let known: Vec<_> = builtin.values().cloned().collect();
+        let rules = match &config.encryption {
+            Some(path) if config.follows_encryption => {
+                Some(Reloadable::file(path, metrics, move |path| file::read(path, &known).map(Rules))?)
+            }
+            Some(path) => Some(Reloadable::fixed(file::read(path, &known).map(Rules)?)),
+            None => None,
+        };
+        Ok(Self { prefix: format!("{prefix}/"), builtin, rules, done: metrics.register(Transformations::register) })
+    }
+
+    /// Of the KMS plugins.
+    pub fn health(&self) -> Result<(), String> {
+        plugins(&self.rules.as_ref().map(Reloadable::get).unwrap_or_default().0).try_for_each(Kms::health)
+    }
+
+    /// Group and plural; none of a key that is no object's.
+    fn resource<'a>(&'a self, key: &'a str) -> Option<(&'a str, &'a str)> {
+        let path = key.strip_prefix(&self.prefix)?;
+        let (first, rest) = path.split_once('/')?;
+        let second = rest.split('/').next()?;
+        match self.builtin.get(first).or_else(|| self.builtin.get(&path[..=first.len() + second.len()])) {
+            Some((group, plural)) => Some((group, plural)),
+            None => first.contains('.').then_some((first, second)),
+        }
+    }
+
+    /// Of all rules that have the first name which fits.
+    fn providers<'r>(&self, rules: &'r [Rule], key: &str) -> Vec<&'r (String, Provider)> {
+        let Some((group, plural)) = self.resource(key) else { return Vec::new() };
+        let fits = |(g, p): &&(String, String)| (g == "*" || g == group) && (p == "*" || p == plural);
+        let Some(name) = rules.iter().flat_map(|rule| &rule.resources).find(fits) else { return Vec::new() };
+        rules.iter().filter(|rule| rule.resources.contains(name)).flat_map(|rule| &rule.providers).collect()
+    }
+
+    /// Whether [`Encryption::open`] may have something to do.
+    pub fn may_concern(&self, stored: &Stored) -> bool {
+        let is_ruled = |rules: &Reloadable<Rules>| !self.providers(&rules.get().0, &stored.key).is_empty();
+        stored.value.starts_with(ENCRYPTED) || self.rules.as_ref().is_some_and(is_ruled)
+    }
+
+    /// `None`: it is stored as it is.
+    pub async fn seal(&self, key: &str, plain: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let Some(rules) = self.rules.as_ref().map(Reloadable::get) else { return Ok(None) };
+        let Some((prefix, provider)) = self.providers(&rules.0, key).first().copied() else { return Ok(None) };
+        let sealed = match provider {
+            Provider::Identity => Ok(None),
+            Provider::Local(cipher) => cipher.seal(key, plain).map(Some),
+            Provider::Kms(kms) => Box::pin(kms.seal(key, plain)).await.map(Some),
+        };
+        self.done.note(self.resource(key).unwrap_or_default(), "to_storage", prefix, sealed.is_ok());
+        let sealed = sealed.map_err(|why| Error::Seal { key: key.to_owned(), why })?;
+        Ok(sealed.map(|sealed| [prefix.as_bytes(), &sealed].concat()))
+    }
+
+    pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
+        let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
+        let mut why = "no configured provider and key name match the stored value".to_owned();
+        for (nth, (prefix, provider)) in self.providers(&rules.0, &stored.key).into_iter().enumerate() {
+            let opened = match (provider, stored.value.strip_prefix(prefix.as_bytes())) {
+                (Provider::Identity, _) if !stored.value.starts_with(ENCRYPTED) => {
+                    Ok((std::mem::take(&mut stored.value), false))
+                }
+                (Provider::Local(cipher), Some(sealed)) => cipher.open(&stored.key, sealed).map(|plain| (plain, false)),
+                (Provider::Kms(kms), Some(sealed)) => kms.open(&stored.key, sealed).await,
+                _ => continue,
+            };
+            self.done.note(self.resource(&stored.key).unwrap_or_default(), "from_storage", prefix, opened.is_ok());
+            match opened {
+                Ok((plain, is_stale)) => {
+                    (stored.value, stored.is_stale) = (plain, is_stale || nth > 0);
+                    return Ok(());
+                }
+                Err(error) => why = error,
+            }
+        }
+        Err(Error::Open { key: stored.key.clone(), why })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_that_is_named_twice_has_the_providers_of_both_rules() {
+        let rules = [("things", "first"), ("things", "second"), ("*", "other")].map(|(plural, prefix)| Rule {
+            resources: vec![("a.io".to_owned(), plural.to_owned())],
+            providers: vec![(prefix.to_owned(), Provider::Identity)],
+        });
+        let done = Metrics::default().register(Transformations::register);
+        let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None, done };
+        let found = encryption.providers(&rules, "/a.io/things/x");
+        assert_eq!(Vec::from_iter(found.iter().map(|(prefix, _)| prefix.as_str())), ["first", "second"]);
+    }
+}

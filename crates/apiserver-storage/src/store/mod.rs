@@ -1,0 +1,482 @@
+//! The store: etcd v3, and nothing above this module knows it.
+//!
+//! A write is one compare-and-swap on the key's mod revision; a refused one brings the current value back, so that a
+//! retry costs no extra read. Values are the object's bytes without its resourceVersion, which is the mod revision.
+
+mod compact;
+mod connection;
+mod encryption;
+mod lease;
+mod retry;
+mod upstream_format;
+mod watch;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_model::catalog::Catalog;
+use arc_swap::ArcSwap;
+use etcd_client::{
+    Client, Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
+};
+
+use self::encryption::Encryption;
+use self::retry::persist;
+use self::upstream_format::UpstreamDecoder;
+
+pub use self::compact::run as run_compactor;
+pub use self::watch::{Change, Changes, WatchEnd};
+
+/// Larger than any page of `PAGE` objects of the largest size etcd takes in one request (1.5 MiB) that occurs in practice.
+const MAX_MESSAGE: usize = 512 << 20;
+/// Keys fetched per range request when a whole prefix is read.
+const PAGE: i64 = 2000;
+/// Of the question whether the store answers; upstream's.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub servers: Vec<String>,
+    pub prefix: String,
+    /// The authority's file, and those of certificate and key.
+    pub ca: Option<PathBuf>,
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// An EncryptionConfiguration, and whether it is read again when it changes.
+    pub encryption: Option<PathBuf>,
+    pub follows_encryption: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot encrypt {key}: {why}")]
+    Seal { key: String, why: String },
+    #[error("cannot decrypt {key}: {why}; see --encryption-provider-config")]
+    Open { key: String, why: String },
+    #[error("cannot read {key}: {why}")]
+    Decode { key: String, why: String },
+    #[error("failed to read from etcd")]
+    Read(#[source] etcd_client::Error),
+    #[error("failed to write to etcd")]
+    Write(#[source] etcd_client::Error),
+    #[error("failed to watch etcd")]
+    Watch(#[source] etcd_client::Error),
+    #[error("failed to grant an etcd lease")]
+    Lease(#[source] etcd_client::Error),
+    #[error("the required revision has been compacted")]
+    Compacted,
+    #[error("etcd request timed out")]
+    Timeout,
+    #[error("the result of the write is unknown: etcd did not confirm it, and the object has changed since")]
+    Unheard,
+    #[error("etcd response has no header")]
+    Protocol,
+}
+
+impl From<Error> for ApiError {
+    fn from(error: Error) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<&Error> for ApiError {
+    fn from(error: &Error) -> Self {
+        use std::error::Error as _;
+        tracing::warn!(%error, cause = error.source().map(ToString::to_string), "etcd storage request failed");
+        match error {
+            Error::Timeout => Self::timeout("request did not complete within the allotted timeout", 1),
+            Error::Compacted => Self::expired(EXPIRED),
+            _ => match error.source() {
+                Some(source) => Self::internal(format!("{error}: {source}")),
+                None => Self::internal(error),
+            },
+        }
+    }
+}
+
+/// Upstream's words for a continue token whose revision etcd no longer has.
+pub const EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can \
+                           start a new list without the continue parameter, or use the continue token in this \
+                           response to retrieve the remainder of the results. Continuing with the provided token \
+                           results in an inconsistent list - objects that were created, modified, or deleted between \
+                           the time the first chunk was returned and now may show up in the list.";
+
+/// The same of a list at a revision that the client chose.
+pub const TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
+
+/// A key's value as it is in the store.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    pub key: String,
+    pub value: Vec<u8>,
+    pub revision: u64,
+    /// It is not encrypted as it would be today.
+    pub is_stale: bool,
+}
+
+/// What a write counts on.
+#[derive(Clone, Copy, Debug)]
+pub struct Precondition<'a> {
+    /// The revision of its key; 0 for one that is not there.
+    pub at: u64,
+    /// Another key, and its revision.
+    pub beside: Option<(&'a str, u64)>,
+}
+
+impl From<u64> for Precondition<'_> {
+    fn from(at: u64) -> Self {
+        Self { at, beside: None }
+    }
+}
+
+/// What became of a compare-and-swap.
+#[derive(Debug)]
+pub enum Written {
+    At(u64),
+    /// It, or the one beside it, was not at the expected revision; this is what the key holds.
+    Clash(Option<Stored>),
+}
+
+#[derive(Debug)]
+pub struct Page {
+    pub items: Vec<Stored>,
+    pub more: bool,
+    /// The revision at which the page was read.
+    pub revision: u64,
+    /// Keys in the range, this page's included.
+    pub count: u64,
+}
+
+#[derive(Clone)]
+pub struct Store {
+    client: Arc<ArcSwap<Client>>,
+    prefix: String,
+    leases: lease::Leases,
+    foreign: Arc<UpstreamDecoder>,
+    encryption: Arc<Encryption>,
+}
+
+impl Store {
+    /// Builds the connection; etcd need not be up yet.
+    pub async fn connect(
+        config: &Config,
+        catalog: &Catalog,
+        metrics: &daemon::metrics::Metrics,
+    ) -> anyhow::Result<Self> {
+        let prefix = format!("/{}", config.prefix.trim_matches('/'));
+        let encryption = Arc::new(Encryption::new(config, &prefix, catalog, metrics)?);
+        let (client, foreign) = (connection::open(config).await?, Arc::new(UpstreamDecoder::new(&prefix, catalog)));
+        Ok(Self { client, prefix, leases: lease::Leases::default(), foreign, encryption })
+    }
+
+    /// `/registry`, without a trailing slash.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Returns an error if a KMS plugin is unhealthy.
+    pub fn encryption_health(&self) -> Result<(), String> {
+        self.encryption.health()
+    }
+
+    fn kv(&self) -> etcd_client::KvClient {
+        self.client.load().kv_client().max_decoding_message_size(MAX_MESSAGE)
+    }
+
+    /// The newest committed revision, by a linearizable read.
+    pub async fn revision(&self) -> Result<u64, Error> {
+        let answer = persist(Error::Read, |_| self.ask_revision()).await?;
+        answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)
+    }
+
+    /// Fails with [`Error::Compacted`] if the store has a revision no longer.
+    pub async fn check_revision(&self, revision: u64) -> Result<(), Error> {
+        let options = GetOptions::new().with_count_only().with_revision(signed(revision));
+        persist(read_error, |_| self.range(&self.prefix, Some(options.clone()))).await.map(drop)
+    }
+
+    /// Whether the store answers, at the first try.
+    pub async fn probe(&self) -> Result<(), Error> {
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, self.ask_revision()).await.map_err(|_| Error::Timeout)?;
+        answer.map(drop).map_err(Error::Read)
+    }
+
+    /// Bytes of the database of whichever member answers; none if that is not at once.
+    pub async fn size(&self) -> Option<i64> {
+        let mut maintenance = self.client.load().maintenance_client();
+        Some(tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok()?.ok()?.db_size())
+    }
+
+    async fn ask_revision(&self) -> Result<GetResponse, etcd_client::Error> {
+        let key = format!("{}/\0revision", self.prefix);
+        self.kv().get(key, Some(GetOptions::new().with_count_only())).await
+    }
+
+    pub async fn get(&self, key: &str) -> Result<(Option<Stored>, u64), Error> {
+        let mut answer = persist(Error::Read, |_| self.range(key, None)).await?;
+        let revision = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+        let mut found = answer.take_kvs().pop().map(stored);
+        self.open(found.as_mut_slice()).await?;
+        Ok((found, revision))
+    }
+
+    /// From whatever is in the store to plain JSON.
+    async fn open(&self, all: &mut [Stored]) -> Result<(), Error> {
+        for stored in all {
+            if self.encryption.may_concern(stored) {
+                Box::pin(self.encryption.open(stored)).await?;
+            }
+            self.foreign.translate(stored)?;
+        }
+        Ok(())
+    }
+
+    /// One among many. If it is no object that can be read it is left empty, which nobody takes for one, and spares the others.
+    async fn open_listed(&self, stored: &mut Stored) -> Result<(), Error> {
+        match self.open(std::slice::from_mut(stored)).await {
+            Err(error @ Error::Decode { .. }) if !self.foreign.is_vital(&stored.key) => {
+                tracing::error!(
+                    %error,
+                    "failed to decode object stored in etcd; lists that could include it will fail"
+                );
+                stored.value.clear();
+                Ok(())
+            }
+            opened => opened,
+        }
+    }
+
+    /// What a watch has brought. Not a part of it: a watch is interrupted at will, and this may have to wait.
+    pub async fn open_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
+        for change in changes {
+            if let Change::Put(stored) = change {
+                self.open_listed(stored).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn range(&self, key: &str, options: Option<GetOptions>) -> Result<GetResponse, etcd_client::Error> {
+        self.kv().get(key, options).await
+    }
+
+    /// One page of the keys in `[start, prefix's end)`, at a revision (0: now).
+    pub async fn page(&self, prefix: &str, start: &str, revision: u64, limit: i64) -> Result<Page, Error> {
+        let options =
+            GetOptions::new().with_range(prefix_end(prefix)).with_limit(limit).with_revision(signed(revision));
+        let mut answer = persist(read_error, |_| self.range(start, Some(options.clone()))).await?;
+        let seen = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+        let (more, count) = (answer.more(), unsigned(answer.count()));
+        let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
+        for stored in &mut items {
+            self.open_listed(stored).await?;
+        }
+        Ok(Page { items, more, revision: if revision == 0 { seen } else { revision }, count })
+    }
+
+    /// Hands everything under the prefix to `each`, as of one revision, which is returned.
+    pub async fn scan(&self, prefix: &str, mut each: impl FnMut(Stored)) -> Result<u64, Error> {
+        let (mut start, mut revision) = (prefix.to_owned(), 0);
+        loop {
+            let page = self.page(prefix, &start, revision, PAGE).await?;
+            revision = page.revision;
+            let last = page.items.last().map(|s| s.key.clone());
+            page.items.into_iter().for_each(&mut each);
+            match last {
+                Some(last) if page.more => start = format!("{last}\0"),
+                _ => return Ok(revision),
+            }
+        }
+    }
+
+    pub async fn delete(&self, key: &str, at: u64) -> Result<Written, Error> {
+        self.swap_plain(Swap { key, over: at.into(), value: None, lease: 0 }).await
+    }
+
+    pub async fn put(
+        &self,
+        key: &str,
+        over: Precondition<'_>,
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<Written, Error> {
+        let lease = match ttl {
+            Some(ttl) => self.leases.get(&self.client.load_full(), ttl).await?,
+            None => 0,
+        };
+        let sealed = self.encryption.seal(key, value).await?;
+        self.swap_plain(Swap { key, over, value: Some(sealed.as_deref().unwrap_or(value)), lease }).await
+    }
+
+    /// A key that is no object, and goes by itself unless it is said again.
+    pub async fn announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
+        let (mut leases, seconds) = (self.client.load().lease_client(), signed(ttl.as_secs()));
+        let lease = leases.grant(seconds, None).await.map_err(Error::Lease)?.id();
+        self.kv().put(key, value, Some(PutOptions::new().with_lease(lease))).await.map(drop).map_err(Error::Write)
+    }
+
+    pub async fn withdraw(&self, key: &str) -> Result<(), Error> {
+        self.kv().delete(key, None).await.map(drop).map_err(Error::Write)
+    }
+
+    async fn swap_plain(&self, swap: Swap<'_>) -> Result<Written, Error> {
+        let mut written = self.swap(swap).await?;
+        if let Written::Clash(current) = &mut written {
+            self.open(current.as_mut_slice()).await?;
+        }
+        Ok(written)
+    }
+
+    async fn swap(&self, swap: Swap<'_>) -> Result<Written, Error> {
+        let mut tries = 0;
+        let answer = persist(Error::Write, |attempt| {
+            tries = attempt + 1;
+            let (mut kv, txn) = (self.kv(), swap.txn());
+            async move { kv.txn(txn).await }
+        });
+        let answer = answer.await?;
+        let revision = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
+        if answer.succeeded() {
+            return Ok(Written::At(revision));
+        }
+        let current = answer.op_responses().into_iter().find_map(|response| match response {
+            TxnOpResponse::Get(mut get) => get.take_kvs().pop().map(stored),
+            _ => None,
+        });
+        if tries > 1 { swap.settle(current, revision) } else { Ok(Written::Clash(current)) }
+    }
+
+    /// Everything under the prefix from `revision` on.
+    pub async fn watch(&self, revision: u64) -> Result<Changes, Error> {
+        let mut maintenance = self.client.load().maintenance_client();
+        let status = tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok().and_then(Result::ok);
+        let tells_progress = status.is_some_and(|status| watch::tells_progress(status.version()));
+        Changes::open(&self.client.load_full(), &format!("{}/", self.prefix), signed(revision), tells_progress).await
+    }
+
+    /// Has a watch that is at `reached` go on to the store's revision, though nothing may have happened under the prefix.
+    pub async fn request_progress(&self, changes: &mut Changes, reached: u64) -> Result<(), WatchEnd> {
+        if changes.tells_progress {
+            return changes.request_progress().await;
+        }
+        // An event cannot overtake others. Who waits asks again, if this fails.
+        let mark = async {
+            if self.revision().await? > reached {
+                self.kv().put(format!("{}/progress", self.prefix), "", None).await.map_err(Error::Write)?;
+            }
+            Ok(())
+        };
+        let marked = tokio::time::timeout(PROBE_TIMEOUT, mark).await.unwrap_or(Err(Error::Timeout));
+        match marked {
+            Err(Error::Write(error)) if error.to_string().contains("database space exceeded") => {
+                return Err(WatchEnd::Behind);
+            }
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "failed to write the watch progress marker to etcd; consistent reads may be delayed"
+                )
+            }
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+}
+
+/// A write of one key.
+struct Swap<'a> {
+    key: &'a str,
+    over: Precondition<'a>,
+    /// None deletes.
+    value: Option<&'a [u8]>,
+    lease: i64,
+}
+
+impl Swap<'_> {
+    fn txn(&self) -> Txn {
+        let op = match self.value {
+            Some(value) => TxnOp::put(self.key, value, Some(PutOptions::new().with_lease(self.lease))),
+            None => TxnOp::delete(self.key, None),
+        };
+        let unchanged = std::iter::once((self.key, self.over.at)).chain(self.over.beside);
+        Txn::new()
+            .when(Vec::from_iter(unchanged.map(|(key, at)| Compare::mod_revision(key, CompareOp::Equal, signed(at)))))
+            .and_then([op])
+            .or_else([TxnOp::get(self.key, None)])
+    }
+
+    /// What a refusal means after a try whose answer was not heard: that try has gone through if the key is as this
+    /// write leaves it. Somebody else may have written the very same, which then comes to the same. If the key is
+    /// anything else nobody can tell: called a clash, the request would be made anew on what is there now, a second time
+    /// perhaps, and a deletion would take the object that has come after.
+    fn settle(&self, current: Option<Stored>, revision: u64) -> Result<Written, Error> {
+        match (&current, self.value) {
+            (Some(stored), Some(value)) if stored.value == value => Ok(Written::At(stored.revision)),
+            (None, None) => Ok(Written::At(revision)),
+            // The key is as it was to be, so it is the one beside it that has changed.
+            (None, Some(_)) if self.over.at == 0 => Ok(Written::Clash(None)),
+            _ => Err(Error::Unheard),
+        }
+    }
+}
+
+fn read_error(error: etcd_client::Error) -> Error {
+    match &error {
+        etcd_client::Error::GRpcStatus(status) if status.message().contains("required revision has been compacted") => {
+            Error::Compacted
+        }
+        _ => Error::Read(error),
+    }
+}
+
+fn stored(kv: KeyValue) -> Stored {
+    let revision = unsigned(kv.mod_revision());
+    let (key, value) = kv.into_key_value();
+    Stored { key: String::from_utf8_lossy(&key).into_owned(), value, revision, is_stale: false }
+}
+
+/// The first key after all that start with `prefix`.
+fn prefix_end(prefix: &str) -> Vec<u8> {
+    let mut end = prefix.as_bytes().to_vec();
+    while let Some(last) = end.pop() {
+        if last < 0xff {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    vec![0]
+}
+
+fn unsigned(revision: i64) -> u64 {
+    u64::try_from(revision).unwrap_or(0)
+}
+
+fn signed(revision: u64) -> i64 {
+    i64::try_from(revision).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_that_was_not_heard_of_is_known_by_what_it_has_left() {
+        let there = |value: &str| Some(Stored { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
+        let put = Swap { key: "k", over: 5.into(), value: Some(b"new"), lease: 0 };
+        assert!(matches!(put.settle(there("new"), 9), Ok(Written::At(7))));
+        assert!(matches!(put.settle(there("other"), 9), Err(Error::Unheard)));
+        assert!(matches!(put.settle(None, 9), Err(Error::Unheard)));
+        assert!(matches!(Swap { over: 0.into(), ..put }.settle(None, 9), Ok(Written::Clash(None))));
+        let delete = Swap { value: None, ..put };
+        assert!(matches!(delete.settle(None, 9), Ok(Written::At(9))));
+        assert!(matches!(delete.settle(there("new"), 9), Err(Error::Unheard)));
+    }
+
+    #[test]
+    fn the_end_of_a_prefix() {
+        assert_eq!(prefix_end("/a/"), b"/a0");
+        assert_eq!(prefix_end("\u{7f}"), b"\x80");
+        assert_eq!(prefix_end(""), [0]);
+    }
+}

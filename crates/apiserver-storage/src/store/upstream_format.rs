@@ -1,0 +1,198 @@
+//! Objects as upstream's API server stores them: in protobuf, and some in an older version than it serves. They are read as the
+//! JSON that this server would have stored, and stay in the store as they are until they change. Upstream reads that JSON.
+//!
+//! What cannot be read is an error, never an object that is missing: controllers would act on its absence.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use api::meta;
+use apiserver_model::catalog::{Catalog, Kind};
+use apiserver_model::object::{self, MAX_DEPTH, fits};
+use serde_json::{Map, Value};
+
+use super::{Error, Stored};
+
+const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
+/// Versions, and how the names of those of their kinds begin that became stable with the same fields and numbers. Upstream
+/// stores a kind in its last beta for one more release.
+const ALIKE: [(&str, &[&str]); 6] = [
+    ("admissionregistration.k8s.io/v1beta1", &["ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"]),
+    ("apiregistration.k8s.io/v1beta1", &["APIService"]),
+    ("flowcontrol.apiserver.k8s.io/v1beta3", &["FlowSchema", "PriorityLevelConfiguration"]),
+    ("networking.k8s.io/v1beta1", &["IPAddress", "ServiceCIDR"]),
+    ("resource.k8s.io/v1beta2", &["DeviceClass", "Resource"]),
+    ("storage.k8s.io/v1beta1", &["VolumeAttributesClass"]),
+];
+
+pub struct UpstreamDecoder {
+    prefix: String,
+    /// By storage path, each with how this server's own encodings of it begin.
+    kinds: HashMap<String, (Arc<Kind>, String)>,
+}
+
+impl UpstreamDecoder {
+    /// The catalog must outlive it: a kind does not keep its other versions alive.
+    pub fn new(prefix: &str, catalog: &Catalog) -> Self {
+        let entry = |kind: Arc<Kind>| (kind.storage_path.clone(), (kind.clone(), object::type_meta(&kind.row)));
+        Self { prefix: format!("{prefix}/"), kinds: catalog.stored().map(entry).collect() }
+    }
+
+    fn known(&self, key: &str) -> Option<&(Arc<Kind>, String)> {
+        let path = key.strip_prefix(&self.prefix)?;
+        path.match_indices('/').take(2).find_map(|(end, _)| self.kinds.get(&path[..end]))
+    }
+
+    pub fn is_vital(&self, key: &str) -> bool {
+        self.known(key).is_some_and(|(kind, _)| kind.is_vital())
+    }
+
+    /// Leaves alone what is as this server writes it, custom resources, and keys of anything that is not served.
+    pub fn translate(&self, stored: &mut Stored) -> Result<(), Error> {
+        let known = self.known(&stored.key);
+        // Upstream's JSON begins as ours does, but ends with a line break, which would cut a frame of a watch in two.
+        let is_own = |beginning: &str| stored.value.starts_with(beginning.as_bytes()) && stored.value.ends_with(b"}");
+        let is_broken = || serde_json::from_slice::<serde::de::IgnoredAny>(&stored.value).is_err();
+        if let Some((kind, _)) =
+            known.filter(|(kind, beginning)| !is_own(beginning) || (kind.is_vital() && is_broken()))
+        {
+            let unreadable = |error| Error::Decode { key: stored.key.clone(), why: format!("{error:#}") };
+            stored.value = object::encode(&read(kind, &stored.value).map_err(unreadable)?);
+        }
+        Ok(())
+    }
+}
+
+fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
+    let (kind, mut object) = if bytes.starts_with(b"{") {
+        let mut object: Value = serde_json::from_slice(bytes)?;
+        if object["apiVersion"] == OLD_DEFINITIONS {
+            bring_up_definition(&mut object).context("the CRD has no versions")?;
+            meta::set_type(&mut object, &kept.row);
+        }
+        (version(kept, object["apiVersion"].as_str().unwrap_or_default())?, object)
+    } else {
+        let unknown = protobuf::envelope(bytes)?;
+        let kind = version(kept, unknown.api_version)?;
+        let object =
+            protobuf::decode(unknown.raw, kind.message.as_ref().context("protobuf is not supported for this kind")?)?;
+        (kind, object.into())
+    };
+    ensure!(fits(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
+    meta::set_type(&mut object, &kind.row);
+    // As upstream does when it reads: the object may be older than some of its fields.
+    let mut object = kind.to_kept(object);
+    kept.strategy.default(&mut object)?;
+    Ok(object)
+}
+
+/// The version of a kind by which an object of `api_version` is read.
+fn version(kept: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
+    let alike = ALIKE.iter().filter(|(version, _)| *version == api_version).flat_map(|(_, kinds)| *kinds);
+    if api_version == kept.row.api_version() || alike.into_iter().any(|name| kept.row.kind.starts_with(name)) {
+        return Ok(kept.clone());
+    }
+    kept.sibling(api_version).with_context(|| {
+        let mend = format!("kubectl get {} -A -o json | kubectl replace -f -", kept.row.group_resource());
+        format!(
+            "the object is stored as {api_version}, which is not supported; migrate it with the API server that wrote \
+             it: {mend}"
+        )
+    })
+}
+
+/// v1beta1 says once what all versions of a definition have in common, which is why upstream still stores that.
+fn bring_up_definition(definition: &mut Value) -> Option<()> {
+    let spec = definition.get_mut("spec")?.as_object_mut()?;
+    spec.remove("version");
+    rename(spec, "validation", "schema");
+    if spec.get("preserveUnknownFields") == Some(&false.into()) {
+        spec.remove("preserveUnknownFields");
+    }
+    let common = take(spec, &["schema", "subresources", "additionalPrinterColumns", "selectableFields"]);
+    for version in spec.get_mut("versions")?.as_array_mut()? {
+        version.as_object_mut()?.extend(common.clone());
+        let columns = version.get_mut("additionalPrinterColumns").and_then(Value::as_array_mut).into_iter().flatten();
+        columns.filter_map(Value::as_object_mut).for_each(|column| rename(column, "JSONPath", "jsonPath"));
+    }
+    if let Some(Value::Object(conversion)) = spec.get_mut("conversion") {
+        rename(conversion, "webhookClientConfig", "clientConfig");
+        let webhook = take(conversion, &["clientConfig", "conversionReviewVersions"]);
+        if !webhook.is_empty() {
+            conversion.insert("webhook".to_owned(), webhook.into());
+        }
+    }
+    Some(())
+}
+
+fn take(members: &mut Map<String, Value>, names: &[&str]) -> Map<String, Value> {
+    names.iter().filter_map(|name| members.remove_entry(*name)).collect()
+}
+
+fn rename(members: &mut Map<String, Value>, old: &str, new: &str) {
+    if let Some(value) = members.remove(old) {
+        members.insert(new.to_owned(), value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// `metadata.name` is `a`.
+    const NAMED: &[u8] = b"\x0a\x03\x0a\x01a";
+
+    fn translated(path: &str, value: Vec<u8>) -> Result<Vec<u8>, String> {
+        let (catalog, key) = (Catalog::builtin(), format!("/r/{path}"));
+        let mut stored = Stored { key, value, revision: 1, is_stale: false };
+        UpstreamDecoder::new("/r", &catalog)
+            .translate(&mut stored)
+            .map(|()| stored.value)
+            .map_err(|error| error.to_string())
+    }
+
+    fn object(path: &str, value: Vec<u8>) -> Value {
+        serde_json::from_slice(&translated(path, value).expect("it is read")).expect("JSON")
+    }
+
+    #[test]
+    fn messages_are_read_in_the_version_that_is_kept() {
+        for (path, kind, stored, kept) in [
+            ("services/specs/n/a", "Service", "v1", "v1"),
+            ("horizontalpodautoscalers/n/a", "HorizontalPodAutoscaler", "autoscaling/v1", "autoscaling/v2"),
+            ("resourceclaims/n/a", "ResourceClaim", "resource.k8s.io/v1beta2", "resource.k8s.io/v1"),
+        ] {
+            let read = object(path, protobuf::wrap(stored, kind, NAMED));
+            assert_eq!([&read["apiVersion"], &read["kind"], &read["metadata"]["name"]], [kept, kind, "a"]);
+        }
+        assert_eq!(object("secrets/n/a", protobuf::wrap("v1", "Secret", NAMED))["type"], "Opaque");
+        let line = b"{\"kind\":\"ConfigMap\",\"apiVersion\":\"v1\",\"metadata\":{}}\n";
+        assert_eq!(translated("configmaps/n/a", line.into()), Ok(line.trim_ascii().into()));
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_named_unless_nobody_would_miss_it() {
+        let old = protobuf::wrap("networking.k8s.io/v1beta1", "Ingress", NAMED);
+        let refusal = translated("ingress/n/a", old.clone()).expect_err("its fields were others");
+        assert!(refusal.contains("/r/ingress/n/a") && refusal.contains("kubectl get ingresses."), "{refusal}");
+        assert!(translated("pods/n/a", b"k8s\0\xff".to_vec()).is_err());
+        assert_eq!(translated("ranges/servicenodeports", old.clone()), Ok(old));
+    }
+
+    #[test]
+    fn each_version_of_a_definition_gets_what_all_have() {
+        let schema = json!({"openAPIV3Schema": {"type": "object"}});
+        let old = json!({"apiVersion": OLD_DEFINITIONS, "kind": "CustomResourceDefinition", "spec": {
+            "version": "v1", "versions": [{"name": "v1"}, {"name": "v2"}], "validation": schema,
+            "additionalPrinterColumns": [{"name": "A", "type": "string", "JSONPath": ".a"}],
+            "conversion": {"strategy": "Webhook", "webhookClientConfig": {"url": "https://a"}},
+        }});
+        let spec = &object("apiextensions.k8s.io/customresourcedefinitions/a", old.to_string().into())["spec"];
+        assert_eq!([&spec["versions"][0]["schema"], &spec["versions"][1]["schema"]], [&schema; 2]);
+        assert_eq!(spec["versions"][1]["additionalPrinterColumns"][0]["jsonPath"], ".a");
+        assert_eq!(spec["conversion"]["webhook"]["clientConfig"]["url"], "https://a");
+    }
+}

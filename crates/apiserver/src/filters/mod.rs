@@ -1,0 +1,367 @@
+//! The way of every request: name it, admit it, authenticate, impersonate, authorize, dispatch; then write the answer
+//! in one place.
+
+mod cache_freshness;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::ApiError;
+use apiserver_auth::authn::request_header::FrontProxies;
+use apiserver_auth::authn::{Certified, impersonation};
+use apiserver_extensions::aggregation::{self, identity};
+use apiserver_model::authz::Attributes;
+use apiserver_model::http::accept::{Accept, Encoding, Offer, takes_gzip};
+use apiserver_model::http::body;
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::http::query::Query;
+use apiserver_model::http::reply::{Reply, Sent, respond};
+use apiserver_model::http::rope::Rope;
+use apiserver_model::http::stall::{self, Due};
+use apiserver_model::user;
+use apiserver_request::audit::{AuditContext, Receipt};
+use apiserver_request::connections::Caller;
+use apiserver_request::flow_control::{Classified, Seat};
+use apiserver_request::request::Request;
+use apiserver_rest::{router, websocket};
+use bytes::Buf;
+use daemon::trust::ClientTrust;
+use http::{HeaderValue, Response};
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+
+use crate::server_metrics::requests::Series;
+use crate::state::Api;
+use crate::{preauth, routes};
+
+/// How long a request waits for a server that has only just started.
+const STARTING: Duration = Duration::from_secs(5);
+
+/// An answer that was made when its time was nearly up still has this much to be read in.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+
+pub struct Chain {
+    pub porch: preauth::PreAuth,
+    pub api: Arc<Api>,
+    /// Whose client certificates name users.
+    pub clients: Arc<ClientTrust>,
+    /// Who may ask for others.
+    pub front_proxies: Option<FrontProxies>,
+}
+
+/// The answer to HEAD: the headers of GET, its length among them, and no body (HTTP/2 takes one for a violation).
+fn without_body(response: Response<Sent>) -> Response<Sent> {
+    let (mut head, body) = response.into_parts();
+    if let Some(length) = body.size_hint().exact() {
+        head.headers.insert(http::header::CONTENT_LENGTH, http::HeaderValue::from(length));
+    }
+    let empty = http_body_util::Empty::new().map_err(|never: std::convert::Infallible| match never {});
+    Response::from_parts(head, empty.boxed_unsync())
+}
+
+/// A long answer keeps its seat while it is sent, and is broken off when its time is up.
+fn in_time(body: Sent, seat: Option<Seat>, left: Duration) -> Sent {
+    let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::SHORT as u64);
+    if is_short { body } else { Due::within(left, body, seat).boxed_unsync() }
+}
+
+/// Keeps something alive for as long as a body is sent.
+fn holding(body: Sent, held: impl Send + 'static) -> Sent {
+    let carry = move |error| {
+        let _held = &held;
+        error
+    };
+    body.map_err(carry).boxed_unsync()
+}
+
+fn log_refusal(request: &Request, error: &ApiError) {
+    let (info, user) = (&request.info, &request.user.name);
+    // A webhook or a policy may quote a Secret in any refusal.
+    let why = error.discreet_message().filter(|_| info.resource != "secrets").unwrap_or(error.reason());
+    tracing::debug!(path = info.path, verb = info.verb, user, code = error.code(), why, "request failed");
+}
+
+/// Writes the event of an answer. The last event of one that goes on is written when it ends.
+fn audited(response: Response<Sent>, trail: Option<Box<AuditContext>>, goes_on: bool) -> (Response<Sent>, Receipt) {
+    match trail {
+        Some(mut trail) if goes_on => {
+            let receipt = trail.started();
+            (response.map(|stream| holding(stream, trail)), receipt)
+        }
+        Some(trail) => (response, trail.complete()),
+        None => (response, Receipt::default()),
+    }
+}
+
+impl Chain {
+    /// Answers a request of a connection whose client showed this certificate.
+    pub async fn serve(
+        &self,
+        incoming: http::Request<Incoming>,
+        caller: Arc<Caller>,
+        certificate: Certified<'_>,
+    ) -> Response<Sent> {
+        let started = Instant::now();
+        let query = Query::parse(incoming.uri().query().unwrap_or_default());
+        let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
+        let audit_id = audit_id(&incoming);
+        let mut request = Request::new(incoming, caller, info, query, audit_id);
+        let mut result = self.with_timeout(&mut request, certificate).await;
+        request.audit(|trail| trail.answered(&mut result));
+        // Anybody can have a long refusal, and must not keep others out by not reading it.
+        let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
+        if let Err(error) = &result {
+            log_refusal(&request, error);
+        }
+        let is_refused = !result.as_ref().is_ok_and(|reply| !reply.code.is_client_error());
+        if is_refused && let Some(body) = request.take_body() {
+            body::discard(body).await;
+        }
+        let mut response = respond(result, request.accept, &request.audit_id, &request.warnings());
+        if let Some(Classified { schema_uid, level_uid }) = request.classified.take() {
+            response.headers_mut().insert("x-kubernetes-pf-flowschema-uid", schema_uid);
+            response.headers_mut().insert("x-kubernetes-pf-prioritylevel-uid", level_uid);
+        }
+        if request.method == http::Method::HEAD {
+            response = without_body(response);
+        } else if !request.info.is_long_running() || is_refused {
+            let left = self.timeout(&request).saturating_sub(started.elapsed()).max(LAST_WORDS);
+            response = response.map(|body| in_time(body, seat, left));
+        }
+        let (response, receipt) =
+            audited(response, request.take_trail(), request.info.is_long_running() && !is_refused);
+        // What is done is answered, whatever becomes of its event.
+        receipt.wait().await;
+        self.counted(request, response, started)
+    }
+
+    fn series(&self, request: &Request) -> Series {
+        let (catalog, info) = (self.api.catalog(), &request.info);
+        Series::of(request, catalog.find(&info.group, &info.version, &info.resource).map(|kind| &*kind.row))
+    }
+
+    fn counted(&self, mut request: Request, response: Response<Sent>, started: Instant) -> Response<Sent> {
+        let (requests, series) = (&self.api.metrics.requests, self.series(&request));
+        requests.answered(&series, response.status(), started.elapsed(), request.waited());
+        // A watch holds its count itself.
+        if let Some(counted) = request.lasting.take().filter(|_| request.info.verb != "watch") {
+            return response.map(|stream| holding(stream, counted));
+        }
+        let Some(mut size) = requests.size(&series) else { return response };
+        if let Some(length) = response.body().size_hint().exact() {
+            size.add(length);
+            return response;
+        }
+        let measure = move |frame: &Frame<Rope>| size.add(frame.data_ref().map_or(0, Buf::remaining) as u64);
+        response.map(|body| body.inspect_frame(measure).boxed_unsync())
+    }
+
+    /// Counts a refusal by which the server protects itself.
+    fn shed(&self, request: &Request, error: ApiError) -> ApiError {
+        self.api.metrics.requests.terminated(&self.series(request), error.code());
+        error
+    }
+
+    async fn with_timeout(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
+        let _counted = self.api.metrics.requests.inflight(&request.info);
+        asked_timeout(request).inspect_err(|_| drop(request.begin_audit(self.api.auditor.as_ref(), None)))?;
+        let timeout = self.timeout(request);
+        request.deadline = Some(Instant::now() + timeout);
+        let timeout = time_to_begin(&request.info, timeout);
+        let handled = self.filter_chain(request, certificate);
+        // The answer of a watch or stream begins at once; its length is its own affair.
+        match tokio::time::timeout(timeout, handled).await {
+            Ok(result) => result,
+            Err(_) => {
+                if !request.user.in_group(user::AUTHENTICATED) && !request.is_audited() {
+                    drop(request.begin_audit(self.api.auditor.as_ref(), None));
+                }
+                Err(self.shed(request, ApiError::timeout("request did not complete within the allotted timeout", 0)))
+            }
+        }
+    }
+
+    /// Runs the filter chain in order. The first filter that fails ends the request.
+    async fn filter_chain(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
+        let accept = Accept::parse(&request.headers, &request.query, self.offer(&request.info));
+        // Refusals, too, are written as the client likes to read them.
+        request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
+        self.wait_for_caches(request).await?;
+        self.authenticate_and_audit(request, certificate).await?;
+        self.catch_up(request, certificate).await?;
+        self.impersonate(request).await?;
+        self.flow_control(request).await?;
+        self.authorize(request).await?;
+        self.dispatch(request, accept).await
+    }
+
+    async fn authorize(&self, request: &Request) -> Result<(), ApiError> {
+        let api = &self.api;
+        let asked = Attributes::from(&request.info);
+        let decision = api.authorizer.ask(&request.user, &asked).await;
+        api.metrics.access.authorized(&decision);
+        request.audit(|trail| trail.decided(&decision));
+        decision.enforce(&request.user, &asked)
+    }
+
+    /// Passes the request to an extension API server, a non-resource route or the REST handlers.
+    async fn dispatch(&self, request: &mut Request, accept: Result<Accept, ApiError>) -> Result<Reply, ApiError> {
+        let api = &*self.api;
+        if request.info.is_long_running() {
+            request.lasting = Some(api.metrics.requests.lasting(&self.series(request)).into());
+        }
+        let remote = api.aggregated.find(&request.info);
+        if remote.is_some() || request.info.is_long_running() {
+            identity::forget(&mut request.headers, api.config.front_proxies.as_ref());
+        }
+        if let Some(remote) = remote {
+            return Box::pin(aggregation::forward(api, &api.backend, &remote, request)).await;
+        }
+        if !request.info.is_resource {
+            request.accept.gzip = takes_gzip(&request.headers);
+            let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));
+            if is_discovery && accept?.encoding == Encoding::Yaml {
+                request.accept.encoding = Encoding::Yaml;
+            }
+            if request.info.path == "/metrics" {
+                api.metrics.store_size(Box::pin(api.store.size()).await);
+            }
+            return routes::handle(api, request);
+        }
+        request.accept = match accept {
+            Ok(accept) => accept,
+            // A stream is in nobody's media type.
+            Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
+            Err(error) => return Err(error),
+        };
+        request.drive(router::handle(api, request)).await
+    }
+
+    /// Waits for a seat, and sees whether there is memory.
+    async fn flow_control(&self, request: &mut Request) -> Result<(), ApiError> {
+        let (api, objects, patience) = (&self.api, self.listed(request), self.timeout(request));
+        let entered = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics.flows);
+        let (classified, seat) = request.wait_for(entered).await;
+        request.classified = classified;
+        *request.seat.get_mut() = seat.map_err(|error| self.shed(request, error))?;
+        api.memory.check(&request.info, &request.query, request.body_bytes()).map_err(|error| {
+            api.caches.all().for_each(|cache| cache.tighten());
+            self.shed(request, error)
+        })
+    }
+
+    async fn wait_for_caches(&self, request: &Request) -> Result<(), ApiError> {
+        let api = &self.api;
+        // Before accounts and roles are known, everybody would be refused, and take it for the last word.
+        if request.info.is_resource && !api.caches.is_loaded() {
+            let loaded = tokio::time::timeout(STARTING, api.caches.wait_loaded()).await;
+            loaded.map_err(|_| ApiError::service_unavailable("the server is starting").with_retry_after(1))?;
+        }
+        if request.info.is_resource {
+            api.caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
+        }
+        Ok(())
+    }
+
+    /// Identifies the user and starts the audit record, which also covers failed authentication.
+    async fn authenticate_and_audit(&self, request: &mut Request, certificate: Certified<'_>) -> Result<(), ApiError> {
+        let api = &self.api;
+        websocket::authorize(&mut request.headers)?;
+        let user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
+        let receipt = request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
+        let user = user?;
+        if user.in_group(user::AUTHENTICATED) {
+            request.caller.note_authenticated();
+        }
+        request.user = user;
+        if !receipt.wait().await {
+            return Err(ApiError::internal("failed to store audit event"));
+        }
+        Ok(())
+    }
+
+    /// Waits for recent revocations to reach the caches, then checks a ServiceAccount token again.
+    async fn catch_up(&self, request: &mut Request, certificate: Certified<'_>) -> Result<(), ApiError> {
+        let api = &self.api;
+        if cache_freshness::catch_up(api, request).await? && request.user.in_group("system:serviceaccounts") {
+            Box::pin(api.authenticator.request(certificate, &request.headers, &request.info.path)).await?;
+        }
+        Ok(())
+    }
+
+    async fn impersonate(&self, request: &mut Request) -> Result<(), ApiError> {
+        let api = &self.api;
+        if let Some((user, constraint)) = impersonation::apply(&api.authorizer, &api.metrics.access, request).await? {
+            request.audit(|trail| trail.impersonates(&user, constraint));
+            request.user = user;
+        }
+        Ok(())
+    }
+
+    /// A client may ask for less time than the server gives.
+    fn timeout(&self, request: &Request) -> Duration {
+        let most = self.api.config.request_timeout;
+        asked_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
+    }
+
+    fn offer(&self, info: &RequestInfo) -> Offer {
+        let catalog = self.api.catalog();
+        let kind = catalog.find(&info.group, &info.version, &info.resource);
+        // A Scale is built in, whatever it is the scale of.
+        let is_custom = kind.is_some_and(|kind| kind.custom.is_some()) && info.subresource != "scale";
+        Offer { is_custom, is_list: info.verb == "list", is_watch: info.verb == "watch" }
+    }
+
+    /// How many objects a list may have to go through.
+    fn listed(&self, Request { info, query, .. }: &Request) -> usize {
+        if info.verb != "list" || !info.name.is_empty() {
+            return 0;
+        }
+        let catalog = self.api.catalog();
+        let kind = catalog.find(&info.group, &info.version, &info.resource);
+        let all = kind.and_then(|kind| self.api.cache(kind)).map_or(0, |cache| cache.len());
+        let is_paged = ["labelSelector", "fieldSelector"].iter().all(|of| query.filled(of).is_none())
+            && query.get("resourceVersion") != Some("0");
+        let limit = query.get("limit").and_then(|limit| limit.parse().ok()).filter(|limit| is_paged && *limit > 0);
+        all.min(limit.unwrap_or(all))
+    }
+}
+
+/// What is behind a proxy may be silent for as long as its client waits: a long poll, or a profile.
+fn time_to_begin(info: &RequestInfo, usual: Duration) -> Duration {
+    if info.subresource == "proxy" { Duration::MAX } else { usual }
+}
+
+fn asked_timeout(request: &Request) -> Result<Option<Duration>, ApiError> {
+    let Some(text) = request.query.filled("timeout").filter(|_| !request.info.is_long_running()) else {
+        return Ok(None);
+    };
+    let nanoseconds = schema::cel::duration::strict(text).ok_or_else(|| {
+        ApiError::bad_request(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))
+    })?;
+    Ok((nanoseconds > 0).then(|| Duration::from_nanos(nanoseconds.unsigned_abs())))
+}
+
+/// The client's own id for the request, or a new one.
+fn audit_id(request: &http::Request<Incoming>) -> HeaderValue {
+    const MAX_AUDIT_ID: usize = 64;
+    let given = request.headers().get("audit-id").filter(|v| !v.is_empty() && v.len() <= MAX_AUDIT_ID);
+    given.cloned().unwrap_or_else(|| {
+        // `new_v4` would ask the kernel each time.
+        let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+        HeaderValue::from_str(&id.to_string()).expect("a uuid is a valid header value")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_proxy_waits_for_ever() {
+        let time =
+            |path: &str| time_to_begin(&RequestInfo::parse(&http::Method::GET, path, &Query::default()), STARTING);
+        assert_eq!(["/api/v1/nodes/n/proxy/x", "/api/v1/nodes/proxy"].map(time), [Duration::MAX, STARTING]);
+    }
+}

@@ -1,0 +1,259 @@
+//! What anybody can make the server do is kept apart from its users' requests. A connection is accepted on threads of their
+//! own, and stays there until the head of its first request has come; who fails to authenticate is told so in turn.
+
+use std::cell::Cell;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{self, IoSlice};
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Between two refusals to one address. Whoever waits for an answer asks no faster, and fills the audit log no faster.
+const PACE: Duration = Duration::from_millis(1);
+/// After this a refusal is sent out of turn.
+const LONGEST: Duration = Duration::from_secs(10);
+/// Addresses share so many queues, by chance.
+const QUEUES: usize = 64;
+
+/// Of a connection before its first request. Each read beyond takes a turn as a refusal does.
+const FREE_BYTES: usize = 32 << 10;
+/// Of work before the processor is offered to others.
+const STINT: Duration = Duration::from_micros(150);
+/// Who keeps a processor that long has more to do than a request.
+const BUSY: Duration = Duration::from_millis(2);
+
+thread_local! {
+    static GOES_ON_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
+    static IS_PREAUTH: Cell<bool> = const { Cell::new(false) };
+}
+
+pub struct PreAuth {
+    /// The threads that serve requests.
+    pub inside: Handle,
+    /// Taken when this is dropped.
+    threads: Option<Runtime>,
+    turns: [Arc<Mutex<()>>; QUEUES],
+    chance: RandomState,
+}
+
+impl PreAuth {
+    pub fn new() -> io::Result<Self> {
+        let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+        let mut threads = Builder::new_multi_thread();
+        let threads = threads.worker_threads(half).thread_name("porch").on_thread_start(|| IS_PREAUTH.set(true));
+        Ok(Self {
+            inside: Handle::current(),
+            threads: Some(threads.enable_all().build()?),
+            turns: std::array::from_fn(|_| Arc::default()),
+            chance: RandomState::new(),
+        })
+    }
+
+    /// The work ends when nobody waits for it any more.
+    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+        AbortOnDropHandle::new(self.threads.as_ref()?.spawn(work)).await.ok()
+    }
+
+    /// Serves a connection here until it `has_asked`, which it must come to while it is polled, and from then on inside.
+    pub async fn receive(&self, mut connection: BoxFuture<'static, ()>, has_asked: impl Fn() -> bool) {
+        let goes_on = std::future::poll_fn(|cx| match connection.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(false),
+            Poll::Pending if has_asked() => Poll::Ready(true),
+            Poll::Pending => Poll::Pending,
+        });
+        if goes_on.await {
+            self.inside.spawn(connection);
+        }
+    }
+
+    pub async fn before_refusing(&self, address: IpAddr) {
+        take_turn(self.queue(address)).await;
+    }
+
+    pub fn socket(&self, stream: TcpStream, address: IpAddr) -> Socket {
+        Socket { stream: Some(stream), is_inside: false, read: 0, queue: self.queue(address), turn: None }
+    }
+
+    fn queue(&self, address: IpAddr) -> Arc<Mutex<()>> {
+        self.turns[self.chance.hash_one(address) as usize % QUEUES].clone()
+    }
+}
+
+async fn take_turn(queue: Arc<Mutex<()>>) {
+    if let Ok(_turn) = tokio::time::timeout(LONGEST, queue.lock()).await {
+        tokio::time::sleep(PACE).await;
+    }
+}
+
+/// A thread that waits for a pre-auth thread's CPU may get it only at the kernel's next tick, milliseconds later; so it is
+/// offered. On a busy machine the pre-auth thread then works for as long as it has waited, or users could not connect.
+pub fn give_way() {
+    let offered = Instant::now();
+    if GOES_ON_UNTIL.get().is_none_or(|until| until <= offered) {
+        std::thread::yield_now();
+        let waited = offered.elapsed();
+        GOES_ON_UNTIL.set(Some(offered + waited + if waited < BUSY { STINT } else { waited }));
+    }
+}
+
+impl Drop for PreAuth {
+    fn drop(&mut self) {
+        self.threads.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+/// Holds a request back until its connection has been [received](PreAuth::receive), which polls it anew.
+pub async fn let_in() {
+    std::future::poll_fn(|_| if IS_PREAUTH.get() { Poll::Pending } else { Poll::Ready(()) }).await;
+}
+
+/// A socket that goes inside with its connection: what it is ready for is not to be told by threads that strangers keep busy.
+pub struct Socket {
+    /// `None` if it was lost on the way.
+    stream: Option<TcpStream>,
+    is_inside: bool,
+    /// Bytes, while on a pre-auth thread.
+    read: usize,
+    queue: Arc<Mutex<()>>,
+    /// For the next read.
+    turn: Option<BoxFuture<'static, ()>>,
+}
+
+impl Socket {
+    fn stream(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        if IS_PREAUTH.get() {
+            give_way();
+        } else if !self.is_inside {
+            (self.is_inside, self.turn) = (true, None);
+            self.stream = self.stream.take().map(|stream| TcpStream::from_std(stream.into_std()?)).transpose()?;
+        }
+        self.stream.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !IS_PREAUTH.get() {
+            return self.stream()?.poll_read(cx, into);
+        }
+        if let Some(turn) = &mut self.turn {
+            ready!(turn.as_mut().poll(cx));
+            self.turn = None;
+        }
+        let before = into.filled().len();
+        ready!(self.stream()?.poll_read(cx, into))?;
+        self.read += into.filled().len() - before;
+        if self.read > FREE_BYTES {
+            self.turn = Some(Box::pin(take_turn(self.queue.clone())));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream()?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.stream()?.poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream()?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream()?.poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{OnceLock, mpsc};
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_take_turns_but_not_for_ever() {
+        let porch = PreAuth::new().expect("a thread");
+        for (count, takes) in [(100, 100 * PACE), (20_000, LONGEST)] {
+            let begun = Instant::now();
+            futures::future::join_all((0..count).map(|_| porch.before_refusing([10, 0, 0, 1].into()))).await;
+            assert!((takes..=2 * takes).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        }
+    }
+
+    #[tokio::test]
+    async fn who_has_asked_is_served_while_the_porch_stands_still() {
+        let porch = Arc::new(PreAuth::new().expect("a thread"));
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let (accepted, peer) = listener.accept().expect("a client");
+        accepted.set_nonblocking(true).expect("a socket");
+        let (host, asked) = (porch.clone(), Arc::new(OnceLock::new()));
+        let received = porch.run(async move {
+            let (mut socket, asks) =
+                (host.socket(TcpStream::from_std(accepted).expect("a socket"), peer.ip()), asked.clone());
+            let echo = async move {
+                while let Ok(byte) = socket.read_u8().await {
+                    asks.get_or_init(|| ());
+                    let_in().await;
+                    socket.write_u8(byte).await.expect("written");
+                }
+            };
+            host.receive(Box::pin(echo), || asked.get().is_some()).await;
+        });
+        let mut echoed = async |byte| {
+            client.write_u8(byte).await.expect("written");
+            tokio::time::timeout(LONGEST, client.read_u8()).await.expect("in time").expect("an answer")
+        };
+        assert_eq!(tokio::join!(echoed(1), received), (1, Some(())));
+        let threads = porch.threads.as_ref().expect("running");
+        let stand_still = |_| {
+            let ((stands, standing), (go, gone)) = (mpsc::channel(), mpsc::channel::<()>());
+            threads.spawn(async move { stands.send(()).map(|()| gone.recv()) });
+            standing.recv().map(|()| go).expect("a thread has taken it")
+        };
+        let _held: Vec<_> = (0..threads.metrics().num_workers()).map(stand_still).collect();
+        assert_eq!(echoed(2).await, 2);
+    }
+
+    #[tokio::test]
+    async fn a_long_head_is_read_in_turns() {
+        let porch = Arc::new(PreAuth::new().expect("a thread"));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let (accepted, peer) = listener.accept().await.expect("a client");
+        let (mut socket, queue) = (porch.socket(accepted, peer.ip()), porch.queue(peer.ip()));
+        let read = porch.run(async move {
+            let ahead = queue.lock().await;
+            socket.read_exact(&mut vec![0; FREE_BYTES + 1]).await.expect("at once");
+            assert!(futures::poll!(Box::pin(socket.read_u8())).is_pending(), "it is not its turn");
+            drop(ahead);
+            socket.read_u8().await.expect("in its turn")
+        });
+        client.write_all(&vec![7; FREE_BYTES + 2]).await.expect("written");
+        assert_eq!(read.await, Some(7));
+    }
+}

@@ -1,0 +1,125 @@
+//! Routes non-resource paths: discovery, OpenAPI, version, health, metrics and OIDC discovery.
+
+mod z_pages;
+
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_extensions::discovery::discover;
+use apiserver_extensions::etag::document;
+use apiserver_extensions::openapi::{openapi_v2, openapi_v3};
+use apiserver_model::catalog::Catalog;
+use apiserver_model::http::reply::{Payload, Reply};
+use apiserver_request::request::Request;
+use apiserver_rest::bootstrap::control_plane::ControlPlaneContext as _;
+use http::{HeaderValue, Method, StatusCode};
+use schema::discovery;
+use serde_json::{Value, json};
+
+use crate::state::Api;
+
+pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
+    let path = request.info.path.as_str();
+    if !matches!(request.method, Method::GET | Method::HEAD) {
+        return Ok(Reply::not_found());
+    }
+    if let Some(reply) = health(api, request, path) {
+        return Ok(reply);
+    }
+    let trimmed = path.trim_end_matches('/');
+    let parts: Vec<&str> = trimmed.trim_start_matches('/').split('/').collect();
+    if parts[0] == "apis" {
+        api.check_customs()?;
+    }
+    let catalog = api.catalog();
+    let table = &catalog.table;
+    Ok(match parts[..] {
+        ["" | "index.html"] => Reply::ok(&index(api, &catalog)),
+        ["version"] => Reply::ok(&version()),
+        ["statusz"] => z_pages::statusz(api, request)?,
+        ["flagz"] => z_pages::flagz(api, request)?,
+        ["api"] => discover(&api.aggregated, &catalog, api.advertised(), request, true),
+        ["apis"] => discover(&api.aggregated, &catalog, api.advertised(), request, false),
+        ["api", "v1"] => found(discovery::resources(table, "", "v1")),
+        ["apis", group] => found(discovery::group(api.aggregated.discovery(&catalog).groups(table), group)),
+        ["apis", group, version] => found(discovery::resources(table, group, version)),
+        ["openapi", "v2"] => openapi_v2(&api.aggregated, &catalog, request),
+        ["openapi", "v3"] => openapi_v3(&api.aggregated, &catalog, request),
+        ["openapi", "v3", ..] => {
+            let below = trimmed.trim_start_matches("/openapi/v3/");
+            match catalog.documents.openapi_v3(&catalog).1.get(below) {
+                Some(found) => document(request, found, request.query.filled("hash")),
+                None => Reply::not_found(),
+            }
+        }
+        ["debug", "api_priority_and_fairness", what] => {
+            api.flow.dump(what).map_or_else(Reply::not_found, |text| Reply::text(StatusCode::OK, text))
+        }
+        [".well-known", "openid-configuration"] => Reply::ok(&openid(api)),
+        ["openid", "v1", "jwks"] => Reply {
+            content_type: HeaderValue::from_static("application/jwk-set+json"),
+            ..Reply::ok(&api.tokens.jwks())
+        },
+        _ => Reply::not_found(),
+    })
+}
+
+fn health(api: &Api, request: &Request, path: &str) -> Option<Reply> {
+    let (code, content_type, body) =
+        api.health.respond(path.trim_end_matches('/'), request.uri.query().unwrap_or_default())?;
+    Some(Reply::new(code, content_type, Payload::Bytes(body.into())))
+}
+
+fn index(api: &Api, catalog: &Arc<Catalog>) -> Value {
+    let mut paths = vec![
+        "/.well-known/openid-configuration".to_owned(),
+        "/api".to_owned(),
+        "/api/v1".to_owned(),
+        "/apis".to_owned(),
+    ];
+    for group in api.aggregated.discovery(catalog).groups(&catalog.table)["groups"].as_array().into_iter().flatten() {
+        let text = |value: &Value| format!("/apis/{}", value.as_str().unwrap_or_default());
+        paths.push(text(&group["name"]));
+        paths.extend(group["versions"].as_array().into_iter().flatten().map(|version| text(&version["groupVersion"])));
+    }
+    let other =
+        ["/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/openid/v1/jwks", "/readyz", "/version"];
+    paths.extend(other.into_iter().chain(["/flagz", "/metrics/slis", "/statusz"]).map(str::to_owned));
+    paths.sort();
+    json!({"paths": paths})
+}
+
+fn version() -> Value {
+    json!({
+        "major": "1",
+        "minor": "36",
+        "emulationMajor": "1",
+        "emulationMinor": "36",
+        "minCompatibilityMajor": "1",
+        "minCompatibilityMinor": "35",
+        "gitVersion": daemon::VERSION,
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "none",
+        "compiler": "rustc",
+        "platform": format!("linux/{}", daemon::architecture()),
+    })
+}
+
+fn found(value: Option<Value>) -> Reply {
+    value.map_or_else(Reply::not_found, |value| Reply::ok(&value))
+}
+
+fn openid(api: &Api) -> Value {
+    let issuer = &api.tokens.issuers()[0];
+    let here = || format!("https://{}/openid/v1/jwks", api.config.external);
+    let jwks = api.config.accounts.jwks_uri.clone().unwrap_or_else(here);
+    json!({
+        "issuer": issuer,
+        "jwks_uri": jwks,
+        "response_types_supported": ["id_token"],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": api.tokens.algorithms(),
+    })
+}

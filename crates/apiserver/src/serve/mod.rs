@@ -1,0 +1,212 @@
+//! Accepting connections: TLS with a client certificate when there is one, HTTP/1.1 or HTTP/2 by ALPN, draining.
+
+mod batch;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apiserver_auth::authn::{Certified, expired, x509};
+use apiserver_model::http::{reply, stall};
+use apiserver_model::user::User;
+use apiserver_request::connections::{Caller, Callers};
+use daemon::CancellationToken;
+use daemon::trust::Shown;
+use futures::FutureExt as _;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use rustls::ServerConfig;
+use rustls_pki_types::CertificateDer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_util::task::TaskTracker;
+
+use self::batch::Batched;
+use crate::filters::Chain;
+use crate::preauth::{self, PreAuth, Socket};
+
+const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A peer that sends half a header is let go after this.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_CONNECTIONS: usize = 16_384;
+/// Requests that a client has given up before they were looked at; one that gives up more at once loses its connection,
+/// with all its watches.
+const MAX_GIVEN_UP: usize = 4_096;
+/// Bytes that wait in a socket. Left alone, Linux holds megabytes and takes more only when a third of them has gone, so that
+/// a slow reader looks like one that has stopped.
+const MAX_UNSENT: u32 = 128 << 10;
+const MAX_HEADERS: u32 = 1 << 20;
+/// Of HTTP/1.1, which every `exec` speaks: a front proxy, or who impersonates, sends one for each group.
+const MAX_HEADER_LINES: usize = 1024;
+/// After a failed accept (out of descriptors, mostly).
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+pub async fn run(
+    listener: TcpListener,
+    tls: Arc<ServerConfig>,
+    chain: Arc<Chain>,
+    stop: CancellationToken,
+    grace_period: Duration,
+) -> std::io::Result<()> {
+    let (listener, served) = (listener.into_std()?, chain.clone());
+    let accepting = async move {
+        accept(TcpListener::from_std(listener)?, tls, served, stop, grace_period).await;
+        Ok(())
+    };
+    chain.porch.run(accepting).await.unwrap_or_else(|| Err(std::io::Error::other("the accept loop panicked")))
+}
+
+async fn accept(
+    listener: TcpListener,
+    tls: Arc<ServerConfig>,
+    chain: Arc<Chain>,
+    stop: CancellationToken,
+    grace_period: Duration,
+) {
+    let acceptor = TlsAcceptor::from(tls);
+    let open = TaskTracker::new();
+    let mut callers = Callers::new(MAX_CONNECTIONS);
+    loop {
+        preauth::give_way();
+        let (stream, peer) = tokio::select! {
+            () = stop.cancelled() => break,
+            accepted = listener.accept() => match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept a client connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            },
+        };
+        let Some((caller, place)) = callers.admit(peer.ip().to_canonical()).await else {
+            tracing::warn!(%peer, "too many connections; closing new client connection");
+            continue;
+        };
+        let (acceptor, chain, counted, closing) = (acceptor.clone(), chain.clone(), open.token(), stop.child_token());
+        let (host, asker) = (chain.clone(), caller.clone());
+        let whole = Box::pin(async move {
+            let _held = (place, counted);
+            let served = async {
+                if let Some(stream) = handshake(&chain.porch, &acceptor, stream, peer).await {
+                    stall::bounded(connection(stream, caller.clone(), chain.clone(), closing)).await;
+                }
+            };
+            tokio::select! {
+                () = served => {}
+                () = caller.dismissed() => {}
+            }
+        });
+        tokio::spawn(async move { host.porch.receive(whole, || asker.has_asked()).await });
+    }
+    drop(listener);
+    open.close();
+    if tokio::time::timeout(grace_period, open.wait()).await.is_err() {
+        tracing::warn!("client connections were still open at the end of --shutdown-grace-period");
+    }
+}
+
+async fn handshake(
+    porch: &PreAuth,
+    acceptor: &TlsAcceptor,
+    stream: TcpStream,
+    peer: SocketAddr,
+) -> Option<TlsStream<Socket>> {
+    // Small frames of a watch must not wait for each other.
+    let tuned =
+        stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT));
+    tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "failed to set socket options"));
+    let socket = porch.socket(stream, peer.ip().to_canonical());
+    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()?;
+    shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
+}
+
+/// The other end of a connection, by the certificate that it shows.
+struct Peer {
+    shown: Shown,
+    user: Option<User>,
+    /// The same certificate, when it may be a front proxy's.
+    as_proxy: Option<Shown>,
+}
+
+impl Peer {
+    fn new(chain: &Chain, certificates: Option<&[CertificateDer<'_>]>) -> Self {
+        let shown = Shown::new(chain.clients.clone(), certificates);
+        let as_proxy = chain.front_proxies.as_ref().and_then(|proxies| proxies.shown(certificates));
+        Self { user: shown.certificate().and_then(x509::user), shown, as_proxy }
+    }
+
+    fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
+        let may_ask = chain.api.config.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
+        expired::node(&*chain.api, self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?)
+    }
+
+    /// A connection may outlive the certificate it was opened with, and the authority that signed it.
+    fn certified(&self) -> Certified<'_> {
+        match &self.user {
+            Some(user) if self.shown.is_believed() => Certified::User(user),
+            Some(_) => Certified::Refused,
+            None => Certified::Nobody,
+        }
+    }
+}
+
+/// Once `closing` is cancelled, the client is told to ask elsewhere; what it has asked already is answered.
+async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<Chain>, closing: CancellationToken) {
+    let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
+    let mut builder = Builder::new(stall::Executor(chain.porch.inside.clone()));
+    let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
+    let service = service_fn(move |request: http::Request<Incoming>| {
+        let (chain, peer, caller) = (chain.clone(), peer.clone(), caller.clone());
+        caller.note_request();
+        if request.version() == http::Version::HTTP_2 && rand::random_bool(chain.api.config.goaway_chance) {
+            by_chance.cancel();
+        }
+        async move {
+            preauth::let_in().await;
+            if let Some(refusal) = daemon::framing::refusal(&request) {
+                return Ok(refusal.map(reply::at_once));
+            }
+            let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
+            let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
+            let named = named.or_else(|| peer.expired_node(&chain, request.uri().path()));
+            let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
+            // Anybody can show a certificate that has run out; only one that is believed raises an alarm.
+            if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
+                chain.api.metrics.access.certificate(left);
+            }
+            let response = Box::pin(chain.serve(request, caller.clone(), certified)).await;
+            if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
+                Box::pin(chain.porch.before_refusing(caller.address)).await;
+            }
+            Ok::<_, Infallible>(response)
+        }
+    });
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_headers(MAX_HEADER_LINES);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(max_streams)
+        .max_header_list_size(MAX_HEADERS)
+        .max_pending_accept_reset_streams(MAX_GIVEN_UP)
+        .max_local_error_reset_streams(MAX_GIVEN_UP)
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(Batched::new(stream)), service);
+    let mut connection = Box::pin(connection.into_owned());
+    let mut closing = Box::pin(closing.cancelled_owned()).fuse();
+    let served = std::future::poll_fn(move |cx| {
+        if closing.poll_unpin(cx).is_ready() {
+            connection.as_mut().graceful_shutdown();
+        }
+        connection.poll_unpin(cx)
+    });
+    if let Err(error) = batch::flushing(Box::pin(served)).await {
+        tracing::debug!(%error, "client connection closed with an error");
+    }
+}

@@ -1,0 +1,79 @@
+//! The metrics of all layers, with upstream's names, labels and buckets.
+
+pub(crate) mod requests;
+
+use std::time::Instant;
+
+use api::table::Resource;
+use apiserver_admission::metrics::AdmissionMetrics;
+use apiserver_admission::metrics::pod_security::PodSecurityMetrics;
+use apiserver_auth::metrics::AuthMetrics;
+use apiserver_model::metrics::{Gauges, Histograms, histograms, plain};
+use apiserver_request::flow_control::metrics::FlowMetrics;
+
+use self::requests::Requests;
+
+/// Of requests, to this server or to the store.
+const SECONDS: &[f64] = &[
+    0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
+    45.0, 60.0,
+];
+
+pub struct Metrics {
+    pub requests: Requests,
+    pub flows: FlowMetrics,
+    pub access: AuthMetrics,
+    pub admission: AdmissionMetrics,
+    pub pod_security: PodSecurityMetrics,
+    store: Histograms<3>,
+    store_size: Gauges<1>,
+    /// As a counter it would be of one family with the gauge whose name lacks the `_total`.
+    unavailable: Gauges<2>,
+}
+
+impl Metrics {
+    pub fn register(registry: &daemon::metrics::Metrics) -> Self {
+        registry.register(|r| Self {
+            requests: Requests::register(r),
+            flows: FlowMetrics::register(r),
+            access: AuthMetrics::register(r),
+            admission: AdmissionMetrics::register(r),
+            pod_security: PodSecurityMetrics::register(r),
+            store: histograms(
+                r,
+                "etcd_request_duration_seconds",
+                "Latency of etcd write requests in seconds",
+                ["operation", "group", "resource"],
+                SECONDS,
+            ),
+            store_size: plain(
+                r,
+                "apiserver_storage_size_bytes",
+                "Size of the etcd database in bytes",
+                ["storage_cluster_id"],
+            ),
+            unavailable: plain(
+                r,
+                "aggregator_unavailable_apiservice_total",
+                "Number of times an APIService was found unavailable",
+                ["name", "reason"],
+            ),
+        })
+    }
+
+    pub fn stored(&self, operation: &'static str, row: &Resource, begun: Instant) {
+        self.store.of([operation.into(), row.group.clone(), row.plural.clone()]).observe(begun.elapsed().as_secs_f64());
+    }
+
+    /// A store that does not say has no series.
+    pub fn store_size(&self, bytes: Option<i64>) {
+        match bytes {
+            Some(bytes) => _ = self.store_size.of(["etcd-0".into()]).set(bytes),
+            None => self.store_size.clear(),
+        }
+    }
+
+    pub fn unavailable(&self, service: &str, reason: &'static str) {
+        self.unavailable.of([service.to_owned().into(), reason.into()]).inc();
+    }
+}

@@ -1,0 +1,186 @@
+//! Requests: how many, how long, how large.
+
+use std::time::Duration;
+
+use api::table::{Resource, Sub, Text};
+use apiserver_model::http::info::RequestInfo;
+use apiserver_model::metrics::{Counters, GaugeGuard, Gauges, Histograms, histograms, plain};
+use apiserver_request::request::Request;
+use http::{Method, StatusCode};
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+
+use super::SECONDS;
+
+const SERIES: [&str; 7] = ["component", "group", "version", "resource", "subresource", "scope", "verb"];
+const BYTES: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
+/// The paths beside resources that have series of their own.
+const PATHS: [&str; 7] = ["/healthz", "/livez", "/readyz", "/metrics", "/version", "/openapi/v2", "/openapi/v3"];
+
+/// What a request is counted as. What is not in the table gets no series of its own: names and methods are the client's
+/// to invent.
+pub struct Series {
+    /// In the order of `SERIES`.
+    values: [Text; 7],
+    is_dry_run: bool,
+    is_deprecated: bool,
+}
+
+impl Series {
+    pub fn of(request: &Request, row: Option<&Resource>) -> Self {
+        let info = &request.info;
+        let subresource = |row: &Resource| match info.subresource.as_str() {
+            "" => Some(""),
+            name => row.subresource(name).map(Sub::name),
+        };
+        let Some((row, subresource)) = row.and_then(|row| Some((row, subresource(row)?))) else {
+            let path = PATHS.into_iter().find(|path| info.path.starts_with(path)).unwrap_or_default();
+            let values = ["", "", "", "", path, "", method(&request.method)].map(Text::from);
+            return Self { values, is_dry_run: false, is_deprecated: false };
+        };
+        let [group, version, resource] = [&row.group, &row.version, &row.plural].map(Clone::clone);
+        let (scope, verb) = (scope(info).into(), verb(request).into());
+        Self {
+            values: ["apiserver".into(), group, version, resource, subresource.into(), scope, verb],
+            is_dry_run: request.query.get("dryRun") == Some("All"),
+            is_deprecated: row.deprecated.is_some(),
+        }
+    }
+
+    fn verb(&self) -> &str {
+        &self.values[6]
+    }
+
+    fn and<const N: usize, const ALL: usize>(&self, more: [Text; N]) -> [Text; ALL] {
+        joined(self.values.clone(), more)
+    }
+}
+
+fn joined<T, const N: usize, const ALL: usize>(first: [T; 7], more: [T; N]) -> [T; ALL] {
+    const { assert!(7 + N == ALL) };
+    let mut all = first.into_iter().chain(more);
+    std::array::from_fn(|_| all.next().expect("the lengths add up"))
+}
+
+fn scope(info: &RequestInfo) -> &'static str {
+    if !info.name.is_empty() || info.verb == "create" {
+        "resource"
+    } else if info.namespace.is_empty() {
+        "cluster"
+    } else {
+        "namespace"
+    }
+}
+
+fn verb(request: &Request) -> &'static str {
+    match request.info.verb.as_str() {
+        "watch" => "WATCH",
+        _ if request.info.is_long_running() => "CONNECT",
+        "list" => "LIST",
+        "patch" if request.header("content-type").starts_with("application/apply-patch+") => "APPLY",
+        _ => method(&request.method),
+    }
+}
+
+fn method(method: &Method) -> &'static str {
+    ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|known| method == known).unwrap_or("other")
+}
+
+pub struct Requests {
+    answered: Counters<9>,
+    ended: Counters<8>,
+    duration: Histograms<8>,
+    own_duration: Histograms<7>,
+    sizes: Histograms<7>,
+    lasting: Gauges<7>,
+    inflight: Gauges<1>,
+    deprecated: Gauges<5>,
+}
+
+impl Requests {
+    pub(super) fn register(r: &mut Registry) -> Self {
+        let (help, names) = ("Request latency in seconds, until the response starts", joined(SERIES, ["dry_run"]));
+        let duration = histograms(r, "apiserver_request_duration_seconds", help, names, SECONDS);
+        let help = "Request latency in seconds, excluding time in flow control queues and admission webhooks";
+        let own_duration = histograms(r, "apiserver_request_sli_duration_seconds", help, SERIES, &SECONDS[2..]);
+        let (help, names) = ("Number of requests terminated by load shedding or timeout", joined(SERIES, ["code"]));
+        let ended = plain(r, "apiserver_request_terminations", help, names);
+        let names = ["group", "version", "resource", "subresource", "removed_release"];
+        let deprecated =
+            plain(r, "apiserver_requested_deprecated_apis", "Deprecated APIs that have been requested", names);
+        let help = "Number of requests in flight, excluding long-running requests";
+        Self {
+            inflight: plain(r, "apiserver_current_inflight_requests", help, ["request_kind"]),
+            answered: plain(
+                r,
+                "apiserver_request",
+                "Number of API requests served",
+                joined(SERIES, ["dry_run", "code"]),
+            ),
+            sizes: histograms(r, "apiserver_response_sizes", "Response size of read requests in bytes", SERIES, BYTES),
+            lasting: plain(
+                r,
+                "apiserver_longrunning_requests",
+                "Number of open watches, log requests and streams",
+                SERIES,
+            ),
+            ended,
+            duration,
+            own_duration,
+            deprecated,
+        }
+    }
+
+    /// `waited` is the part of `took` that others are to answer for.
+    pub fn answered(&self, series: &Series, code: StatusCode, took: Duration, waited: Duration) {
+        let dry_run = || Text::from(if series.is_dry_run { "All" } else { "" });
+        self.answered.of(series.and([dry_run(), code.as_str().to_owned().into()])).inc();
+        if series.verb() != "WATCH" {
+            self.duration.of(series.and([dry_run()])).observe(took.as_secs_f64());
+            self.own_duration.of(series.and([])).observe(took.saturating_sub(waited).as_secs_f64());
+        }
+        if series.is_deprecated {
+            let [_, group, version, resource, subresource, ..] = series.values.clone();
+            self.deprecated.of([group, version, resource, subresource, "".into()]).set(1);
+        }
+    }
+
+    /// The server has refused or ended it to protect itself.
+    pub fn terminated(&self, series: &Series, code: u16) {
+        self.ended.of(series.and([code.to_string().into()])).inc();
+    }
+
+    /// Where the length of its answer goes, if it is a read.
+    pub fn size(&self, series: &Series) -> Option<Size> {
+        matches!(series.verb(), "GET" | "LIST").then(|| Size { of: self.sizes.of(series.and([])), bytes: 0 })
+    }
+
+    /// Counts a request for as long as the guard lives; those that run long are counted elsewhere.
+    pub fn inflight(&self, info: &RequestInfo) -> Option<GaugeGuard> {
+        let kind = if matches!(info.verb.as_str(), "get" | "list" | "head") { "readOnly" } else { "mutating" };
+        (!info.is_long_running()).then(|| GaugeGuard::new(self.inflight.of([kind.into()])))
+    }
+
+    /// The same of one that does.
+    pub fn lasting(&self, series: &Series) -> GaugeGuard {
+        GaugeGuard::new(self.lasting.of(series.and([])))
+    }
+}
+
+/// The bytes of an answer, told when it is dropped.
+pub struct Size {
+    of: Histogram,
+    bytes: u64,
+}
+
+impl Size {
+    pub fn add(&mut self, bytes: u64) {
+        self.bytes += bytes;
+    }
+}
+
+impl Drop for Size {
+    fn drop(&mut self) {
+        self.of.observe(self.bytes as f64);
+    }
+}

@@ -1,0 +1,39 @@
+//! Code written against the crate before it was split into layers still compiles and runs.
+
+use apiserver::admission::dynamic::Asking;
+use apiserver::admission::{self, Attributes, Operation, Plugin};
+use apiserver::authn::User;
+use apiserver::rest::write::{self, Swapped, Writer};
+use apiserver::rest::{Call, own};
+use apiserver::state::Api;
+use apiserver::store::Over;
+use serde_json::json;
+
+use crate::harness::{Harness, config_map};
+
+const _: fn(&Call<'_>) -> bool = |Call { api, kind, request }| {
+    api.aggregated.refresh(api);
+    api.cache(kind).is_some() && request.seat.lock().is_some()
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_paths_and_signatures_work() {
+    let h = Harness::start().await;
+    let (api, kind) = (&h.api, h.api.kind("", "v1", "configmaps"));
+    assert!(api.config.admission.is_on(Plugin::ResourceQuota));
+    let store_key: fn(&Api, &apiserver::catalog::Kind, &str, &str) -> String = write::store_key;
+    assert!(store_key(api, kind, "default", "old").ends_with("/configmaps/default/old"));
+
+    let mut object = config_map("old", json!({"a": "1"}));
+    object["metadata"]["namespace"] = "default".into();
+    own::ensure(api, kind, object.clone(), &|old, _| old.clone()).await.expect("created");
+    let again = Box::pin(write::swap(api, kind, &object, Over { at: 0, beside: None }, false)).await;
+    assert!(matches!(again, Ok(Swapped::Clash(Some(stored))) if stored.value["data"] == object["data"]));
+
+    let (user, operation) = (User::loopback(), Operation::Create);
+    let writer = &Writer { user: &user, now: jiff::Timestamp::now(), dry_run: false, request: None };
+    let attributes = Attributes { api, kind, writer, operation, subresource: "", old: None, options: None };
+    assert!(Asking::of(&attributes, &object).await.expect("no error").is_none());
+    let charge = admission::charge(api, kind, writer, operation, "", None, &object).await.expect("no quota");
+    charge.give_back(api).await;
+}
