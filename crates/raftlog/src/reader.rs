@@ -124,10 +124,11 @@ impl Reader {
     /// Whether an intact frame numbered `after` or later lies anywhere behind the frames that were read.
     pub fn frame_follows(&self, after: u64) -> bool {
         let magic = frame::magic(self.salt);
-        let starts = (self.offset..).zip(self.segment.payload[self.offset..].windows(magic.len()));
-        let mut starts = starts.filter(|(_, window)| **window == magic);
-        starts
-            .any(|(at, _)| self.header(at, after..=u64::MAX).is_some_and(|header| self.payload(at, &header).is_some()))
+        let finder = memchr::memmem::Finder::new(&magic);
+        let find = |from: usize| finder.find(&self.segment.payload[from..]).map(|at| from + at);
+        // Matches may overlap, so each search resumes after one byte.
+        let mut starts = std::iter::successors(find(self.offset), |at| find(at + 1));
+        starts.any(|at| self.header(at, after..=u64::MAX).is_some_and(|header| self.payload(at, &header).is_some()))
     }
 
     /// The end of the frames, from where its block begins.
