@@ -1,5 +1,7 @@
 //! Rules about the tree that the compiler does not check.
 
+mod layers;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
