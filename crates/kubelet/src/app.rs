@@ -12,22 +12,28 @@ use daemon::health::Health;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::api::Api;
 use kube::runtime::watcher;
+use kubelet_common::events::{Events, node_reference};
+use kubelet_common::metrics;
+use kubelet_common::object_cache::ObjectCache;
+use kubelet_config::settings::Settings;
+use kubelet_devices::plugin_watcher::Watcher;
+use kubelet_devices::plugins::device_plugin;
+use kubelet_devices::{cpu_manager, dra};
+use kubelet_node::certificates::{self, Role, bootstrap};
+use kubelet_node::{capacity, eviction, image_gc, kernel, lease, register, shutdown};
+use kubelet_pods::manager::Pods;
+use kubelet_pods::worker::WorkerDeps;
+use kubelet_pods::{admission, pleg, static_pods};
+use kubelet_runtime::cgroups::Cgroups;
+use kubelet_runtime::images::Images;
+use kubelet_server::auth::Authenticator;
+use kubelet_server::{server, tls};
+use kubelet_volumes::token::Tokens;
+use kubelet_volumes::{directory, propagation};
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::task::TaskTracker;
 
-use crate::cgroups::Cgroups;
-use crate::config::Settings;
 use crate::context::Context;
-use crate::events::Events;
-use crate::images::Images;
-use crate::node::certificates::{self, Role};
-use crate::node::{capacity, evictor, identity, image_gc, kernel, lease, register, shutdown};
-use crate::objects::Objects;
-use crate::plugins::device_plugin;
-use crate::plugins::watcher::Watcher;
-use crate::pods::{Pods, admission, lifecycle, static_pods};
-use crate::server;
-use crate::volumes::token::Tokens;
 
 pub struct App {
     ctx: Arc<Context>,
@@ -35,17 +41,16 @@ pub struct App {
     health: Health,
     api_listener: TcpListener,
     health_listener: Option<TcpListener>,
-    tls: server::tls::Tls,
+    tls: tls::Tls,
     plugins: (Watcher, UnixListener),
 }
 
 /// Everything that can fail does so here, before anything runs.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
-        crate::volumes::plain::seclude(&dir)
-            .with_context(|| format!("failed to create directory {}", dir.display()))?;
+        directory::seclude(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
-    if let Err(error) = crate::volumes::propagation::share(&settings.root_dir) {
+    if let Err(error) = propagation::share(&settings.root_dir) {
         tracing::warn!(%error, "failed to make --root-dir a shared mount; mountPropagation will not work");
     }
     if settings.config.protect_kernel_defaults {
@@ -54,16 +59,16 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     let machine = capacity::machine(&settings)?;
     let health = Health::new();
     client::metrics::register(health.metrics());
-    let metrics = health.metrics().register(crate::metrics::Metrics::new);
+    let metrics = health.metrics().register(metrics::Metrics::new);
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
     let bound = if settings.config.enforces_allocatable() { &machine.enforced } else { &machine.capacity };
     let milli = |name: &str| bound.get(name).map_or(0, podsync::quantity::milli);
     let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
-    let api = identity::connect(&settings).await?;
+    let api = bootstrap::connect(&settings).await?;
     let recorder = api.clone().map(|api| Recorder::new(api, "kubelet", Some(&settings.node_name)));
     let events = Events::new(recorder);
-    let objects = Objects::new(api.clone());
-    let tls = server::tls::config(&settings)?;
+    let objects = ObjectCache::new(api.clone());
+    let tls = tls::config(&settings)?;
     let config = &settings.config;
     let api_listener = daemon::health::bind(SocketAddr::new(config.address, config.port)).await?;
     let health_listener = match config.healthz_port {
@@ -81,7 +86,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         plugins: Default::default(),
         turns: Default::default(),
         is_shutting_down: Default::default(),
-        processors: crate::devices::cpus::Processors::new(config)?,
+        processors: cpu_manager::CpuManager::new(config)?,
         pressure: Default::default(),
         busy: Default::default(),
         images_used: Default::default(),
@@ -95,7 +100,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         services,
         machine,
     });
-    let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx)?);
+    let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx.settings, &ctx.plugins)?);
     Ok(App { plugins, ctx, pods: Arc::default(), health, api_listener, health_listener, tls })
 }
 
@@ -120,7 +125,8 @@ impl App {
         if let Some(listener) = self.health_listener {
             tasks.spawn(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
         }
-        let server = server::Server::new(self.ctx.clone(), self.pods.clone(), self.health.clone());
+        let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
+        let server = server::Server::new(self.ctx.clone(), self.pods.clone(), self.health.clone(), authenticator);
         tasks.spawn(server.run(self.api_listener, self.tls, token.clone()));
         start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
         // First: a mirror whose static pod is not known is removed.
@@ -131,15 +137,15 @@ impl App {
         let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
         let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
-        tasks.spawn(lifecycle::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
+        tasks.spawn(pleg::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
         tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone(), token.clone()));
-        tasks.spawn(evictor::run(self.ctx.clone(), self.pods.clone(), token.clone()));
+        tasks.spawn(eviction::run(self.ctx.clone(), self.pods.clone(), token.clone()));
         if !self.ctx.settings.shutdown.is_empty() {
             tasks.spawn(token.clone().run_until_cancelled_owned(shutdown::run(self.ctx.clone(), self.pods.clone())));
         }
         tasks.spawn(image_gc::run(self.ctx.clone(), self.pods.clone(), token.clone()));
         self.ctx.events.node(
-            &register::node_reference(&self.ctx.settings.node_name),
+            &node_reference(&self.ctx.settings.node_name),
             client::recorder::Type::Normal,
             "Starting",
             "Starting kubelet.",
@@ -178,7 +184,7 @@ async fn start_plugins(
     let all = futures::future::join4(
         watcher.run(),
         device_plugin::run(ctx.clone(), socket),
-        crate::devices::claims::withdraw_slices(ctx.clone(), None),
+        dra::withdraw_slices(ctx.clone(), None),
         async move {
             while changes.changed().await.is_ok() {
                 ctx.node.report();
@@ -234,10 +240,10 @@ fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &Loops, token: &Cancel
             watched.upgrade().inspect(|ctx| node_changed(ctx, &waiting, change));
         })
         .start(token.clone());
-    let (ctx, pods) = (ctx.clone(), pods.clone());
+    let (deps, pods) = (ctx.clone() as Arc<dyn WorkerDeps>, pods.clone());
     let mine = watcher::Config::default().fields(&format!("spec.nodeName={name}"));
     let informer = Informer::builder(Api::all(client), mine).trim(podsync::pod::take_from_api);
-    Some(informer.on_change(move |change| pods.apply(&ctx, change)).start(token.clone()))
+    Some(informer.on_change(move |change| pods.apply(&deps, change)).start(token.clone()))
 }
 
 async fn follow_objects(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {

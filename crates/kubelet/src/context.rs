@@ -1,35 +1,44 @@
-//! What every part of the kubelet shares.
+//! Owns the long-lived state of the kubelet, and provides each part to the layers that ask for it.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 
 use client::Informer;
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kubelet_common::deps::{
+    HasApi, HasCri, HasEvents, HasHostIps, HasLocks, HasMachine, HasMetrics, HasNode, HasObjects, HasPressure,
+    HasSettings, HasShutdown,
+};
+use kubelet_common::events::Events;
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_common::metrics::Metrics;
+use kubelet_common::node_cache::NodeCache;
+use kubelet_common::object_cache::ObjectCache;
+use kubelet_common::provide;
+use kubelet_config::settings::Settings;
+use kubelet_devices::cpu_manager::{CpuManager, HasCpuManager};
+use kubelet_devices::plugins::{HasPlugins, Plugins};
+use kubelet_node::image_gc::HasImageUsage;
+use kubelet_pods::container::services::HasServices;
+use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
+use kubelet_runtime::images::{HasImages, Images};
+use kubelet_server::stats::{HasCpuRate, Rate};
+use kubelet_volumes::token::{HasTokens, Tokens};
 use parking_lot::Mutex;
 
-use crate::cgroups::Cgroups;
-use crate::config::Settings;
-use crate::events::Events;
-use crate::images::Images;
-use crate::node::own::Own;
-use crate::objects::Objects;
-use crate::plugins::Plugins;
-use crate::records::Turns;
-use crate::volumes::token::Tokens;
+pub use kubelet_common::machine::Machine;
 
-/// Everything a pod worker needs besides its pod; built once, passed as `Arc`.
+/// The state that startup creates. Layers see it only through their own dependency traits.
 pub struct Context {
     pub settings: Settings,
     pub cri: cri::Client,
     /// Absent when the kubelet runs static pods only.
     pub api: Option<kube::Client>,
     pub events: Events,
-    pub metrics: crate::metrics::Metrics,
+    pub metrics: Metrics,
     pub cgroups: Cgroups,
     pub images: Images,
-    pub objects: Objects,
+    pub objects: ObjectCache,
     pub tokens: Tokens,
     pub services: Option<Informer<Service>>,
     pub machine: Machine,
@@ -38,24 +47,12 @@ pub struct Context {
     /// Which images were used when.
     pub images_used: Mutex<podsync::image_gc::Ledger>,
     /// Of the node's processors.
-    pub busy: crate::stats::Rate,
-    pub node: Own,
+    pub busy: Rate,
+    pub node: NodeCache,
     pub plugins: Plugins,
-    pub turns: Turns,
+    pub turns: KeyedMutex,
     pub is_shutting_down: AtomicBool,
-    pub processors: Option<crate::devices::cpus::Processors>,
-}
-
-/// Facts about the host, read once.
-#[derive(Debug, Clone)]
-pub struct Machine {
-    pub ips: Vec<IpAddr>,
-    pub capacity: BTreeMap<String, Quantity>,
-    /// The capacity less what is reserved: what all pods together are held to.
-    pub enforced: BTreeMap<String, Quantity>,
-    /// What is left of that above the eviction thresholds.
-    pub allocatable: BTreeMap<String, Quantity>,
-    pub memory_bytes: i64,
+    pub processors: Option<CpuManager>,
 }
 
 impl Context {
@@ -69,4 +66,28 @@ impl Context {
             podsync::status::one_per_family(&told)
         }
     }
+}
+
+provide! {
+    Context, self;
+    HasSettings::settings -> &Settings = &self.settings;
+    HasCri::cri -> &cri::Client = &self.cri;
+    HasApi::api -> Option<&kube::Client> = self.api.as_ref();
+    HasEvents::events -> &Events = &self.events;
+    HasMetrics::metrics -> &Metrics = &self.metrics;
+    HasObjects::objects -> &ObjectCache = &self.objects;
+    HasMachine::machine -> &Machine = &self.machine;
+    HasNode::node -> &NodeCache = &self.node;
+    HasLocks::locks -> &KeyedMutex = &self.turns;
+    HasHostIps::host_ips -> Vec<String> = Context::host_ips(self);
+    HasPressure::pressure -> &Mutex<podsync::eviction::Watch> = &self.pressure;
+    HasShutdown::is_shutting_down -> &AtomicBool = &self.is_shutting_down;
+    HasCgroups::cgroups -> &Cgroups = &self.cgroups;
+    HasImages::images -> &Images = &self.images;
+    HasPlugins::plugins -> &Plugins = &self.plugins;
+    HasCpuManager::cpu_manager -> Option<&CpuManager> = self.processors.as_ref();
+    HasTokens::tokens -> &Tokens = &self.tokens;
+    HasServices::services -> Option<&Informer<Service>> = self.services.as_ref();
+    HasImageUsage::images_used -> &Mutex<podsync::image_gc::Ledger> = &self.images_used;
+    HasCpuRate::cpu_rate -> &Rate = &self.busy;
 }

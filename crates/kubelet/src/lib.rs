@@ -1,26 +1,10 @@
-//! Drives containerd over CRI v1 to run the pods bound to this node.
+//! The kubelet daemon: runs the pods bound to this node through CRI v1.
 //!
-//! `podsync` decides; this crate observes, asks and carries out. Its only memory is the runtime's:
-//! labels and annotations on sandboxes and containers tell a restarted kubelet all it needs.
+//! This crate only builds the parts and starts their tasks. The parts are in the `kubelet-*` layer crates, and it may
+//! depend on all of them. See `docs/design/node.md`.
 
 pub mod app;
-pub mod cgroups;
-pub mod config;
-pub mod container;
-pub mod containerd;
+mod compat;
 pub mod context;
-pub mod devices;
-pub mod events;
-pub mod flags;
-pub mod images;
-pub mod metrics;
-pub mod node;
-pub mod objects;
-pub mod plugins;
-pub mod pods;
-pub mod probes;
-pub mod records;
-pub mod server;
-pub mod stats;
-pub mod streaming;
-pub mod volumes;
+
+pub use compat::*;

@@ -4,8 +4,8 @@ use std::alloc::System;
 use std::process::ExitCode;
 
 use clap::Parser;
-use kubelet::config::Settings;
-use kubelet::flags::Flags;
+use kubelet_config::flags::Flags;
+use kubelet_config::settings::Settings;
 use nix::sys::stat::{Mode, umask};
 use zeroizing_alloc::ZeroAlloc;
 

@@ -268,7 +268,7 @@ impl Drop for Env {
             self.strays().into_iter().for_each(kill);
             std::thread::yield_now();
         }
-        for mount in kubelet::volumes::mounts_below(self.dir.path()).unwrap_or_default() {
+        for mount in kubelet_volumes::mounts::mounts_below(self.dir.path()).unwrap_or_default() {
             let _ = nix::mount::umount2(&mount, nix::mount::MntFlags::MNT_DETACH);
         }
         let since = Instant::now();

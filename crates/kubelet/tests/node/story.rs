@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Instant;
 
 use futures::{SinkExt, StreamExt};
-use kubelet::streaming::spdy::{self, Decoder, Encoder, Frame};
+use kubelet_server::streaming::spdy::{self, Decoder, Encoder, Frame};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_tungstenite::tungstenite::Message;

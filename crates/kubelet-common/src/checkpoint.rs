@@ -1,0 +1,122 @@
+//! What a pod holds of a driver, written down in the pod's directory before the driver is asked for it.
+//!
+//! So whatever a driver may have done is undone in the end, also by a kubelet that has started anew, and the records of all pods
+//! tell who else uses the same thing.
+
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// What was set up before the machine last started is gone.
+pub static BOOT: LazyLock<String> =
+    LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned());
+
+pub trait Checkpoint: Serialize + DeserializeOwned {
+    /// The folder below the pod's `plugins`.
+    const FOLDER: &str;
+}
+
+impl Checkpoint for podsync::resize::Allocation {
+    const FOLDER: &str = "allocated";
+}
+
+fn folder<R: Checkpoint>(pod_dir: &Path) -> PathBuf {
+    pod_dir.join("plugins").join(R::FOLDER)
+}
+
+fn file<R: Checkpoint>(pod_dir: &Path, name: &str) -> PathBuf {
+    folder::<R>(pod_dir).join(format!("{name}.json"))
+}
+
+/// All of it or nothing, and on the disk when this returns.
+pub fn write<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
+    store(pod_dir, name, record, std::fs::File::sync_all)
+}
+
+/// Without waiting for the disk: it outlives this process, but perhaps not a power cut.
+pub fn jot<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
+    store(pod_dir, name, record, |_| Ok(()))
+}
+
+fn store<R: Checkpoint>(
+    pod_dir: &Path,
+    name: &str,
+    record: &R,
+    sync: fn(&std::fs::File) -> std::io::Result<()>,
+) -> Result<(), String> {
+    let (folder, file) = (folder::<R>(pod_dir), file::<R>(pod_dir, name));
+    let draft = file.with_extension("new");
+    let write = || {
+        std::fs::create_dir_all(&folder)?;
+        let mut out = std::fs::File::create(&draft)?;
+        out.write_all(&serde_json::to_vec(record)?)?;
+        sync(&out)?;
+        std::fs::rename(&draft, &file)?;
+        sync(&std::fs::File::open(&folder)?)
+    };
+    write().map_err(|error| format!("failed to write checkpoint {}: {error}", file.display()))
+}
+
+/// One that cannot be read counts as none.
+pub fn read<R: Checkpoint>(pod_dir: &Path, name: &str) -> Option<R> {
+    let file = file::<R>(pod_dir, name);
+    let record = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    let is_absent = |error: &&std::io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    if let Some(error) = record.as_ref().err().filter(|error| !is_absent(error)) {
+        tracing::warn!(%error, file = %file.display(), "failed to read checkpoint file");
+    }
+    record.ok()
+}
+
+pub fn remove<R: Checkpoint>(pod_dir: &Path, name: &str) -> Result<(), String> {
+    let file = file::<R>(pod_dir, name);
+    match std::fs::remove_file(&file) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(format!("failed to remove checkpoint {}: {error}", file.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// And the pod's directory, if nothing else is in it.
+pub fn remove_all<R: Checkpoint>(pod_dir: &Path) -> std::io::Result<()> {
+    let folder = folder::<R>(pod_dir);
+    std::fs::remove_dir_all(&folder)?;
+    folder.ancestors().skip(1).take(2).try_for_each(std::fs::remove_dir)
+}
+
+/// Those of one pod, by their names.
+pub fn of_pod<R: Checkpoint>(pod_dir: &Path) -> Vec<(String, R)> {
+    let files = std::fs::read_dir(folder::<R>(pod_dir)).into_iter().flatten().flatten();
+    let names = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".json")?.to_owned()));
+    names.filter_map(|name| Some((name.clone(), read(pod_dir, &name)?))).collect()
+}
+
+/// Those of all pods.
+pub fn of_node<R: Checkpoint>(pods_dir: &Path) -> Vec<R> {
+    let pods = std::fs::read_dir(pods_dir).into_iter().flatten().flatten();
+    pods.flat_map(|pod| of_pod(&pod.path())).map(|(_, record)| record).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Checkpoint for u8 {
+        const FOLDER: &str = "numbers";
+    }
+
+    #[test]
+    fn only_what_was_written_whole_is_read() {
+        let pods = tempfile::tempdir().expect("a temporary directory");
+        let [a, b] = ["a", "b"].map(|pod| pods.path().join(pod));
+        write(&a, "x.y", &1).and(write(&b, "x.y", &2)).expect("writable");
+        std::fs::write(folder::<u8>(&a).join("half.new"), "3").expect("writable");
+        assert_eq!(of_pod::<u8>(&a), [("x.y".to_owned(), 1)]);
+        remove::<u8>(&a, "x.y").expect("removed");
+        assert_eq!(of_node::<u8>(pods.path()), [2]);
+    }
+}

@@ -1,0 +1,24 @@
+//! An async mutex per string key.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+
+/// One pod at a time takes or gives back what several may share.
+#[derive(Default)]
+pub struct KeyedMutex(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
+
+impl KeyedMutex {
+    pub async fn take(&self, what: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut all = self.0.lock();
+            all.retain(|_, lock| lock.strong_count() > 0);
+            let lock = all.get(what).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(what.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
+}

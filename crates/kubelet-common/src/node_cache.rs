@@ -1,0 +1,91 @@
+//! This node as the API server has it.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Node;
+use tokio::sync::{Notify, watch};
+
+#[derive(Default)]
+pub struct NodeCache {
+    known: watch::Sender<Option<Arc<Node>>>,
+    due: Notify,
+}
+
+fn version(node: &Node) -> u64 {
+    node.metadata.resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+impl NodeCache {
+    pub fn get(&self) -> Option<Arc<Node>> {
+        self.known.borrow().clone()
+    }
+
+    /// The watch and the answers to writes overtake each other: what is older than the known is passed over.
+    pub fn learn(&self, node: Arc<Node>) {
+        self.known.send_if_modified(|known| {
+            let is_news = known.as_ref().is_none_or(|known| version(known) < version(&node));
+            if is_news {
+                *known = Some(node);
+            }
+            is_news
+        });
+    }
+
+    /// A step of the watch. It goes back when the store has been restored, and then what was known is void.
+    pub fn follow(&self, old: &Node, new: Arc<Node>) {
+        if version(&new) < version(old) {
+            self.known.send_replace(Some(new));
+        } else {
+            self.learn(new);
+        }
+    }
+
+    pub fn forget(&self) {
+        self.known.send_replace(None);
+    }
+
+    pub async fn until(&self, holds: impl Fn(&Node) -> bool) {
+        // The sender is `self`: it cannot be gone.
+        let _ = self.known.subscribe().wait_for(|known| known.as_deref().is_some_and(&holds)).await;
+    }
+
+    /// Has its status looked at now.
+    pub fn report(&self) {
+        self.due.notify_one();
+    }
+
+    pub async fn report_is_due(&self) {
+        self.due.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_answer_does_not_undo_what_the_watch_brought() {
+        let own = NodeCache::default();
+        for version in ["9", "10", "8"] {
+            let mut node = Node::default();
+            node.metadata.resource_version = Some(version.into());
+            own.learn(Arc::new(node));
+        }
+        assert_eq!(own.get().as_deref().map(version), Some(10));
+    }
+
+    #[test]
+    fn a_restored_store_is_believed() {
+        let at = |version: &str| {
+            let mut node = Node::default();
+            node.metadata.resource_version = Some(version.into());
+            Arc::new(node)
+        };
+        let own = NodeCache::default();
+        own.learn(at("10"));
+        own.follow(&at("8"), at("9"));
+        assert_eq!(own.get(), Some(at("10")));
+        own.follow(&at("9"), at("3"));
+        assert_eq!(own.get(), Some(at("3")));
+    }
+}

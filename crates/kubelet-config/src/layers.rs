@@ -1,0 +1,120 @@
+//! The configuration from its layers: `--config`, then the files of `--config-dir`, then the flags that stand for fields.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use serde_json::{Map, Value, json};
+
+use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
+use crate::flags::Flags;
+use crate::overrides::FLAGS;
+use crate::unsupported::{self, Field};
+
+/// Relative to the file that names them.
+const PATHS: [&str; 6] = [
+    "/staticPodPath",
+    "/podLogsDir",
+    "/resolvConf",
+    "/tlsCertFile",
+    "/tlsPrivateKeyFile",
+    "/authentication/x509/clientCAFile",
+];
+
+#[derive(Default)]
+struct Layers {
+    fields: Map<String, Value>,
+    idle: Vec<String>,
+}
+
+/// With the fields that were given and change nothing.
+pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
+    let mut all = Layers::default();
+    let drop_ins = flags.config_dir.as_deref().map(drop_ins).transpose().context("--config-dir")?.unwrap_or_default();
+    flags.config.iter().chain(&drop_ins).try_for_each(|path| all.add_file(path))?;
+    for (flag, path, shape, _) in FLAGS {
+        let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
+        let mut names = path.split('.');
+        let field = names.next().unwrap_or(path);
+        all.fields.remove(*path);
+        let value = shape
+            .value(given.map(String::as_str).collect())
+            .map(|value| names.rfold(value, |inner, name| json!({name: inner})));
+        value.and_then(|value| all.add(field, value)).with_context(|| format!("--{flag}"))?;
+    }
+    Ok((serde_json::from_value(all.fields.into())?, all.idle))
+}
+
+/// In the order of their paths, from directories below as well.
+fn drop_ins(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut all = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        match entry? {
+            entry if entry.file_type()?.is_dir() => all.extend(drop_ins(&entry.path())?),
+            entry => all.extend(Some(entry.path()).filter(|path| path.extension().is_some_and(|end| end == "conf"))),
+        }
+    }
+    all.sort();
+    Ok(all)
+}
+
+impl Layers {
+    fn add_file(&mut self, path: &Path) -> anyhow::Result<()> {
+        let (mut file, text): (Value, _) =
+            (daemon::config::load(path, API_VERSION, KIND)?, std::fs::read_to_string(path)?);
+        for pointer in PATHS {
+            if let Some(Value::String(named)) = file.pointer_mut(pointer).filter(|named| *named != "") {
+                *named = std::path::absolute(path)?.with_file_name(&*named).display().to_string();
+            }
+        }
+        for (field, value) in file.as_object().into_iter().flatten() {
+            let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
+            let place = || format!("{}:{}: {field}", path.display(), text.lines().position(names_it).unwrap_or(0) + 1);
+            self.add(field, value.clone()).with_context(place)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, field: &str, mut value: Value) -> anyhow::Result<()> {
+        match unsupported::judge(field, &value)? {
+            Field::Met => {}
+            Field::Idle => self.idle.push(field.to_owned()),
+            Field::Ours => {
+                quote_amounts(field, &mut value);
+                merge(&mut self.fields, field, value);
+                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(self.fields.clone().into()) {
+                    // The list of all fields helps nobody.
+                    bail!("{}", error.to_string().split(", expected one of").next().unwrap_or_default());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `cpu: 1` is a number to YAML.
+fn quote_amounts(field: &str, value: &mut Value) {
+    let is_text = field.ends_with("Reserved")
+        || matches!(
+            field,
+            "evictionHard" | "evictionSoft" | "evictionMinimumReclaim" | "reservedSystemCPUs" | "containerLogMaxSize"
+        );
+    match value {
+        Value::Number(number) if is_text => *value = number.to_string().into(),
+        Value::Object(amounts) => amounts.values_mut().for_each(|amount| quote_amounts(field, amount)),
+        _ => {}
+    }
+}
+
+/// As a merge patch. Go writes what is not set as an empty text or a duration of zero, and reads that as the default.
+fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
+    let may_be_nothing = field == "resolvConf" || field.contains('.');
+    match value {
+        Value::Object(members) => {
+            if let Value::Object(within) = fields.entry(field).or_insert_with(|| json!({})) {
+                members.into_iter().for_each(|(name, member)| merge(within, &name, member));
+            }
+        }
+        _ if value.is_null() || ((value == "" || value == "0s") && !may_be_nothing) => drop(fields.remove(field)),
+        _ => drop(fields.insert(field.to_owned(), value)),
+    }
+}

@@ -1,0 +1,12 @@
+//! Kubelet flags, KubeletConfiguration and image registry credentials.
+//!
+//! Of the kubelet crates, it may depend on none. See `docs/design/node.md`.
+
+pub mod credential_provider;
+pub mod fields;
+pub mod flags;
+pub mod keyring;
+mod layers;
+pub mod overrides;
+pub mod settings;
+mod unsupported;

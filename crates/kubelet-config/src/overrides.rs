@@ -1,0 +1,283 @@
+//! Flags that override fields of `KubeletConfiguration`.
+
+use anyhow::Context as _;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use serde_json::Value;
+
+use Shape::{List, Number, Pairs, Switch, Text};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shape {
+    Text,
+    Number,
+    Switch,
+    List,
+    /// With what stands between a key and its value.
+    Pairs(char),
+}
+
+impl Shape {
+    pub(crate) fn value(self, given: Vec<&str>) -> anyhow::Result<Value> {
+        let items = given.iter().map(|item| item.trim()).filter(|item| !item.is_empty());
+        match self {
+            Text => Ok(given.concat().into()),
+            Number => Ok(given.concat().parse::<i64>()?.into()),
+            Switch => Ok(gosyntax::boolean(&given.concat()).context("use true or false")?.into()),
+            List => Ok(items.collect()),
+            Pairs(sign) => items
+                .map(|item| {
+                    item.split_once(sign).with_context(|| format!("{item:?} must have the form key{sign}value"))
+                })
+                .collect(),
+        }
+    }
+}
+
+const IGNORED: &str = "Accepted for compatibility with the upstream kubelet; has no effect";
+
+/// Flag name, configuration field, value syntax and help text.
+pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
+    ("address", "address", Text, "IP address on which the kubelet API listens"),
+    (
+        "allowed-unsafe-sysctls",
+        "allowedUnsafeSysctls",
+        List,
+        "Comma-separated unsafe sysctls, or patterns ending in *, that pods may set",
+    ),
+    (
+        "anonymous-auth",
+        "authentication.anonymous.enabled",
+        Switch,
+        "Treat kubelet API requests without credentials as user system:anonymous",
+    ),
+    (
+        "authentication-token-webhook",
+        "authentication.webhook.enabled",
+        Switch,
+        "Authenticate bearer tokens with the TokenReview API",
+    ),
+    (
+        "authentication-token-webhook-cache-ttl",
+        "authentication.webhook.cacheTTL",
+        Text,
+        "How long to cache TokenReview responses",
+    ),
+    (
+        "authorization-mode",
+        "authorization.mode",
+        Text,
+        "Authorization mode of the kubelet API. Only Webhook is supported",
+    ),
+    (
+        "authorization-webhook-cache-authorized-ttl",
+        "authorization.webhook.cacheAuthorizedTTL",
+        Text,
+        "How long to cache SubjectAccessReview responses that allow a request",
+    ),
+    (
+        "authorization-webhook-cache-unauthorized-ttl",
+        "authorization.webhook.cacheUnauthorizedTTL",
+        Text,
+        "How long to cache SubjectAccessReview responses that deny a request",
+    ),
+    (
+        "cgroup-driver",
+        "cgroupDriver",
+        Text,
+        "Cgroup driver (cgroupfs or systemd), used only if the container runtime does not report one",
+    ),
+    ("cgroup-root", "cgroupRoot", Text, "Absolute path of the cgroup under which pod cgroups are created"),
+    ("cgroups-per-qos", "cgroupsPerQOS", Switch, "Create a cgroup for each QoS class and each pod"),
+    (
+        "client-ca-file",
+        "authentication.x509.clientCAFile",
+        Text,
+        "CA bundle that verifies client certificates on the kubelet API",
+    ),
+    ("cluster-dns", "clusterDNS", List, "Comma-separated DNS server IPs for pods with dnsPolicy ClusterFirst"),
+    ("cluster-domain", "clusterDomain", Text, "Cluster DNS domain, added to the search domains of pods"),
+    (
+        "container-log-max-files",
+        "containerLogMaxFiles",
+        Number,
+        "Maximum number of log files per container, at least 2",
+    ),
+    ("container-log-max-size", "containerLogMaxSize", Text, "Size at which a container log is rotated, such as 10Mi"),
+    (
+        "container-runtime-endpoint",
+        "containerRuntimeEndpoint",
+        Text,
+        "CRI socket of the container runtime, such as unix:///run/containerd/containerd.sock",
+    ),
+    ("cpu-cfs-quota", "cpuCFSQuota", Switch, "Enforce container CPU limits with CFS quota"),
+    ("cpu-manager-policy", "cpuManagerPolicy", Text, "CPU manager policy: none or static"),
+    (
+        "enable-debugging-handlers",
+        "enableDebuggingHandlers",
+        Switch,
+        "Serve the log, exec, attach, port-forward and other debugging endpoints",
+    ),
+    ("enforce-node-allocatable", "enforceNodeAllocatable", List, "Where node allocatable is enforced: pods or none"),
+    ("event-qps", "eventRecordQPS", Number, IGNORED),
+    (
+        "eviction-hard",
+        "evictionHard",
+        Pairs('<'),
+        "Thresholds that trigger immediate pod eviction, such as memory.available<100Mi",
+    ),
+    (
+        "eviction-max-pod-grace-period",
+        "evictionMaxPodGracePeriod",
+        Number,
+        "Maximum termination grace period in seconds for pods evicted by a soft threshold",
+    ),
+    (
+        "eviction-minimum-reclaim",
+        "evictionMinimumReclaim",
+        Pairs('='),
+        "Amount to reclaim beyond each eviction threshold, such as imagefs.available=2Gi",
+    ),
+    (
+        "eviction-pressure-transition-period",
+        "evictionPressureTransitionPeriod",
+        Text,
+        "How long to wait before clearing a node pressure condition",
+    ),
+    (
+        "eviction-soft",
+        "evictionSoft",
+        Pairs('<'),
+        "Thresholds that trigger pod eviction after a grace period, such as memory.available<1Gi",
+    ),
+    (
+        "eviction-soft-grace-period",
+        "evictionSoftGracePeriod",
+        Pairs('='),
+        "How long a soft threshold must be met before pods are evicted, such as memory.available=1m30s",
+    ),
+    ("fail-cgroupv1", "failCgroupV1", Switch, IGNORED),
+    ("fail-swap-on", "failSwapOn", Switch, "Refuse to start if swap is enabled on the node"),
+    ("feature-gates", "featureGates", Pairs('='), IGNORED),
+    ("hairpin-mode", "hairpinMode", Text, IGNORED),
+    ("healthz-bind-address", "healthzBindAddress", Text, "IP address on which the healthz endpoint listens"),
+    ("healthz-port", "healthzPort", Number, "Port of the healthz endpoint"),
+    (
+        "image-gc-high-threshold",
+        "imageGCHighThresholdPercent",
+        Number,
+        "Disk usage percentage at which image garbage collection starts",
+    ),
+    (
+        "image-gc-low-threshold",
+        "imageGCLowThresholdPercent",
+        Number,
+        "Disk usage percentage at which image garbage collection stops",
+    ),
+    ("kube-api-burst", "kubeAPIBurst", Number, IGNORED),
+    ("kube-api-qps", "kubeAPIQPS", Number, IGNORED),
+    (
+        "kube-reserved",
+        "kubeReserved",
+        Pairs('='),
+        "Resources reserved for Kubernetes components, such as cpu=200m,memory=500Mi",
+    ),
+    ("kubelet-cgroups", "kubeletCgroups", Text, IGNORED),
+    ("make-iptables-util-chains", "makeIPTablesUtilChains", Switch, IGNORED),
+    ("max-pods", "maxPods", Number, "Maximum number of pods on this node"),
+    (
+        "node-status-max-images",
+        "nodeStatusMaxImages",
+        Number,
+        "Maximum number of images listed in the node status, or -1 for no limit",
+    ),
+    (
+        "node-status-update-frequency",
+        "nodeStatusUpdateFrequency",
+        Text,
+        "How often the kubelet computes the node status and reports changes",
+    ),
+    ("oom-score-adj", "oomScoreAdj", Number, "OOM score adjustment of the kubelet process, from -1000 to 1000"),
+    ("pod-infra-container-image", "podInfraContainerImage", Text, IGNORED),
+    ("pod-manifest-path", "staticPodPath", Text, "Directory of static pod manifests, or a single manifest file"),
+    ("pod-max-pids", "podPidsLimit", Number, "Maximum number of processes per pod, or -1 for no limit"),
+    ("pods-per-core", "podsPerCore", Number, "Maximum number of pods per CPU core, or 0 for no limit"),
+    ("port", "port", Number, "HTTPS port of the kubelet API"),
+    (
+        "protect-kernel-defaults",
+        "protectKernelDefaults",
+        Switch,
+        "Refuse to start if kernel sysctls differ from the values that the kubelet expects",
+    ),
+    ("provider-id", "providerID", Text, "Cloud provider ID of this node"),
+    ("read-only-port", "readOnlyPort", Number, "Must be 0: the unauthenticated read-only port is not supported"),
+    ("register-node", "registerNode", Switch, "Register the node with the API server"),
+    ("reserved-cpus", "reservedSystemCPUs", Text, "CPUs reserved for system and Kubernetes daemons, such as 0-1,4"),
+    ("resolv-conf", "resolvConf", Text, "Resolver file on which the DNS configuration of pods is based"),
+    ("rotate-certificates", "rotateCertificates", Switch, "Renew the kubelet client certificate before it expires"),
+    (
+        "rotate-server-certificates",
+        "serverTLSBootstrap",
+        Switch,
+        "Request and renew the kubelet serving certificate with CertificateSigningRequests",
+    ),
+    ("runtime-cgroups", "runtimeCgroups", Text, IGNORED),
+    ("runtime-request-timeout", "runtimeRequestTimeout", Text, IGNORED),
+    (
+        "seccomp-default",
+        "seccompDefault",
+        Switch,
+        "Use the RuntimeDefault seccomp profile for containers that specify none",
+    ),
+    ("serialize-image-pulls", "serializeImagePulls", Switch, "Pull one image at a time"),
+    ("streaming-connection-idle-timeout", "streamingConnectionIdleTimeout", Text, IGNORED),
+    (
+        "system-reserved",
+        "systemReserved",
+        Pairs('='),
+        "Resources reserved for the operating system, such as cpu=200m,memory=500Mi",
+    ),
+    ("tls-cert-file", "tlsCertFile", Text, "Serving certificate file of the kubelet API"),
+    (
+        "tls-cipher-suites",
+        "tlsCipherSuites",
+        List,
+        "Comma-separated TLS cipher suites of the kubelet API. Ignored with VersionTLS13",
+    ),
+    ("tls-min-version", "tlsMinVersion", Text, "Minimum TLS version: VersionTLS12 or VersionTLS13"),
+    ("tls-private-key-file", "tlsPrivateKeyFile", Text, "Private key file matching --tls-cert-file"),
+    ("volume-plugin-dir", "volumePluginDir", Text, IGNORED),
+];
+
+/// Those of [`FLAGS`] that were given.
+#[derive(Debug)]
+pub struct Overrides(pub(crate) ArgMatches);
+
+impl clap::FromArgMatches for Overrides {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.clone()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.clone_from(matches);
+        Ok(())
+    }
+}
+
+impl clap::Args for Overrides {
+    fn augment_args(command: Command) -> Command {
+        command.args(FLAGS.iter().map(|(flag, field, shape, help)| {
+            let help = format!("{help} [config field: {field}]");
+            let arg =
+                Arg::new(flag).long(flag).value_name("VALUE").help(help).help_heading("KubeletConfiguration overrides");
+            match shape {
+                Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
+                List | Pairs(_) => arg.action(ArgAction::Append).value_delimiter(','),
+                Text | Number => arg.allow_negative_numbers(true),
+            }
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}

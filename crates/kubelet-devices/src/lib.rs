@@ -1,0 +1,10 @@
+//! Kubelet plugin registration, device plugins, DRA and the CPU manager.
+//!
+//! Of the kubelet crates, it may depend on `kubelet-runtime` and the layers below it. See `docs/design/node.md`.
+
+pub mod allocation;
+pub mod cpu_manager;
+pub mod device_manager;
+pub mod dra;
+pub mod plugin_watcher;
+pub mod plugins;

@@ -1,0 +1,200 @@
+//! Plugins make themselves known by a socket in `plugins_registry`, and leave by removing it.
+//! https://github.com/kubernetes/kubernetes/tree/master/pkg/kubelet/pluginmanager/pluginwatcher
+
+use std::collections::BTreeMap;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use kubelet_common::dependencies;
+use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use crate::dra::{self, DraDeps};
+use crate::plugins::wire::csi::node_client::NodeClient;
+use crate::plugins::wire::csi::{NodeGetCapabilitiesRequest, NodeGetInfoRequest};
+use crate::plugins::wire::registration::registration_client::RegistrationClient;
+use crate::plugins::wire::registration::{InfoRequest, PluginInfo, RegistrationStatus};
+use crate::plugins::{CsiDriver, DraDriver, Plugins, call, device_plugin};
+
+dependencies! {
+    /// Dependencies of the plugin watcher.
+    pub trait WatcherDeps: DraDeps {}
+}
+
+const ASK: Duration = Duration::from_secs(10);
+/// A driver may have to ask its cloud about the node.
+const ASK_NODE: Duration = Duration::from_secs(120);
+/// A socket is there before anybody listens.
+const RETRY_FIRST: Duration = Duration::from_millis(50);
+const RETRY_MOST: Duration = Duration::from_secs(120);
+/// How long a start waits for the plugins that are there.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// Tells a socket from the one that had its name before.
+type Identity = (u64, i64, i64);
+
+pub struct Watcher {
+    deps: Arc<dyn WatcherDeps>,
+    dir: PathBuf,
+    inotify: Inotify,
+    /// The same descriptor, to wait on. What the events say does not matter.
+    events: pipe::Receiver,
+    known: BTreeMap<PathBuf, (Identity, JoinHandle<()>)>,
+}
+
+impl Watcher {
+    pub fn new(deps: Arc<dyn WatcherDeps>) -> anyhow::Result<Self> {
+        let dir = deps.settings().root_dir.join("plugins_registry");
+        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC);
+        let inotify =
+            inotify.context("failed to create the plugin watcher; check the sysctl fs.inotify.max_user_instances")?;
+        let events = pipe::Receiver::from_owned_fd_unchecked(inotify.as_fd().try_clone_to_owned()?)?;
+        Ok(Self { deps, dir, inotify, events, known: BTreeMap::new() })
+    }
+
+    /// Returns when every plugin that is there has been asked once, so that the node is not reported without them.
+    pub async fn settle(&mut self) {
+        let (asking, mut asked) = mpsc::channel(1);
+        self.look(&asking).await;
+        drop(asking);
+        let _ = tokio::time::timeout(SETTLE, asked.recv()).await;
+    }
+
+    pub async fn run(mut self) {
+        let ((asking, _), mut said) = (mpsc::channel(1), vec![0; 4096]);
+        while self.events.read(&mut said).await.is_ok() {
+            self.look(&asking).await;
+        }
+    }
+
+    async fn look(&mut self, asking: &mpsc::Sender<()>) {
+        let mut found = BTreeMap::new();
+        self.sockets(&self.dir, &mut found);
+        let gone = self.known.extract_if(.., |socket, (identity, _)| found.get(socket) != Some(identity));
+        for (socket, (_, task)) in gone.collect::<Vec<_>>() {
+            task.abort();
+            let _ = task.await;
+            forget(&self.deps, &socket);
+        }
+        for (socket, identity) in found {
+            let begin = || (identity, tokio::spawn(welcome(self.deps.clone(), socket.clone(), asking.clone())));
+            self.known.entry(socket.clone()).or_insert_with(begin);
+        }
+    }
+
+    fn sockets(&self, dir: &Path, found: &mut BTreeMap<PathBuf, Identity>) {
+        let changes = AddWatchFlags::IN_CREATE | AddWatchFlags::IN_DELETE | AddWatchFlags::IN_MOVE;
+        if let Err(error) = self.inotify.add_watch(dir, changes) {
+            tracing::warn!(%error, dir = %dir.display(), "failed to watch plugin registration directory");
+        }
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
+            match entry.metadata() {
+                Ok(is) if is.is_dir() => self.sockets(&entry.path(), found),
+                Ok(is) if is.file_type().is_socket() => {
+                    found.insert(entry.path(), (is.ino(), is.mtime(), is.mtime_nsec()));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// `asking` is dropped after the first attempt.
+async fn welcome(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
+    let (mut asking, mut pause) = (Some(asking), RETRY_FIRST);
+    let mut client = RegistrationClient::new(cri::lazy_channel(&socket));
+    let info = loop {
+        match register(deps.plugins(), &socket, &mut client).await {
+            Ok(info) => break info,
+            Err(error) if pause > ASK / 10 => {
+                tracing::warn!(error, socket = %socket.display(), "failed to register plugin; retrying")
+            }
+            Err(_) => {}
+        }
+        asking.take();
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(RETRY_MOST);
+    };
+    tracing::info!(kind = info.r#type, name = info.name, "plugin registered");
+    deps.plugins().changed();
+    drop(asking);
+    if info.r#type == "DevicePlugin" {
+        device_plugin::follow(deps.settings(), deps.plugins(), &info.name, endpoint(&info, &socket)).await;
+    }
+}
+
+fn endpoint<'a>(info: &'a PluginInfo, socket: &'a Path) -> &'a Path {
+    if info.endpoint.is_empty() { socket } else { Path::new(info.endpoint.trim_start_matches("unix://")) }
+}
+
+async fn register(
+    plugins: &Plugins,
+    socket: &Path,
+    client: &mut RegistrationClient<tonic::transport::Channel>,
+) -> Result<PluginInfo, String> {
+    let info = call(ASK, client.get_info(InfoRequest {})).await?;
+    let taken = take(plugins, socket, &info).await;
+    let status =
+        RegistrationStatus { plugin_registered: taken.is_ok(), error: taken.clone().err().unwrap_or_default() };
+    if let Err(error) = call(ASK, client.notify_registration_status(status)).await {
+        tracing::debug!(error, name = info.name, "failed to notify plugin of its registration status");
+    }
+    taken.map(|()| info)
+}
+
+async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(), String> {
+    let speaks = |wanted: &str, is: fn(&str) -> bool| match info.supported_versions.iter().any(|version| is(version)) {
+        true => Ok(()),
+        false => Err(format!(
+            "plugin {} supports versions {:?}, but the kubelet requires {wanted}",
+            info.name, info.supported_versions
+        )),
+    };
+    // The name becomes that of a directory.
+    let is_named = || match api::names::dns_1123_subdomain(&info.name.to_lowercase()).first() {
+        Some(why) => Err(format!("invalid plugin name {:?}: {why}", info.name)),
+        None => Ok(()),
+    };
+    let channel = cri::lazy_channel(endpoint(info, socket));
+    match &*info.r#type {
+        "CSIPlugin" => {
+            is_named().and(speaks("1.x", |version| version.trim_start_matches('v').starts_with("1.")))?;
+            plugins.csi.add(&info.name, socket, Arc::new(meet(NodeClient::new(channel)).await?));
+        }
+        "DRAPlugin" => {
+            is_named().and(speaks("v1.DRAPlugin", |version| version == "v1.DRAPlugin"))?;
+            plugins.dra.add(&info.name, socket, Arc::new(DraDriver::new(channel)));
+        }
+        "DevicePlugin" => {
+            device_plugin::check_name(&info.name).and(speaks("v1beta1", |version| version == "v1beta1"))?
+        }
+        other => return Err(format!("no handler registered for plugin type: {other}")),
+    }
+    Ok(())
+}
+
+async fn meet(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDriver, String> {
+    let info = call(ASK_NODE, client.node_get_info(NodeGetInfoRequest {})).await?;
+    if info.node_id.is_empty() {
+        return Err("the CSI driver returned an empty node ID from NodeGetInfo".to_owned());
+    }
+    let said = call(ASK, client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?;
+    let abilities = said.capabilities.iter().filter_map(|ability| Some(ability.rpc?.r#type())).collect();
+    Ok(CsiDriver { client, info, abilities })
+}
+
+fn forget(deps: &Arc<dyn WatcherDeps>, socket: &Path) {
+    deps.plugins().csi.remove(socket);
+    if let Some(name) = deps.plugins().dra.remove(socket) {
+        tokio::spawn(dra::withdraw_slices(deps.clone(), Some(name)));
+    }
+    deps.plugins().changed();
+}

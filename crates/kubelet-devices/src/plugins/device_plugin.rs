@@ -1,0 +1,176 @@
+//! Device plugins: which resources they offer, and how many healthy devices of each.
+//! https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/
+//!
+//! Plugins announce themselves anew when they see their socket removed, which every start of the kubelet does.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use kubelet_common::dependencies;
+use kubelet_common::deps::HasSettings;
+use kubelet_config::settings::Settings;
+use parking_lot::Mutex;
+use tokio::net::UnixListener;
+use tonic::transport::Channel;
+
+use super::wire::device::device_plugin_client::DevicePluginClient;
+use super::wire::device::{DevicePluginOptions, Empty, RegisterRequest};
+use super::{HasPlugins, Plugins, call, registration_socket};
+
+dependencies! {
+    /// Dependencies of device plugin registration.
+    pub trait RegistrationDeps: HasPlugins + HasSettings {}
+}
+
+/// The names of all resources that plugins have had here, a line each: after a start they are known to have no devices.
+const NAMES: &str = "resources";
+const ASK: Duration = Duration::from_secs(10);
+/// A plugin may announce itself a moment before it listens.
+const DIALS: u32 = 20;
+const DIAL_AGAIN: Duration = Duration::from_millis(500);
+
+pub struct Plugin {
+    pub client: DevicePluginClient<Channel>,
+    pub options: DevicePluginOptions,
+}
+
+#[derive(Clone, Default)]
+pub struct Resource {
+    pub plugin: Option<Arc<Plugin>>,
+    /// By id: whether it is healthy.
+    pub devices: BTreeMap<String, bool>,
+}
+
+#[derive(Default)]
+pub struct Resources(Mutex<BTreeMap<String, Resource>>);
+
+impl Resources {
+    pub fn get(&self, name: &str) -> Option<Resource> {
+        self.0.lock().get(name).cloned()
+    }
+
+    /// By name: how many devices there are, and how many of them are healthy.
+    pub fn counts(&self) -> BTreeMap<String, (usize, usize)> {
+        let count = |of: &Resource| (of.devices.len(), of.devices.values().filter(|healthy| **healthy).count());
+        self.0.lock().iter().map(|(name, resource)| (name.clone(), count(resource))).collect()
+    }
+
+    /// Unless another plugin has taken the resource over.
+    fn change(&self, name: &str, by: &Arc<Plugin>, change: impl FnOnce(&mut Resource)) {
+        let mut all = self.0.lock();
+        all.get_mut(name).filter(|of| of.plugin.as_ref().is_some_and(|own| Arc::ptr_eq(own, by))).map(change);
+    }
+}
+
+fn dir(settings: &Settings) -> PathBuf {
+    settings.root_dir.join("device-plugins")
+}
+
+pub fn bind(settings: &Settings, plugins: &Plugins) -> anyhow::Result<UnixListener> {
+    let dir = dir(settings);
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(&dir);
+    made.with_context(|| format!("failed to create directory {}", dir.display()))?;
+    for entry in std::fs::read_dir(&dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|is| is.is_socket())) {
+        std::fs::remove_file(entry.path())
+            .with_context(|| format!("failed to remove stale socket {}", entry.path().display()))?;
+    }
+    let names = std::fs::read_to_string(dir.join(NAMES)).unwrap_or_default();
+    let names = names.lines().filter(|name| check_name(name).is_ok());
+    plugins.devices.0.lock().extend(names.map(|name| (name.to_owned(), Resource::default())));
+    // By way of the open directory: the path of a socket may have 107 bytes, that of the root directory more.
+    let open = std::fs::File::open(&dir)?;
+    let short = format!("/proc/self/fd/{}/kubelet.sock", std::os::fd::AsRawFd::as_raw_fd(&open));
+    UnixListener::bind(short).with_context(|| format!("failed to listen on {}/kubelet.sock", dir.display()))
+}
+
+pub async fn run(deps: Arc<dyn RegistrationDeps>, listener: UnixListener) {
+    loop {
+        let Ok((socket, _)) = listener.accept().await else {
+            tokio::time::sleep(DIAL_AGAIN).await;
+            continue;
+        };
+        let deps = deps.clone();
+        tokio::spawn(registration_socket::serve(socket, move |asked| register(&deps, asked)));
+    }
+}
+
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_valid = podsync::devices::is_extended(name) && api::names::qualified_name(name).is_empty();
+    if is_valid { Ok(()) } else { Err(format!("the ResourceName {name:?} is invalid")) }
+}
+
+fn register(deps: &Arc<dyn RegistrationDeps>, asked: RegisterRequest) -> Result<(), String> {
+    if asked.version != "v1beta1" {
+        return Err(format!("requested API version {:?} is not supported by kubelet; use v1beta1", asked.version));
+    }
+    check_name(&asked.resource_name)?;
+    let (deps, socket) = (deps.clone(), dir(deps.settings()).join(asked.endpoint.trim_start_matches('/')));
+    tokio::spawn(async move { follow(deps.settings(), deps.plugins(), &asked.resource_name, &socket).await });
+    Ok(())
+}
+
+async fn dial(socket: &Path) -> Result<Plugin, String> {
+    let mut client = DevicePluginClient::new(cri::lazy_channel(socket));
+    for _ in 1..DIALS {
+        match call(ASK, client.get_device_plugin_options(Empty {})).await {
+            Ok(options) => return Ok(Plugin { client, options }),
+            Err(_) => tokio::time::sleep(DIAL_AGAIN).await,
+        }
+    }
+    call(ASK, client.get_device_plugin_options(Empty {})).await.map(|options| Plugin { client, options })
+}
+
+/// Keeps the devices of a resource for as long as its plugin tells of them. Then none is healthy.
+pub async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
+    let plugin = match dial(socket).await {
+        Ok(plugin) => Arc::new(plugin),
+        Err(error) => return tracing::warn!(error, resource = name, "failed to connect to device plugin"),
+    };
+    let following = Connection::begin(settings, plugins, name, plugin.clone());
+    let mut client = plugin.client.clone();
+    let Ok(lists) = Box::pin(client.list_and_watch(Empty {})).await else { return };
+    let mut lists = lists.into_inner();
+    while let Ok(Some(list)) = lists.message().await {
+        let devices = list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
+        following.change(|resource| resource.devices = devices);
+    }
+}
+
+struct Connection<'a> {
+    plugins: &'a Plugins,
+    name: &'a str,
+    plugin: Arc<Plugin>,
+}
+
+impl<'a> Connection<'a> {
+    fn begin(settings: &Settings, plugins: &'a Plugins, name: &'a str, plugin: Arc<Plugin>) -> Self {
+        tracing::info!(resource = name, "device plugin registered");
+        let mut all = plugins.devices.0.lock();
+        all.entry(name.to_owned()).or_default().plugin = Some(plugin.clone());
+        if let Err(error) =
+            std::fs::write(dir(settings).join(NAMES), all.keys().cloned().collect::<Vec<_>>().join("\n"))
+        {
+            tracing::warn!(%error, resource = name, "failed to checkpoint device plugin resource names");
+        }
+        Self { plugins, name, plugin }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Resource)) {
+        self.plugins.devices.change(self.name, &self.plugin, change);
+        self.plugins.changed();
+    }
+}
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        tracing::info!(resource = self.name, "device plugin disconnected");
+        self.change(|resource| {
+            resource.plugin = None;
+            resource.devices.values_mut().for_each(|healthy| *healthy = false);
+        });
+    }
+}

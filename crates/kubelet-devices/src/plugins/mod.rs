@@ -1,0 +1,110 @@
+//! The programs that a node's owner adds to the kubelet: drivers of volumes (CSI) and of claims (DRA), and device plugins.
+//!
+//! Here is how they make themselves known, and which are there. What is asked of them is in `volumes` and `devices`.
+
+pub mod device_plugin;
+mod registration_socket;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kubelet_common::accessors;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+/// The wire types.
+#[allow(clippy::derive_partial_eq_without_eq, missing_docs)]
+pub mod wire {
+    pub mod registration {
+        tonic::include_proto!("pluginregistration");
+    }
+    pub mod csi {
+        tonic::include_proto!("csi.v1");
+    }
+    pub mod dra {
+        tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1");
+    }
+    pub mod device {
+        tonic::include_proto!("v1beta1");
+    }
+}
+
+pub use wire::csi::node_service_capability::rpc::Type as NodeCapability;
+
+/// A driver of volumes, and what it said of itself and of this node.
+#[derive(Debug)]
+pub struct CsiDriver {
+    pub client: wire::csi::node_client::NodeClient<Channel>,
+    pub info: wire::csi::NodeGetInfoResponse,
+    pub abilities: BTreeSet<NodeCapability>,
+}
+
+pub type DraDriver = wire::dra::dra_plugin_client::DraPluginClient<Channel>;
+
+/// Plugins by name, each with the socket that it came by. While one is being replaced there are two: the newer is asked.
+pub struct Registry<T>(Mutex<Vec<(String, PathBuf, Arc<T>)>>);
+
+impl<T> Default for Registry<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> Registry<T> {
+    pub fn get(&self, name: &str) -> Option<Arc<T>> {
+        self.0.lock().iter().rfind(|(known, ..)| known == name).map(|(.., plugin)| plugin.clone())
+    }
+
+    pub fn all(&self) -> BTreeMap<String, Arc<T>> {
+        self.0.lock().iter().map(|(name, _, plugin)| (name.clone(), plugin.clone())).collect()
+    }
+
+    pub(crate) fn add(&self, name: &str, socket: &std::path::Path, plugin: Arc<T>) {
+        self.0.lock().push((name.to_owned(), socket.to_owned(), plugin));
+    }
+
+    /// The name that it had.
+    pub(crate) fn remove(&self, socket: &std::path::Path) -> Option<String> {
+        let mut all = self.0.lock();
+        let at = all.iter().position(|(_, known, _)| known == socket)?;
+        Some(all.remove(at).0)
+    }
+}
+
+#[derive(Default)]
+pub struct Plugins {
+    pub csi: Registry<CsiDriver>,
+    pub dra: Registry<DraDriver>,
+    pub devices: device_plugin::Resources,
+    /// Counts whenever a plugin comes, goes, or has other devices.
+    changes: watch::Sender<u64>,
+}
+
+impl Plugins {
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    pub(crate) fn changed(&self) {
+        self.changes.send_modify(|count| *count += 1);
+    }
+}
+
+/// The answer to a call, or what went wrong in the words that upstream shows.
+pub async fn call<T>(
+    limit: Duration,
+    asked: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T, String> {
+    // Boxed: the generated futures are large.
+    let answer = tokio::time::timeout(limit, Box::pin(asked)).await;
+    let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
+    answer.map(tonic::Response::into_inner).map_err(|status| cri::rpc_error("plugin", status).to_string())
+}
+
+accessors! {
+    /// Provides the registered plugins.
+    pub trait HasPlugins { fn plugins(&self) -> &Plugins; }
+}

@@ -1,0 +1,140 @@
+//! What the host has to give.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use anyhow::{Context, ensure};
+use k8s_openapi::api::core::v1::NodeSystemInfo;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kubelet_common::machine::Machine;
+use kubelet_config::settings::Settings;
+use podsync::eviction::Signal;
+use podsync::quantity;
+use podsync::resources::HUGE_PAGES;
+
+type List = BTreeMap<String, Quantity>;
+
+fn memory_bytes() -> anyhow::Result<i64> {
+    let text = std::fs::read_to_string("/proc/meminfo").context("failed to read /proc/meminfo")?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:")).context("no MemTotal in /proc/meminfo")?;
+    let kib: i64 = line.trim().trim_end_matches(" kB").trim().parse().context("invalid MemTotal in /proc/meminfo")?;
+    Ok(kib * 1024)
+}
+
+fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
+    let stat = nix::sys::statvfs::statvfs(&settings.root_dir)
+        .with_context(|| format!("failed to get filesystem capacity of {}", settings.root_dir.display()))?;
+    i64::try_from(stat.blocks() * stat.fragment_size()).context("filesystem capacity of --root-dir overflows int64")
+}
+
+pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
+    // Not those that this process may use: it is often kept to a few.
+    let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
+    ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
+    let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
+    let memory_bytes = memory_bytes()?;
+    let mut capacity: List = [
+        ("cpu", quantity::from_milli(i64::try_from(cpus).unwrap_or(i64::MAX) * 1000)),
+        ("memory", quantity::from_bytes(memory_bytes)),
+        ("ephemeral-storage", quantity::from_bytes(disk_bytes(settings)?)),
+        ("pods", Quantity(by_cores.min(settings.config.max_pods as usize).to_string())),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into();
+    capacity.extend(huge_pages());
+    capacity.retain(|name, _| name != "ephemeral-storage" || settings.config.local_storage_capacity_isolation);
+    let enforced = enforced(&capacity, settings)?;
+    let allocatable = allocatable(&enforced, &capacity, settings)?;
+    let ips = match settings.node_ips[..] {
+        [] => vec![default_ip(false).or_else(|_| default_ip(true))?],
+        [any] if any.is_unspecified() => vec![default_ip(any.is_ipv6())?],
+        _ => settings.node_ips.clone(),
+    };
+    Ok(Machine { ips, capacity, enforced, allocatable, memory_bytes })
+}
+
+/// Capacity less what is reserved for the system and for Kubernetes.
+fn enforced(capacity: &List, settings: &Settings) -> anyhow::Result<List> {
+    let reserved = |name: &str| -> i64 {
+        [&settings.config.kube_reserved, &settings.config.system_reserved]
+            .into_iter()
+            .filter_map(|list| list.get(name))
+            .map(|text| quantity::milli(&Quantity(text.clone())))
+            .sum()
+    };
+    less(capacity, reserved, "kubeReserved and systemReserved")
+}
+
+/// Less what the eviction thresholds keep, too: pods that use all they may are not to bring the node under pressure.
+fn allocatable(enforced: &List, capacity: &List, settings: &Settings) -> anyhow::Result<List> {
+    let kept = |name: &str| -> i64 {
+        let signal = match name {
+            "memory" => Signal::MemoryAvailable,
+            "ephemeral-storage" => Signal::NodefsAvailable,
+            _ => return 0,
+        };
+        let whole = capacity.get(name).map_or(0, |total| quantity::value(total).unsigned_abs());
+        i64::try_from(settings.eviction.kept(signal, whole)).unwrap_or(i64::MAX).saturating_mul(1000)
+    };
+    let huge: i64 =
+        capacity.iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)).map(|(_, all)| quantity::milli(all)).sum();
+    let kept = |name: &str| kept(name).saturating_add(if name == "memory" { huge } else { 0 });
+    less(enforced, kept, "kubeReserved, systemReserved, evictionHard and huge pages")
+}
+
+fn less(list: &List, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<List> {
+    let mut left = List::new();
+    for (name, total) in list {
+        let taken = milli(name);
+        let rest = quantity::milli(total).saturating_sub(taken);
+        ensure!(rest >= 0, "{what}: reserved {name} exceeds node capacity");
+        let value = match name.as_str() {
+            _ if taken == 0 => total.clone(),
+            "cpu" => quantity::from_milli(rest),
+            _ => quantity::from_bytes(rest / 1000),
+        };
+        left.insert(name.clone(), value);
+    }
+    Ok(left)
+}
+
+fn default_ip(is_ipv6: bool) -> anyhow::Result<IpAddr> {
+    daemon::flags::own_address(is_ipv6, None).context("failed to detect the node IP address; set --node-ip")
+}
+
+/// Of each size that the kernel has, the bytes that are set aside.
+fn huge_pages() -> impl Iterator<Item = (String, Quantity)> {
+    std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten().filter_map(|size| {
+        let kib: i64 = size.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
+        let pages: i64 = first_line(size.path().join("nr_hugepages").to_str()?).parse().ok()?;
+        Some((format!("{HUGE_PAGES}{}", quantity::binary(kib << 10)), quantity::from_bytes(pages * (kib << 10))))
+    })
+}
+
+fn first_line(path: &str) -> String {
+    std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
+}
+
+pub fn architecture() -> &'static str {
+    daemon::architecture()
+}
+
+pub fn system_info(runtime_version: String) -> NodeSystemInfo {
+    let os = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let pretty = os.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
+    let uuid = first_line("/sys/class/dmi/id/product_uuid");
+    let machine_id = first_line("/etc/machine-id");
+    NodeSystemInfo {
+        architecture: architecture().into(),
+        boot_id: first_line("/proc/sys/kernel/random/boot_id"),
+        container_runtime_version: runtime_version,
+        kernel_version: first_line("/proc/sys/kernel/osrelease"),
+        kube_proxy_version: String::new(),
+        kubelet_version: daemon::VERSION.into(),
+        operating_system: "linux".into(),
+        os_image: pretty.to_owned(),
+        system_uuid: if uuid.is_empty() { machine_id.clone() } else { uuid },
+        machine_id,
+        swap: None,
+    }
+}

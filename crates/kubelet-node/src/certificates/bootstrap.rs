@@ -1,0 +1,128 @@
+//! Who the kubelet is at the API server: by `--kubeconfig`, which `--bootstrap-kubeconfig` makes if need be.
+//! https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use jiff::Timestamp;
+use kubelet_config::settings::Settings;
+use serde_json::{Value, json};
+
+use super::{Role, renew, replace};
+
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MOST: Duration = Duration::from_secs(60);
+
+/// The client follows the files that it was made of. `None` for a kubelet that runs static pods only.
+pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>> {
+    let Some(given) = &settings.kubeconfig else { return Ok(None) };
+    let (rotates, renewed) = (settings.config.rotate_certificates, Role::Client.file(settings));
+    let known = Role::Client.facts(settings).filter(|facts| rotates && !facts.expired(Timestamp::now()));
+    let holds = Current::read(given).is_ok_and(|own| own.holds() || known.is_some());
+    let bootstrap = settings.bootstrap_kubeconfig.as_ref().filter(|path| !holds && path.exists());
+    if !rotates {
+        if let Some(bootstrap) = bootstrap {
+            ask(settings, client::connect(bootstrap, "kubelet")?).await;
+            replace(given, &Current::read(bootstrap)?.with_certificate(&renewed))?;
+        }
+        return client::connect(given, "kubelet").map(Some);
+    }
+    let own = Current::read(bootstrap.unwrap_or(given))?;
+    if bootstrap.is_some() || (own.facts().is_none() && known.is_none()) {
+        // Its first certificate comes as a renewal: the way to the API server may be a static pod.
+        let _ = std::fs::remove_file(&renewed);
+        replace(&derived(settings), &own.with_user(&own.user))?;
+    } else {
+        if own.facts().map(|facts| facts.not_before) > Role::Client.facts(settings).map(|facts| facts.not_before) {
+            Role::Client.store(settings, &own.pem)?;
+        }
+        replace(&derived(settings), &own.with_certificate(&renewed))?;
+    }
+    client::connect(&derived(settings), "kubelet").map(Some)
+}
+
+/// What a kubelet uses that renews its certificate: the given file may hold one itself, and is not ours to change then.
+fn derived(settings: &Settings) -> PathBuf {
+    settings.cert_dir.join("kubelet-client.conf")
+}
+
+/// After a renewal, which may have been the first.
+pub fn adopt(settings: &Settings) -> anyhow::Result<()> {
+    let text = Current::read(&derived(settings))?.with_certificate(&Role::Client.file(settings));
+    replace(&derived(settings), &text)?;
+    let is_ours = |given: &&PathBuf| {
+        settings.bootstrap_kubeconfig.is_some() && !Current::read(given).is_ok_and(|own| own.holds())
+    };
+    settings.kubeconfig.iter().filter(is_ours).try_for_each(|given| replace(given, &text))
+}
+
+/// For as long as it takes: the cluster may be yet to come.
+async fn ask(settings: &Settings, client: kube::Client) {
+    let mut pause = RETRY_FIRST;
+    while let Err(error) = Box::pin(renew(settings, client.clone(), Role::Client, [].into())).await {
+        tracing::warn!(error = format!("{error:#}"), "TLS bootstrap failed to obtain a client certificate; retrying");
+        tokio::time::sleep(pause).await;
+        pause = RETRY_MOST.min(pause * 2);
+    }
+}
+
+/// The current context of a kubeconfig.
+struct Current {
+    cluster: Value,
+    user: Value,
+    /// The user's certificate and key, if it has any.
+    pem: String,
+}
+
+impl Current {
+    fn read(path: &Path) -> anyhow::Result<Self> {
+        client::kubeconfig::read(path)?;
+        let (file, path): (Value, _) =
+            (daemon::config::yaml(&std::fs::read_to_string(path)?)?, std::path::absolute(path)?);
+        let find = |what: &str, name: &Value| {
+            let mut all = file[format!("{what}s")].as_array().into_iter().flatten();
+            all.find(|one| one["name"] == *name).map(|one| one[what].clone()).unwrap_or_default()
+        };
+        let context = find("context", &file["current-context"]);
+        let (mut cluster, mut user) = (find("cluster", &context["cluster"]), find("user", &context["user"]));
+        for (field, value) in [&mut cluster, &mut user].into_iter().filter_map(Value::as_object_mut).flatten() {
+            if let ("certificate-authority" | "client-certificate" | "client-key" | "tokenFile", Some(named)) =
+                (&**field, value.as_str())
+            {
+                *value = json!(path.with_file_name(named));
+            }
+        }
+        let part = |field: &str| match (user[format!("{field}-data")].as_str(), user[field].as_str()) {
+            (Some(data), _) => Ok(String::from_utf8(base64::prelude::BASE64_STANDARD.decode(data)?)?),
+            (None, Some(named)) => std::fs::read_to_string(named).context(named.to_owned()),
+            (None, None) => Ok(String::new()),
+        };
+        let mut parts = vec![part("client-certificate")?, part("client-key")?];
+        parts.dedup();
+        Ok(Self { cluster, user, pem: parts.join("\n") })
+    }
+
+    fn facts(&self) -> Option<pki::Facts> {
+        pki::inspect::facts(&self.pem).ok()
+    }
+
+    fn holds(&self) -> bool {
+        self.facts().is_none_or(|facts| !facts.expired(Timestamp::now()))
+    }
+
+    fn with_certificate(&self, file: &Path) -> String {
+        self.with_user(&json!({"client-certificate": file, "client-key": file}))
+    }
+
+    fn with_user(&self, user: &Value) -> String {
+        let kubeconfig = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "node",
+            "contexts": [{"name": "node", "context": {"cluster": "own", "user": "node"}}],
+            "clusters": [{"name": "own", "cluster": self.cluster}],
+            "users": [{"name": "node", "user": user}],
+        });
+        format!("{kubeconfig:#}\n")
+    }
+}

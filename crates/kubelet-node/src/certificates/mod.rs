@@ -1,0 +1,198 @@
+//! `serverTLSBootstrap` and `rotateCertificates`: a certificate is asked of the cluster, and again before two thirds of its life.
+//! https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/#certificate-rotation
+//!
+//! As upstream, nobody approves that for serving by itself: nothing proves that the addresses in it are the node's.
+
+pub mod bootstrap;
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use futures::StreamExt;
+use jiff::Timestamp;
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use kube::api::{Api, PostParams};
+use kube::runtime::watcher::{self, Event};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasHostIps, HasNode, HasSettings};
+use kubelet_config::settings::Settings;
+use serde_json::json;
+
+dependencies! {
+    /// Dependencies of certificate rotation.
+    pub trait CertificateDeps: HasHostIps + HasNode + HasSettings {}
+}
+
+const RETRY_FIRST: Duration = Duration::from_secs(2);
+const RETRY_MOST: Duration = Duration::from_secs(15 * 60);
+/// The clock may be set, or the machine have slept.
+const LOOK_AGAIN: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Server,
+    Client,
+}
+
+impl Role {
+    /// Certificate and key in one file, so that both are replaced at once.
+    pub fn file(self, settings: &Settings) -> PathBuf {
+        settings.cert_dir.join(if self == Self::Server {
+            "kubelet-server-current.pem"
+        } else {
+            "kubelet-client-current.pem"
+        })
+    }
+
+    /// Behind a link, without which upstream's kubelet could not go on to renew it.
+    pub fn store(self, settings: &Settings, pem: &str) -> anyhow::Result<()> {
+        let link = self.file(settings);
+        let (file, draft) = (link.with_extension("kept"), link.with_extension("link"));
+        replace(&file, pem)?;
+        let _ = std::fs::remove_file(&draft);
+        let linked = std::os::unix::fs::symlink(&file, &draft).and_then(|()| std::fs::rename(&draft, &link));
+        linked.with_context(|| format!("failed to create symlink {}", link.display()))
+    }
+
+    pub fn is_renewed(self, settings: &Settings) -> bool {
+        if self == Self::Server { settings.config.server_tls_bootstrap } else { settings.config.rotate_certificates }
+    }
+
+    pub fn facts(self, settings: &Settings) -> Option<pki::Facts> {
+        pki::inspect::facts(&std::fs::read_to_string(self.file(settings)).ok()?).ok()
+    }
+}
+
+/// Whole or not at all, for root's eyes.
+pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
+    let write = |draft: PathBuf| {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&draft, path))
+    };
+    write(path.with_extension("new")).with_context(|| format!("failed to write {}", path.display()))
+}
+
+pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Role) {
+    // Until the kubelet has its own identity, it would ask as whoever bootstraps it.
+    while role == Role::Server
+        && Role::Client.is_renewed(deps.settings())
+        && Role::Client.facts(deps.settings()).is_none()
+    {
+        tokio::time::sleep(RETRY_FIRST).await;
+    }
+    let mut retry = RETRY_FIRST;
+    loop {
+        let pem = std::fs::read_to_string(role.file(deps.settings())).unwrap_or_default();
+        let names = if role == Role::Server { names(&*deps) } else { BTreeSet::new() };
+        if !is_due(&pem, &user(deps.settings()), &names, Timestamp::now()) {
+            retry = RETRY_FIRST;
+            tokio::time::sleep(LOOK_AGAIN).await;
+            continue;
+        }
+        let renewed = renew(deps.settings(), client.clone(), role, names).await;
+        // Without it the node is nobody.
+        retry = if role == Role::Client && renewed.is_err() { retry.min(LOOK_AGAIN) } else { retry };
+        match renewed.and_then(|()| if role == Role::Client { bootstrap::adopt(deps.settings()) } else { Ok(()) }) {
+            Ok(()) => tracing::info!(?role, "kubelet certificate renewed"),
+            Err(error) => tracing::warn!(?role, error = format!("{error:#}"), "failed to renew kubelet certificate"),
+        }
+        // Also after a success: a signer whose own time runs out issues what is due at once.
+        tokio::time::sleep(retry).await;
+        retry = (retry * 2).min(RETRY_MOST);
+    }
+}
+
+fn user(settings: &Settings) -> String {
+    format!("system:node:{}", settings.node_name)
+}
+
+fn names(deps: &dyn CertificateDeps) -> BTreeSet<String> {
+    let told = deps
+        .node()
+        .get()
+        .filter(|_| deps.settings().has_cloud)
+        .and_then(|node| node.status.as_ref()?.addresses.clone());
+    let told = told.into_iter().flatten().map(|one| one.address);
+    deps.host_ips().into_iter().chain(told).chain([deps.settings().node_name.clone()]).collect()
+}
+
+fn is_due(pem: &str, user: &str, names: &BTreeSet<String>, now: Timestamp) -> bool {
+    let Ok(has) = pki::inspect::facts(pem) else { return true };
+    has.common_name != user || has.renewal_due(now) || !names.iter().all(|name| has.names.contains(name))
+}
+
+pub async fn renew(
+    settings: &Settings,
+    client: kube::Client,
+    role: Role,
+    names: BTreeSet<String>,
+) -> anyhow::Result<()> {
+    let (signer, usage) = match role {
+        Role::Server => ("kubernetes.io/kubelet-serving", "server auth"),
+        Role::Client => ("kubernetes.io/kube-apiserver-client-kubelet", "client auth"),
+    };
+    let (api, leaf) =
+        (&Api::<CertificateSigningRequest>::all(client), pki::Leaf::server(&user(settings), Vec::from_iter(names)));
+    let (request, key) = pki::request::make(&pki::Leaf { organization: Some("system:nodes".to_owned()), ..leaf })?;
+    let request = k8s_openapi::ByteString(request.into_bytes());
+    let spec = json!({"request": request, "signerName": signer, "usages": ["digital signature", usage]});
+    let asked = serde_json::from_value(json!({"metadata": {"generateName": "csr-"}, "spec": spec}))?;
+    let made = api.create(&PostParams::default(), &asked).await?;
+    let (name, is_own) = (made.metadata.name.unwrap_or_default(), made.spec.username == Some(user(settings)));
+    ensure!(
+        is_own || role == Role::Client || settings.bootstrap_kubeconfig.is_none(),
+        "CSR {name} was not created with the node's identity; the kubelet is not using its client certificate yet"
+    );
+    tracing::info!("waiting for CSR approval; to approve manually, run: kubectl certificate approve {name}");
+    let pem = issued(api, &name).await?;
+    let pair = pki::Pair { cert_pem: pem.clone(), key_pem: key.clone() };
+    ensure!(pair.is_matched(), "the certificate issued for CSR {name} is invalid or does not match the private key");
+    role.store(settings, &format!("{pem}\n{key}"))
+}
+
+async fn issued(api: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Result<String> {
+    let one = watcher::Config::default().fields(&format!("metadata.name={name}"));
+    let (mut events, mut is_listed) = (client::informer::events(api.clone(), one).boxed(), false);
+    loop {
+        let status = match events.next().await.context("CSR watch closed unexpectedly")? {
+            Ok(Event::Apply(request) | Event::InitApply(request)) => request.status.unwrap_or_default(),
+            Ok(Event::Delete(_)) => bail!("CSR {name} was deleted"),
+            Ok(Event::InitDone) if !is_listed => bail!("CSR {name} was deleted"),
+            Ok(Event::Init) => {
+                is_listed = false;
+                continue;
+            }
+            Ok(Event::InitDone) | Err(_) => continue,
+        };
+        is_listed = true;
+        if let Some(end) = status.conditions.iter().flatten().find(|said| matches!(&*said.type_, "Denied" | "Failed")) {
+            bail!("CSR {name}: {}: {}", end.type_, end.message.as_deref().unwrap_or_default());
+        }
+        if let Some(pem) = status.certificate.filter(|pem| !pem.0.is_empty()) {
+            return Ok(String::from_utf8(pem.0)?);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_due_by_its_age_or_when_it_is_not_this_nodes() {
+        let now = Timestamp::now();
+        let authority = pki::Authority::load(&pki::Authority::create("ca", now).expect("made")).expect("loads");
+        let pem =
+            authority.issue(&pki::Leaf::server("me", vec!["n".into(), "10.0.0.1".into()]), now).expect("made").cert_pem;
+        let due = |user, address: &str, at| is_due(&pem, user, &["n".into(), address.into()].into(), at);
+        let late = pki::inspect::facts(&pem).expect("a certificate").not_after - Duration::from_secs(3600);
+        assert!(!due("me", "10.0.0.1", now));
+        assert!(due("other", "10.0.0.1", now) && due("me", "10.0.0.2", now) && due("me", "10.0.0.1", late));
+    }
+}

@@ -1,0 +1,116 @@
+//! Removes images that nobody uses when their disk fills up.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::recorder::Type;
+use cri::v1::{ImageSpec, ListContainersRequest, ListImagesRequest, RemoveImageRequest};
+use daemon::CancellationToken;
+use jiff::Timestamp;
+use kubelet_common::deps::{HasCri, HasEvents, HasSettings};
+use kubelet_common::events::node_reference;
+use kubelet_common::{accessors, dependencies};
+use kubelet_pods::manager::Pods;
+use kubelet_runtime::containerd;
+use kubelet_runtime::images::{HasImages, Images};
+use parking_lot::Mutex;
+use podsync::image_gc::{self, Ages, Image};
+
+use crate::pressure;
+
+dependencies! {
+    /// Dependencies of image garbage collection.
+    pub trait ImageGcDeps: HasCri + HasEvents + HasImageUsage + HasImages + HasSettings {}
+}
+
+/// Upstream's.
+const INTERVAL: Duration = Duration::from_secs(300);
+
+pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: CancellationToken) {
+    let config = &deps.settings().config;
+    let (high, low) = (config.image_gc_high_threshold_percent, config.image_gc_low_threshold_percent);
+    let work = async {
+        // Until then the images of pods that are still to start would seem to be nobody's.
+        pods.sources_become_ready().await;
+        loop {
+            // Also to learn what is in use.
+            let level = pressure::image_disk(deps.cri()).await;
+            let wanted = level.map_or(0, |l| image_gc::wanted(l.capacity, l.available, high, low));
+            let freed = collect(&*deps, &pods, wanted).await;
+            if freed < wanted {
+                let text = format!(
+                    "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
+                );
+                let node = node_reference(&deps.settings().node_name);
+                deps.events().node(&node, Type::Warning, "FreeDiskSpaceFailed", &text);
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    };
+    tokio::select! { () = token.cancelled() => {}, () = work => {} }
+}
+
+/// Frees as many bytes, if there are images for it; returns how many it did.
+pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
+    let now = Timestamp::now();
+    let (images, in_use) = match survey(deps.cri(), deps.images(), pods).await {
+        Ok(found) => found,
+        Err(error) => {
+            tracing::warn!(%error, "failed to list images in use; skipping image garbage collection");
+            return 0;
+        }
+    };
+    let config = &deps.settings().config;
+    let ages = Ages { minimum: config.image_minimum_gc_age, maximum: config.image_maximum_gc_age };
+    let chosen: Vec<Image> = {
+        let mut ledger = deps.images_used().lock();
+        ledger.note(&images, &in_use, now);
+        ledger.choose(&images, wanted, ages, now).into_iter().cloned().collect()
+    };
+    let mut freed = 0;
+    for image in chosen {
+        let asked = ImageSpec { image: image.id.clone(), ..ImageSpec::default() };
+        match deps.cri().remove_image(RemoveImageRequest { image: Some(asked) }).await {
+            Ok(_) => {
+                tracing::info!(image.id, image.bytes, "removed unused image");
+                deps.images().pulls.forget(&image.id);
+                freed += image.bytes;
+            }
+            Err(error) => tracing::warn!(%error, image.id, "failed to remove unused image"),
+        }
+    }
+    freed
+}
+
+/// All images that may go at all, and which of them containers or volumes are made of.
+async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet<String>)> {
+    let containers = cri.list_containers(ListContainersRequest::default()).await?.containers;
+    let mut names: BTreeSet<String> = containers.into_iter().map(|container| container.image_ref).collect();
+    for pod in pods.active_except("") {
+        let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default();
+        names.extend(volumes.iter().filter_map(|volume| volume.image.as_ref()?.reference.clone()));
+        // Those that are to start, too.
+        let made_of = podsync::pod::containers(&pod).iter().chain(podsync::pod::init_containers(&pod));
+        names.extend(made_of.filter_map(|container| container.image.clone()));
+    }
+    names.extend(containerd::facts(cri).await?.sandbox_image);
+    let listed = cri.list_images(ListImagesRequest::default()).await?.images;
+    if let Err(error) = images.pulls.expire(&listed, Timestamp::now()) {
+        tracing::warn!(error, "failed to remove expired image pull records");
+    }
+    let (mut images, mut in_use) = (Vec::new(), BTreeSet::new());
+    for image in listed.into_iter().filter(|image| !image.pinned) {
+        let known_as = image.repo_tags.iter().chain(&image.repo_digests).chain([&image.id]);
+        if known_as.into_iter().any(|name| names.iter().any(|wanted| podsync::image_name::is_same(wanted, name))) {
+            in_use.insert(image.id.clone());
+        }
+        images.push(Image { id: image.id, bytes: image.size });
+    }
+    Ok((images, in_use))
+}
+
+accessors! {
+    /// Provides the record of when each image was last used.
+    pub trait HasImageUsage { fn images_used(&self) -> &Mutex<podsync::image_gc::Ledger>; }
+}

@@ -1,0 +1,15 @@
+//! Kubelet node registration, status, certificates, eviction and image garbage collection.
+//!
+//! Of the kubelet crates, it may depend on `kubelet-pods` and the layers below it. See `docs/design/node.md`.
+
+pub mod capacity;
+pub mod certificates;
+mod csi_node;
+pub mod eviction;
+pub mod image_gc;
+pub mod kernel;
+pub mod lease;
+pub mod pressure;
+pub mod register;
+pub mod shutdown;
+pub mod status;

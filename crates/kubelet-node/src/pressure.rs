@@ -1,0 +1,126 @@
+//! What is left of the node's memory, disks and process ids.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use cri::v1::ImageFsInfoRequest;
+use jiff::Timestamp;
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasCri, HasPressure, HasSettings};
+use kubelet_config::settings::Settings;
+use kubelet_runtime::cgroups::HasCgroups;
+use podsync::eviction::{Crossed, Level, Pressure, Signal};
+
+dependencies! {
+    /// Dependencies of node pressure detection.
+    pub trait PressureDeps: HasCgroups + HasCri + HasPressure + HasSettings {}
+}
+
+/// The pressures that the node is under, and what pods have to end for.
+pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Option<Crossed>) {
+    let levels = levels(deps).await;
+    let transition = deps.settings().config.eviction_pressure_transition_period;
+    deps.pressure().lock().look(&deps.settings().eviction, &levels, transition, Timestamp::now())
+}
+
+/// What of a pod takes up that which runs out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contents {
+    All,
+    /// With the logs.
+    Volumes,
+    /// Those of containers, and of images.
+    Layers,
+}
+
+/// Where images have a disk of their own, only what is on the full one helps by going.
+pub async fn contents(settings: &Settings, cri: &cri::Client, signal: Signal) -> Contents {
+    let part = match signal {
+        Signal::NodefsAvailable | Signal::NodefsInodesFree => Contents::Volumes,
+        Signal::ImagefsAvailable | Signal::ImagefsInodesFree => Contents::Layers,
+        _ => return Contents::All,
+    };
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let images = image_path(cri).await.and_then(|path| device(&path));
+    if images.is_some() && images != device(&settings.root_dir) { part } else { Contents::All }
+}
+
+async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, Level> {
+    let mut levels = BTreeMap::from_iter(
+        [(Signal::MemoryAvailable, memory()), (Signal::PidAvailable, pids())]
+            .into_iter()
+            .filter_map(|(signal, level)| Some((signal, level?))),
+    );
+    if deps.settings().config.enforces_allocatable() {
+        levels.insert(Signal::AllocatableMemoryAvailable, deps.cgroups().memory());
+    }
+    levels.extend(disk(&deps.settings().root_dir, Signal::NodefsAvailable, Signal::NodefsInodesFree));
+    if let Some(path) = image_path(deps.cri()).await {
+        levels.extend(disk(&path, Signal::ImagefsAvailable, Signal::ImagefsInodesFree));
+    }
+    levels
+}
+
+/// Where the runtime keeps images.
+async fn image_path(cri: &cri::Client) -> Option<PathBuf> {
+    let info = cri.image_fs_info(ImageFsInfoRequest {}).await.ok()?;
+    Some(info.image_filesystems.first()?.fs_id.as_ref()?.mountpoint.clone().into())
+}
+
+/// How full the disk with the images is.
+pub async fn image_disk(cri: &cri::Client) -> Option<Level> {
+    let levels = disk(&image_path(cri).await?, Signal::ImagefsAvailable, Signal::ImagefsInodesFree);
+    levels.first().map(|(_, level)| *level)
+}
+
+pub fn memory() -> Option<Level> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib = |name: &str| -> Option<u64> {
+        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+        line.trim().strip_suffix(" kB")?.trim().parse().ok()
+    };
+    Some(Level { available: kib("MemAvailable:")? * 1024, capacity: kib("MemTotal:")? * 1024 })
+}
+
+pub fn pids() -> Option<Level> {
+    let max = most_tasks(|key| std::fs::read_to_string(format!("/proc/sys/kernel/{key}")).ok()?.trim().parse().ok())?;
+    let load = std::fs::read_to_string("/proc/loadavg").ok()?;
+    let threads: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;
+    Some(Level { available: max.saturating_sub(threads), capacity: max })
+}
+
+/// systemd sets `pid_max` to millions, and the kernel runs out of threads long before.
+fn most_tasks(read: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
+}
+
+/// Nothing where the file system cannot be measured, or (of its inodes) where it has no fixed number of them.
+fn disk(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, Level)> {
+    let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Vec::new() };
+    let size = stat.fragment_size();
+    let mut levels = vec![(bytes, Level { available: stat.blocks_available() * size, capacity: stat.blocks() * size })];
+    if stat.files() > 0 {
+        levels.push((inodes, Level { available: stat.files_free(), capacity: stat.files() }));
+    }
+    levels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_can_be_measured() {
+        let sound = |level: Level| level.available > 0 && level.available <= level.capacity;
+        assert!(memory().is_some_and(sound) && pids().is_some_and(sound));
+        let disk = disk(Path::new("/"), Signal::NodefsAvailable, Signal::NodefsInodesFree);
+        assert!(!disk.is_empty() && disk.iter().all(|(_, level)| sound(*level)), "{disk:?}");
+        assert_eq!(super::disk(Path::new("/no/such/dir"), Signal::NodefsAvailable, Signal::NodefsInodesFree), []);
+    }
+
+    #[test]
+    fn the_lower_bound_of_tasks_counts() {
+        assert_eq!(most_tasks(|key| Some(if key == "pid_max" { 1 << 22 } else { 60_000 })), Some(60_000));
+    }
+}

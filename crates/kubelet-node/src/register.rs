@@ -1,0 +1,371 @@
+//! Registers the node and keeps its status current.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::recorder::Type;
+use cri::v1::{
+    ListImagesRequest, NetworkConfig, RuntimeConfig, StatusRequest, UpdateRuntimeConfigRequest, VersionRequest,
+};
+use daemon::CancellationToken;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kubelet_common::checkpoint::BOOT;
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasEvents, HasMachine, HasNode, HasShutdown};
+use kubelet_common::events::node_reference;
+use kubelet_devices::plugins::HasPlugins;
+use kubelet_runtime::conditions::not_ready;
+use kubelet_volumes::csi;
+use serde_json::json;
+
+use crate::capacity;
+use crate::csi_node::{self, Drivers};
+use crate::pressure::{self, PressureDeps};
+use crate::status::{self, Observed};
+
+dependencies! {
+    /// Dependencies of node registration and status updates.
+    pub trait RegistrarDeps: PressureDeps + HasEvents + HasMachine + HasNode + HasPlugins + HasShutdown {}
+}
+
+const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
+const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+const RETRY: Duration = Duration::from_secs(1);
+/// While the node is not Ready its status is looked at more often.
+const UNREADY: Duration = Duration::from_millis(500);
+
+/// A runtime that does not answer counts as down after this; upstream's patience. Until then its containers go on, and so
+/// does what was last seen of it.
+const RUNTIME_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A node is registered once. One that is deleted was meant to go: made again, it would be without its cordon, its taints and
+/// perhaps its pods' range.
+enum Registration {
+    New,
+    Registered,
+    Deleted,
+}
+
+pub struct Registrar {
+    deps: Arc<dyn RegistrarDeps>,
+    api: Api<Node>,
+    /// The uid of the node that the CSI drivers were last published for, and these.
+    published: Option<(Option<String>, Drivers)>,
+    announced: Option<String>,
+    reported: Option<Instant>,
+    standing: Registration,
+    /// The uid of the node whose labels have been put right.
+    reconciled: Option<String>,
+    was_ready: bool,
+    was_cordoned: bool,
+    /// When the runtime last answered, and what.
+    last_seen: Option<(Instant, Observed)>,
+}
+
+/// Nearly every workload of the system selects by these, so they come back when they are taken off.
+fn tells_its_platform(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    labels.is_some_and(|all| all.contains_key("kubernetes.io/os") && all.contains_key("kubernetes.io/arch"))
+}
+
+impl Registrar {
+    pub fn new(deps: Arc<dyn RegistrarDeps>, client: kube::Client) -> Registrar {
+        Registrar {
+            deps,
+            api: Api::all(client),
+            published: None,
+            announced: None,
+            reported: None,
+            standing: Registration::New,
+            reconciled: None,
+            was_ready: false,
+            was_cordoned: false,
+            last_seen: None,
+        }
+    }
+
+    pub async fn run(mut self, token: CancellationToken) {
+        let work = async {
+            loop {
+                let pause = match self.sync().await {
+                    Ok(()) if self.was_ready => self.deps.settings().config.node_status_update_frequency,
+                    Ok(()) => UNREADY,
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to register node or update node status");
+                        RETRY
+                    }
+                };
+                tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().report_is_due() => {} }
+            }
+        };
+        tokio::select! { () = token.cancelled() => {}, () = work => {} }
+    }
+
+    async fn sync(&mut self) -> kube::Result<()> {
+        let name = self.deps.settings().node_name.clone();
+        let Some(node) = self.find(&name).await? else { return Ok(()) };
+        self.standing = Registration::Registered;
+        self.reconciled.clone_from(&node.metadata.uid);
+        // A runtime that hangs is told the next time.
+        let _ = tokio::time::timeout(RUNTIME_PATIENCE / 6, self.announce(&node)).await;
+        let mut seen = self.observe_patiently().await;
+        if self.deps.is_shutting_down().load(std::sync::atomic::Ordering::Relaxed) {
+            seen.not_ready.push("node is shutting down".to_owned());
+        }
+        let port = self.deps.settings().config.port;
+        let mut new = status::build(self.deps.machine(), &name, port, Some(&node), &seen, Timestamp::now());
+        let has_some = node.status.iter().flat_map(|status| &status.addresses).any(|all| !all.is_empty());
+        new.addresses.take_if(|_| self.deps.settings().has_cloud && has_some);
+        let ready = seen.runtime_version.is_some() && seen.not_ready.is_empty();
+        let old = node.status.clone().unwrap_or_default();
+        let due =
+            self.reported.is_none_or(|at| at.elapsed() >= self.deps.settings().config.node_status_report_frequency);
+        let mut current = node;
+        if due || differs_from(&old, &new) {
+            current = Arc::new(self.write(&name, &new).await?);
+            self.deps.node().learn(current.clone());
+            self.reported = Some(Instant::now());
+            status::condition_events(&old, &new).into_iter().for_each(|reason| self.tell(&name, reason));
+            self.tell_reboot(&name, &old);
+        }
+        self.tell_schedulable(&name, &current);
+        self.was_ready = ready;
+        self.publish_drivers(&current).await
+    }
+
+    async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
+        let fetched = match self.deps.node().get() {
+            Some(node) if node.metadata.uid != self.reconciled || !tells_its_platform(&node) => {
+                return Ok(Some(self.reconcile(Node::clone(&node)).await?.into()));
+            }
+            Some(node) => return Ok(Some(node)),
+            None => self.api.get_opt(name).await?,
+        };
+        let node = Arc::new(match (fetched, &self.standing) {
+            (Some(node), _) => self.reconcile(node).await?,
+            (None, Registration::New) if self.deps.settings().config.register_node => self.create().await?,
+            (None, Registration::Registered) => {
+                tracing::error!(node = name, "Node object was deleted; restart the kubelet to register it again");
+                self.standing = Registration::Deleted;
+                return Ok(None);
+            }
+            (None, _) => return Ok(None),
+        });
+        self.deps.node().learn(node.clone());
+        Ok(Some(node))
+    }
+
+    async fn publish_drivers(&mut self, node: &Node) -> kube::Result<()> {
+        let drivers = self.deps.plugins().csi.all().into_iter().map(|(name, driver)| (name, driver.info.clone()));
+        let now = (node.metadata.uid.clone(), drivers.collect());
+        if self.published.as_ref() != Some(&now) {
+            self.published = None;
+            csi_node::publish(&self.api.clone().into_client(), node, &now.1).await?;
+            self.published = Some(now);
+        }
+        Ok(())
+    }
+
+    fn tell(&self, name: &str, reason: &str) {
+        let text = format!("Node {name} status is now: {reason}");
+        self.deps.events().node(&node_reference(name), Type::Normal, reason, &text);
+    }
+
+    fn tell_reboot(&self, name: &str, old: &k8s_openapi::api::core::v1::NodeStatus) {
+        let boot = BOOT.trim();
+        if old.node_info.as_ref().is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != boot) {
+            self.deps.events().node(
+                &node_reference(name),
+                Type::Warning,
+                "Rebooted",
+                &format!("Node {name} has been rebooted, boot id: {boot}"),
+            );
+        }
+    }
+
+    fn tell_schedulable(&mut self, name: &str, node: &Node) {
+        let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default();
+        if std::mem::replace(&mut self.was_cordoned, cordoned) != cordoned {
+            self.tell(name, if cordoned { "NodeNotSchedulable" } else { "NodeSchedulable" });
+        }
+    }
+
+    async fn write(&self, name: &str, status: &k8s_openapi::api::core::v1::NodeStatus) -> kube::Result<Node> {
+        let patch = Patch::Strategic(status::patch(status));
+        let written = self.api.patch_status(name, &PatchParams::default(), &patch).await;
+        // The answer to an earlier write may have come after the news of the deletion.
+        if matches!(&written, Err(kube::Error::Api(refusal)) if refusal.code == 404) {
+            self.deps.node().forget();
+        }
+        written
+    }
+
+    fn labels(&self) -> BTreeMap<String, String> {
+        let mut labels = BTreeMap::new();
+        for prefix in ["kubernetes.io", "beta.kubernetes.io"] {
+            labels.insert(format!("{prefix}/os"), "linux".into());
+            labels.insert(format!("{prefix}/arch"), capacity::architecture().into());
+        }
+        labels.insert("kubernetes.io/hostname".into(), self.deps.settings().node_name.clone());
+        labels
+    }
+
+    fn annotations(&self) -> BTreeMap<String, String> {
+        let is_provided =
+            self.deps.settings().has_cloud && self.deps.settings().node_ips.iter().any(|ip| !ip.is_unspecified());
+        let provided = Vec::from_iter(self.deps.machine().ips.iter().map(ToString::to_string)).join(",");
+        [(ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned())]
+            .into_iter()
+            .chain(is_provided.then(|| (PROVIDED_IP.to_owned(), provided)))
+            .collect()
+    }
+
+    fn taints(&self) -> Vec<Taint> {
+        let waits = Taint {
+            key: UNINITIALIZED.into(),
+            value: Some("true".into()),
+            effect: "NoSchedule".into(),
+            time_added: None,
+        };
+        let given = &self.deps.settings().taints;
+        let is_due = self.deps.settings().has_cloud && given.iter().all(|taint| taint.key != UNINITIALIZED);
+        given.iter().cloned().chain(is_due.then_some(waits)).collect()
+    }
+
+    async fn create(&self) -> kube::Result<Node> {
+        let mut node = Node::default();
+        node.metadata.name = Some(self.deps.settings().node_name.clone());
+        node.metadata.labels =
+            Some(self.labels().into_iter().chain(self.deps.settings().node_labels.clone()).collect());
+        node.metadata.annotations = Some(self.annotations());
+        node.spec = Some(NodeSpec {
+            taints: Some(self.taints()).filter(|t| !t.is_empty()),
+            provider_id: self.deps.settings().config.provider_id.clone(),
+            ..NodeSpec::default()
+        });
+        let seen = self.observe().await;
+        let settings = self.deps.settings();
+        let now = Timestamp::now();
+        node.status =
+            Some(status::build(self.deps.machine(), &settings.node_name, settings.config.port, None, &seen, now));
+        let node = self.api.create(&PostParams::default(), &node).await?;
+        tracing::info!(node = settings.node_name, "node registered");
+        Ok(node)
+    }
+
+    /// A node object that was here before: our labels may have changed. Those of `--node-labels` are the administrator's by now.
+    async fn reconcile(&self, node: Node) -> kube::Result<Node> {
+        let (mut labels, annotations) = (self.labels(), self.annotations());
+        labels.retain(|key, _| !self.deps.settings().node_labels.contains_key(key));
+        let has = |old: &Option<BTreeMap<String, String>>, (key, value)| {
+            old.as_ref().and_then(|old| old.get::<String>(key)) == Some(value)
+        };
+        if labels.iter().all(|one| has(&node.metadata.labels, one))
+            && annotations.iter().all(|one| has(&node.metadata.annotations, one))
+        {
+            return Ok(node);
+        }
+        let patch = Patch::Merge(json!({"metadata": {"labels": labels, "annotations": annotations}}));
+        self.api.patch(&self.deps.settings().node_name, &PatchParams::default(), &patch).await
+    }
+
+    /// Runtimes that write their own CNI configuration want to know the pod range.
+    async fn announce(&mut self, node: &Node) {
+        let Some(cidr) = node.spec.as_ref().and_then(|s| s.pod_cidrs.clone()).map(|all| all.join(",")) else { return };
+        if self.announced.as_ref() == Some(&cidr) {
+            return;
+        }
+        let network_config = Some(NetworkConfig { pod_cidr: cidr.clone() });
+        let request = UpdateRuntimeConfigRequest { runtime_config: Some(RuntimeConfig { network_config }) };
+        match self.deps.cri().update_runtime_config(request).await {
+            Ok(_) => self.announced = Some(cidr),
+            Err(error) => tracing::warn!(%error, cidr, "failed to update pod CIDR in the container runtime"),
+        }
+    }
+
+    async fn observe_patiently(&mut self) -> Observed {
+        // A runtime that hangs would hold the report up for as long as its calls may take, and the node would seem well.
+        let seen = tokio::time::timeout(RUNTIME_PATIENCE / 2, self.observe()).await.unwrap_or_else(|_| Observed {
+            pressures: self.last_seen.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
+            ..self.observe_plugins()
+        });
+        if seen.runtime_version.is_some() {
+            self.last_seen = Some((Instant::now(), seen.clone()));
+            return seen;
+        }
+        match &self.last_seen {
+            Some((at, last)) if at.elapsed() < RUNTIME_PATIENCE => Observed {
+                runtime_version: last.runtime_version.clone(),
+                not_ready: last.not_ready.clone(),
+                images: last.images.clone(),
+                ..seen
+            },
+            _ => seen,
+        }
+    }
+
+    fn observe_plugins(&self) -> Observed {
+        let volumes_in_use = csi::in_use(self.deps.settings()).into_iter().collect();
+        Observed { devices: self.deps.plugins().devices.counts(), volumes_in_use, ..Observed::default() }
+    }
+
+    async fn observe(&self) -> Observed {
+        let mut seen = Observed { pressures: pressure::look(&*self.deps).await.0, ..self.observe_plugins() };
+        let Ok(version) = self.deps.cri().version(VersionRequest { version: "v1".into() }).await else { return seen };
+        seen.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
+        match self.deps.cri().status(StatusRequest { verbose: false }).await {
+            Ok(answer) => {
+                seen.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
+                (seen.handlers, seen.features) = (answer.runtime_handlers, answer.features);
+            }
+            Err(error) => seen.not_ready.push(format!("container runtime status check failed: {error}")),
+        }
+        seen.not_ready.extend(self.deps.cgroups().trouble().await);
+        let images = self.deps.cri().list_images(ListImagesRequest::default()).await;
+        seen.images = images.map(|list| list.images).unwrap_or_default();
+        seen.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
+        seen.images.truncate(usize::try_from(self.deps.settings().config.node_status_max_images).unwrap_or(usize::MAX));
+        seen
+    }
+}
+
+/// Compared in what we report only: the server keeps more in a status than this node writes.
+fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi::api::core::v1::NodeStatus) -> bool {
+    let mut base = new.clone();
+    let own = new.conditions.iter().flatten();
+    let told = own.filter_map(|own| old.conditions.iter().flatten().find(|told| told.type_ == own.type_));
+    base.conditions = Some(told.cloned().collect());
+    base.addresses = base.addresses.and(Some(old.addresses.clone().unwrap_or_default()));
+    for (base, old) in [(&mut base.capacity, &old.capacity), (&mut base.allocatable, &old.allocatable)] {
+        for (name, amount) in base.iter_mut().flatten() {
+            // The server writes amounts in its own way: 1000 is 1k.
+            let known = podsync::quantity::get(old.as_ref(), name).map(podsync::quantity::milli);
+            if known != Some(podsync::quantity::milli(amount)) {
+                return true;
+            }
+        }
+    }
+    base.volumes_in_use = Some(old.volumes_in_use.clone().unwrap_or_default());
+    base.images = Some(old.images.clone().unwrap_or_default());
+    base.node_info.clone_from(&old.node_info);
+    status::differs(&base, new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_of_others_and_their_order_are_no_difference() {
+        let with = |types: &[&str]| -> k8s_openapi::api::core::v1::NodeStatus {
+            let all = Vec::from_iter(types.iter().map(|kind| json!({"type": kind, "status": "True"})));
+            serde_json::from_value(json!({"conditions": all, "images": [], "volumesInUse": []})).expect("a status")
+        };
+        assert!(!differs_from(&with(&["Other", "Ready", "PIDPressure"]), &with(&["PIDPressure", "Ready"])));
+        assert!(differs_from(&with(&["Other"]), &with(&["Ready"])));
+    }
+}

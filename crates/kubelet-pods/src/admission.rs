@@ -1,0 +1,166 @@
+//! Whether this node takes a pod.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use client::recorder::Type;
+use cri::v1::ListPodSandboxRequest;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::checkpoint;
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasCri, HasEvents, HasLocks, HasMachine, HasNode, HasPressure, HasSettings, HasShutdown};
+use kubelet_common::events::Events;
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_config::settings::Settings;
+use kubelet_devices::cpu_manager::HasCpuManager;
+use podsync::admit::{PREEMPTING, admit, ahead_of, bears, crowded_out, victims};
+use podsync::resize::{self, Allocation, Wish};
+use podsync::{PodRuntime, Reason, labels, pod as spec};
+
+use crate::entry::Entry;
+use crate::housekeeping;
+use crate::manager::{AdmissionState, Pods};
+
+dependencies! {
+    /// Dependencies of pod and resize admission.
+    pub trait AdmissionDeps: HasCpuManager + HasCri + HasEvents + HasLocks + HasMachine + HasNode + HasPressure
+        + HasSettings + HasShutdown {}
+}
+
+const RECORD: &str = "pod";
+
+/// The pods that are being ended to make room for it, or why it is refused. A pod that already has something running here
+/// was admitted by an earlier kubelet.
+pub async fn take(
+    deps: &dyn AdmissionDeps,
+    pods: &Pods,
+    pod: &Pod,
+    runtime: &PodRuntime,
+) -> Result<Vec<Arc<Entry>>, Reason> {
+    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+    let over = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
+    let is_new = !over && runtime.sandboxes.is_empty();
+    if is_new
+        && spec::is_static(pod)
+        && let Err(error) = look_around(deps.cri(), deps.locks(), pods, pod).await
+    {
+        tracing::warn!(%error, pod = spec::name(pod), "failed to find or stop previous instances of static pod");
+    }
+    let turn = pods.admitting.lock();
+    let verdict = if is_new { decide(deps, pods, pod, &turn) } else { Ok(Vec::new()) };
+    pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
+    drop(turn);
+    // The next kubelet may find another spec, and a status that lags. After a power cut that status has to do.
+    if verdict.is_ok()
+        && !over
+        && !spec::is_static(pod)
+        && recalled(deps.settings(), spec::uid(pod)).is_none()
+        && let Err(why) = checkpoint::jot(&deps.settings().pod_dir(spec::uid(pod)), RECORD, &Allocation::of(pod))
+    {
+        tracing::warn!(why, pod = spec::name(pod), "failed to checkpoint the pod's allocated resources");
+    }
+    verdict
+}
+
+/// Static pods that an earlier kubelet has started come before a new one; what this one was before is ended.
+async fn look_around(cri: &cri::Client, locks: &KeyedMutex, pods: &Pods, pod: &Pod) -> cri::Result<()> {
+    let mut sandboxes = cri.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items;
+    sandboxes.retain(|sandbox| sandbox.annotations.get(labels::CONFIG_SOURCE).is_some_and(|source| source == "file"));
+    pods.count_as_admitted(sandboxes.iter().filter_map(|sandbox| sandbox.labels.get(labels::POD_UID)));
+    housekeeping::end_predecessors(cri, locks, pods, pod, &sandboxes).await
+}
+
+fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionState) -> Result<Vec<Arc<Entry>>, Reason> {
+    let (mut others, node) = (pods.staying_beside(pod), deps.node().get());
+    if spec::is_static(pod) && !turn.is_room_made {
+        // However many of the others happen to be known by now.
+        others.iter_mut().for_each(|all| all.retain(|other| spec::is_static(other)));
+    }
+    let (allocatable, sysctls) = (&deps.machine().allocatable, &deps.settings().config.allowed_unsafe_sysctls);
+    let [taken, waiting] = others.each_ref().map(|all| Vec::from_iter(all.iter().map(AsRef::as_ref)));
+    let others = ahead_of(pod, taken, waiting, |other, beside| {
+        admit(other, beside.iter().copied(), allocatable, node.as_deref(), sysctls).is_ok()
+            || !victims(other, beside, allocatable).is_empty()
+    });
+    let victims = victims(pod, &others, allocatable);
+    let staying =
+        others.iter().copied().filter(|other| victims.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
+    let too_late = deps.is_shutting_down().load(Ordering::Relaxed).then(podsync::shutdown::refused);
+    let unfit = too_late.or_else(|| bears(pod, &deps.pressure().lock().pressures()).err());
+    if let Some(reason) = unfit.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
+        deps.events().pod(pod, Type::Warning, &reason.reason, &reason.message);
+        return Err(reason);
+    }
+    Ok(victims.into_iter().filter_map(|victim| preempt(deps.events(), pods, victim)).collect())
+}
+
+fn preempt(events: &Events, pods: &Pods, victim: &Pod) -> Option<Arc<Entry>> {
+    let entry = pods.get(spec::uid(victim))?;
+    let reason = Reason::new(PREEMPTING, "Preempted in order to admit critical pod");
+    events.pod(victim, Type::Warning, &reason.reason, &reason.message);
+    entry.evict(reason, spec::grace_period(victim));
+    Some(entry)
+}
+
+/// Static pods do not wait for the API server, which may be one of them: they get their room when its pods are known.
+pub async fn make_room_for_static(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pods>) {
+    pods.sources_become_ready().await;
+    for entry in pods.all() {
+        entry.seen().await;
+    }
+    let mut turn = pods.admitting.lock();
+    turn.is_room_made = true;
+    let stays = |pod: &&Pod| {
+        let is_leaving = |entry: Arc<Entry>| entry.eviction().is_some() || entry.desired().removed;
+        pod.metadata.deletion_timestamp.is_none() && !pods.get(spec::uid(pod)).is_none_or(is_leaving)
+    };
+    let active = pods.active_except("");
+    for victim in crowded_out(active.iter().map(AsRef::as_ref).filter(stays), &deps.machine().allocatable) {
+        preempt(deps.events(), &pods, victim);
+    }
+}
+
+/// What an earlier kubelet has promised.
+pub fn recalled(settings: &Settings, uid: &str) -> Option<Allocation> {
+    checkpoint::read(&settings.pod_dir(uid), RECORD)
+}
+
+/// A pod keeps what it is promised while the node has no room for what it asks for; `unresized` says why.
+pub fn granted(
+    deps: &dyn AdmissionDeps,
+    pods: &Pods,
+    entry: &Entry,
+    pod: Arc<Pod>,
+    unresized: &mut Option<Reason>,
+) -> Arc<Pod> {
+    let (before, promised) = (unresized.take(), entry.allocation.lock().clone());
+    if promised == Allocation::of(&pod) {
+        return pod;
+    }
+    let wish = Wish { asked: Pod::clone(&pod), kept: promised.put_into(Pod::clone(&pod)) };
+    if entry.view().status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
+        return Arc::new(wish.kept);
+    }
+    let Err(why) = grant(deps, pods, entry, &wish) else { return pod };
+    if before.as_ref() != Some(&why) {
+        deps.events().pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
+    }
+    *unresized = Some(why);
+    Arc::new(wish.kept)
+}
+
+fn grant(deps: &dyn AdmissionDeps, pods: &Pods, entry: &Entry, wish: &Wish) -> Result<(), Reason> {
+    let _one_at_a_time = pods.admitting.lock();
+    let early = || {
+        (!pods.sources_are_ready())
+            .then(|| Reason::new("Deferred", "The kubelet has not yet synced all pods on this node"))
+    };
+    let pinned = deps.cpu_manager().and_then(|_| resize::refused_for_processors(wish));
+    let lack = || resize::refused(wish, &pods.wanting_room_beside(&entry.uid), &deps.machine().allocatable);
+    pinned.or_else(lack).or_else(early).map_or(Ok(()), Err)?;
+    let allocation = Allocation::of(&wish.asked);
+    checkpoint::write(&deps.settings().pod_dir(&entry.uid), RECORD, &allocation)
+        .map_err(|why| Reason::new("Deferred", why))?;
+    *entry.allocation.lock() = allocation;
+    Ok(())
+}

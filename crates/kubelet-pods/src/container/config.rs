@@ -1,0 +1,263 @@
+//! One container, as the runtime is asked to create it.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+
+use cri::v1::{
+    ContainerConfig, ContainerMetadata, Device, ImageSpec, KeyValue, LinuxContainerConfig, LinuxContainerResources,
+    Mount, MountPropagation,
+};
+use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasHostIps, HasMachine, HasObjects};
+use kubelet_config::settings::Settings;
+use kubelet_devices::allocation::{self, AllocationDeps};
+use kubelet_runtime::cgroups::HasCgroups;
+use kubelet_runtime::downward_api::DownwardValues;
+use kubelet_runtime::images::LocalImage;
+use kubelet_runtime::{hosts, security};
+use kubelet_volumes::volume::Volumes;
+use kubelet_volumes::{image, pvc, sub_path};
+use podsync::{labels, pod as spec, resources};
+
+use super::env;
+use super::services::{self, HasServices};
+
+dependencies! {
+    /// Dependencies of container configuration.
+    pub trait ContainerDeps: AllocationDeps + HasCgroups + HasHostIps + HasMachine + HasObjects + HasServices {}
+}
+
+const DEFAULT_TERMINATION_PATH: &str = "/dev/termination-log";
+
+pub struct ContainerRequest<'a> {
+    pub pod: &'a Pod,
+    pub container: &'a Container,
+    pub restart_count: u32,
+    pub image: &'a LocalImage,
+    pub volumes: &'a Volumes,
+    pub pod_ips: &'a [String],
+    /// The container that an ephemeral one was made for.
+    pub target_id: Option<&'a str>,
+}
+
+fn confinement(settings: &Settings, wanted: &ContainerRequest<'_>) -> cri::v1::LinuxContainerSecurityContext {
+    let ContainerRequest { pod, container, image, target_id, .. } = wanted;
+    let mut context =
+        security::container(pod, container, image, &settings.root_dir, settings.config.seccomp_default, *target_id);
+    context.supplemental_groups.extend(pvc::groups(&settings.pod_dir(spec::uid(pod))));
+    context
+}
+
+/// Errors are `CreateContainerConfigError` messages.
+pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> Result<ContainerConfig, String> {
+    let ContainerRequest { pod, container, .. } = *wanted;
+    security::check_non_root(pod, container, wanted.image)?;
+    let environment = environment(deps, wanted).await?;
+    let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
+    let (command, args) = (expand(&container.command)?, expand(&container.args)?);
+    let mounts = mounts(deps.settings(), wanted, &environment).await?;
+    let huge = resources::huge_page_limits(pod, container, &deps.machine().capacity);
+    let mut config = ContainerConfig {
+        metadata: Some(ContainerMetadata { name: container.name.clone(), attempt: wanted.restart_count }),
+        image: Some(ImageSpec {
+            image: wanted.image.image_ref.clone(),
+            user_specified_image: container.image.clone().unwrap_or_default(),
+            ..ImageSpec::default()
+        }),
+        command,
+        args,
+        working_dir: container.working_dir.clone().unwrap_or_default(),
+        mounts,
+        labels: container_labels(pod, container),
+        annotations: annotations(pod, container, wanted.restart_count),
+        log_path: format!("{}/{}.log", container.name, wanted.restart_count),
+        stdin: container.stdin == Some(true),
+        stdin_once: container.stdin_once == Some(true),
+        tty: container.tty == Some(true),
+        linux: Some(LinuxContainerConfig {
+            resources: Some(LinuxContainerResources {
+                hugepage_limits: huge
+                    .into_iter()
+                    .map(|(page_size, limit)| cri::v1::HugepageLimit { page_size, limit })
+                    .collect(),
+                oom_score_adj: resources::oom_score_adj(pod, container, deps.machine().memory_bytes),
+                ..deps.cgroups().for_runtime(resources::container_limits(container))
+            }),
+            security_context: Some(confinement(deps.settings(), wanted)),
+        }),
+        envs: environment.into_pairs().into_iter().map(|(key, value)| KeyValue { key, value }).collect(),
+        devices: block_devices(wanted)?,
+        cdi_devices: Vec::new(),
+    };
+    Box::pin(allocation::equip(deps, pod, container, &mut config)).await?;
+    Ok(config)
+}
+
+fn block_devices(wanted: &ContainerRequest<'_>) -> Result<Vec<Device>, String> {
+    let device = |asked: &VolumeDevice| {
+        let path = wanted.volumes.path(&asked.name).filter(|path| is_block_device(path));
+        let path =
+            path.ok_or_else(|| format!("volume {} is in volumeDevices, but is not a block device", asked.name))?;
+        Ok(Device {
+            container_path: asked.device_path.clone(),
+            host_path: path.to_string_lossy().into_owned(),
+            permissions: if wanted.volumes.is_read_only(&asked.name) { "r" } else { "mrw" }.to_owned(),
+        })
+    };
+    wanted.container.volume_devices.iter().flatten().map(device).collect()
+}
+
+fn is_block_device(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| std::os::unix::fs::FileTypeExt::is_block_device(&found.file_type()))
+}
+
+async fn environment(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> Result<env::Environment, String> {
+    let links = wanted.pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
+    let services = match deps.services() {
+        Some(informer) if informer.is_synced() => {
+            let list = informer.list();
+            services::variables(list.iter().map(AsRef::as_ref), spec::namespace(wanted.pod), links)
+        }
+        Some(_) if !spec::is_static(wanted.pod) => {
+            return Err("services have not yet been read at least once, cannot construct envs".into());
+        }
+        _ => Default::default(),
+    };
+    let facts = facts(deps, wanted.pod_ips);
+    env::build(wanted.pod, wanted.container, services, deps.objects(), &facts, wanted.volumes).await
+}
+
+pub fn facts(deps: &dyn ContainerDeps, pod_ips: &[String]) -> DownwardValues {
+    DownwardValues {
+        node_name: deps.settings().node_name.clone(),
+        host_ips: deps.host_ips(),
+        pod_ips: pod_ips.to_vec(),
+        allocatable: deps.machine().allocatable.clone(),
+    }
+}
+
+fn container_labels(pod: &Pod, container: &Container) -> HashMap<String, String> {
+    HashMap::from([
+        (labels::POD_NAME.into(), spec::name(pod).into()),
+        (labels::POD_NAMESPACE.into(), spec::namespace(pod).into()),
+        (labels::POD_UID.into(), spec::uid(pod).into()),
+        (labels::CONTAINER_NAME.into(), container.name.clone()),
+    ])
+}
+
+fn annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<String, String> {
+    let grace = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds).unwrap_or(30);
+    let path = container.termination_message_path.as_deref().unwrap_or(DEFAULT_TERMINATION_PATH);
+    let policy = container.termination_message_policy.as_deref().unwrap_or("File");
+    let given = serde_json::to_string(&container.resources.clone().unwrap_or_default()).unwrap_or_default();
+    let mut all = HashMap::from([
+        (labels::CONTAINER_HASH.into(), spec::container_hash(container)),
+        (labels::CONTAINER_RESOURCES.into(), given),
+        (labels::RESTART_COUNT.into(), restart_count.to_string()),
+        (labels::TERMINATION_MESSAGE_PATH.into(), path.into()),
+        (labels::TERMINATION_MESSAGE_POLICY.into(), policy.into()),
+        (labels::POD_TERMINATION_GRACE_PERIOD.into(), grace.to_string()),
+    ]);
+    let mut note = |key: &str, value: Option<String>| value.map(|value| all.insert(key.to_owned(), value));
+    note(labels::POD_DELETION_GRACE_PERIOD, pod.metadata.deletion_grace_period_seconds.map(|s| s.to_string()));
+    let pre_stop = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref());
+    note(labels::PRE_STOP_HANDLER, pre_stop.and_then(|hook| serde_json::to_string(hook).ok()));
+    note(labels::CONTAINER_PORTS, container.ports.as_ref().and_then(|p| serde_json::to_string(p).ok()));
+    all
+}
+
+async fn mounts(
+    settings: &Settings,
+    wanted: &ContainerRequest<'_>,
+    environment: &env::Environment,
+) -> Result<Vec<Mount>, String> {
+    let (mut mounts, pod_dir) = (Vec::new(), settings.pod_dir(spec::uid(wanted.pod)));
+    for (index, mount) in wanted.container.volume_mounts.iter().flatten().enumerate() {
+        let volume = wanted.volumes.path(&mount.name).ok_or_else(|| {
+            format!("cannot find volume {:?} to mount into container {:?}", mount.name, wanted.container.name)
+        })?;
+        let sub = match (&mount.sub_path, &mount.sub_path_expr) {
+            (Some(path), _) if !path.is_empty() => Some(path.clone()),
+            (_, Some(template)) if !template.is_empty() => Some(environment.expand_fully(template)?),
+            _ => None,
+        };
+        let unprepared = |e: std::io::Error| {
+            format!(
+                "failed to prepare subPath for volumeMount {:?} of container {:?}: {e}",
+                mount.name, wanted.container.name
+            )
+        };
+        sub.as_deref().map(sub_path::inward).transpose().map_err(unprepared)?;
+        if let image @ Some(_) = image::of_runtime(&pod_dir, &mount.name) {
+            let (container_path, image_sub_path) = (absolute(&mount.mount_path), sub.unwrap_or_default());
+            mounts.push(Mount { container_path, image, image_sub_path, readonly: true, ..Mount::default() });
+            continue;
+        }
+        let host = match sub {
+            Some(sub) => {
+                let target = sub_path::Target {
+                    pod_dir: pod_dir.clone(),
+                    volume: &mount.name,
+                    container: &wanted.container.name,
+                    index,
+                };
+                sub_path::bind(volume, &sub, target.path()).await.map_err(unprepared)?
+            }
+            None => volume.to_owned(),
+        };
+        mounts.push(Mount {
+            container_path: absolute(&mount.mount_path),
+            host_path: host.to_string_lossy().into_owned(),
+            readonly: mount.read_only == Some(true) || wanted.volumes.is_read_only(&mount.name),
+            propagation: match mount.mount_propagation.as_deref() {
+                Some("HostToContainer") => MountPropagation::PropagationHostToContainer,
+                Some("Bidirectional") => MountPropagation::PropagationBidirectional,
+                _ => MountPropagation::PropagationPrivate,
+            } as i32,
+            ..Mount::default()
+        });
+    }
+    mounts.extend(hosts_mount(settings, wanted, &mounts)?);
+    mounts.push(termination_mount(settings, wanted)?);
+    Ok(mounts)
+}
+
+fn absolute(path: &str) -> String {
+    if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
+}
+
+fn bind(host: &Path, container: &str) -> Mount {
+    let host_path = host.to_string_lossy().into_owned();
+    Mount { container_path: container.to_owned(), host_path, ..Mount::default() }
+}
+
+fn hosts_mount(settings: &Settings, wanted: &ContainerRequest<'_>, mounts: &[Mount]) -> Result<Option<Mount>, String> {
+    if mounts.iter().any(|m| m.container_path == "/etc/hosts") {
+        return Ok(None);
+    }
+    let path = settings.pod_dir(spec::uid(wanted.pod)).join("etc-hosts");
+    let host = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    let text = hosts::render(wanted.pod, wanted.pod_ips, &settings.config.cluster_domain, &host);
+    hosts::write(&path, &text).map_err(|e| format!("failed to write hosts file {}: {e}", path.display()))?;
+    Ok(Some(bind(&path, "/etc/hosts")))
+}
+
+/// Where the runtime's mount of the termination message lives on the host: one file per instance.
+pub fn termination_file(pod_dir: &Path, container: &str, restart_count: u32) -> PathBuf {
+    pod_dir.join("containers").join(container).join(format!("{restart_count:08x}"))
+}
+
+fn termination_mount(settings: &Settings, wanted: &ContainerRequest<'_>) -> Result<Mount, String> {
+    use std::os::unix::fs::PermissionsExt;
+    let pod_dir = settings.pod_dir(spec::uid(wanted.pod));
+    let file = termination_file(&pod_dir, &wanted.container.name, wanted.restart_count);
+    let parent = file.parent().unwrap_or(&pod_dir);
+    let made = std::fs::create_dir_all(parent)
+        .and_then(|()| std::fs::write(&file, ""))
+        // Whatever user the container runs as may leave its last words.
+        .and_then(|()| std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o666)));
+    made.map_err(|e| format!("failed to create termination log {}: {e}", file.display()))?;
+    let path = wanted.container.termination_message_path.as_deref().unwrap_or(DEFAULT_TERMINATION_PATH);
+    Ok(bind(&file, path))
+}

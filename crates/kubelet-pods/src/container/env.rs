@@ -1,0 +1,213 @@
+//! A container's environment: services, `envFrom`, then `env` in order, each able to refer to
+//! what came before it.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
+use kubelet_common::object_cache::ObjectCache;
+use kubelet_runtime::downward_api::{self, DownwardValues};
+use kubelet_volumes::volume::Volumes;
+use podsync::expand::{check_size, expand};
+
+use super::env_file;
+
+/// In the order the container sees them; later ones hide earlier ones of the same name.
+#[derive(Debug, Default)]
+pub struct Environment {
+    names: Vec<String>,
+    values: BTreeMap<String, Vec<u8>>,
+    /// Of all that was ever set.
+    bytes: usize,
+}
+
+impl Environment {
+    pub fn set(&mut self, name: &str, value: impl Into<Vec<u8>>) {
+        let value = value.into();
+        self.bytes += name.len() + value.len();
+        if self.values.insert(name.to_owned(), value).is_none() {
+            self.names.push(name.to_owned());
+        }
+    }
+
+    pub fn text(&self, name: &str) -> Option<String> {
+        self.values.get(name).map(|value| String::from_utf8_lossy(value).into_owned())
+    }
+
+    pub fn expand(&self, text: &str) -> String {
+        expand(text, |name| self.text(name))
+    }
+
+    /// As [`Environment::expand`], but every variable must have a value: what comes out names a file.
+    pub fn expand_fully(&self, text: &str) -> Result<String, String> {
+        let missing = RefCell::new(BTreeSet::new());
+        let expanded = expand(text, |name| {
+            let value = self.text(name).filter(|value| !value.is_empty());
+            if value.is_none() {
+                missing.borrow_mut().insert(name.to_owned());
+            }
+            value
+        });
+        let missing: Vec<String> = missing.into_inner().into_iter().collect();
+        if missing.is_empty() { Ok(expanded) } else { Err(format!("missing value for {}", missing.join(", "))) }
+    }
+
+    /// The runtime would refuse such a value, too, but quote it to all who may read events.
+    fn check(&self) -> Result<(), String> {
+        let cut_short = self.values.iter().find(|(_, value)| value.contains(&0));
+        cut_short.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
+    }
+
+    pub fn into_pairs(self) -> Vec<(String, Vec<u8>)> {
+        let mut values = self.values;
+        self.names.into_iter().filter_map(|name| values.remove(&name).map(|value| (name, value))).collect()
+    }
+}
+
+/// Errors are `CreateContainerConfigError` messages.
+pub async fn build(
+    pod: &Pod,
+    container: &Container,
+    services: BTreeMap<String, String>,
+    objects: &ObjectCache,
+    facts: &DownwardValues,
+    volumes: &Volumes,
+) -> Result<Environment, String> {
+    let mut env = Environment::default();
+    env_from(pod, container, objects, &mut env).await?;
+    // A variable may name a service's, though services have the last place.
+    let mut known = Environment::default();
+    services.iter().for_each(|(name, value)| known.set(name, value.clone()));
+    env.values.iter().for_each(|(name, value)| known.set(name, value.clone()));
+    for var in container.env.iter().flatten() {
+        let value = match var.value_from.as_ref().and_then(|source| source.file_key_ref.as_ref()) {
+            Some(file) => env_file::value(file, volumes).await?,
+            None => value_of(pod, container, var, objects, facts, &known).await?,
+        };
+        if let Some(value) = value {
+            known.set(&var.name, value.clone());
+            env.set(&var.name, value);
+            check_size(env.bytes)?;
+        }
+    }
+    for (name, value) in services {
+        if !env.values.contains_key(&name) {
+            env.set(&name, value);
+        }
+    }
+    env.check().map(|()| env)
+}
+
+async fn env_from(
+    pod: &Pod,
+    container: &Container,
+    objects: &ObjectCache,
+    env: &mut Environment,
+) -> Result<(), String> {
+    let namespace = podsync::pod::namespace(pod);
+    for source in container.env_from.iter().flatten() {
+        let prefix = source.prefix.as_deref().unwrap_or_default();
+        let mut set = |key: &str, value: &[u8]| {
+            env.set(&format!("{prefix}{key}"), value);
+            check_size(env.bytes)
+        };
+        if let Some(wanted) = &source.config_map_ref {
+            let found = objects.config_map(namespace, &wanted.name).await.map_err(|e| e.to_string())?;
+            match found {
+                Some(map) => map.data.iter().flatten().try_for_each(|(key, value)| set(key, value.as_bytes()))?,
+                None if wanted.optional == Some(true) => {}
+                None => return Err(format!("configmap {:?} not found", wanted.name)),
+            }
+        }
+        if let Some(wanted) = &source.secret_ref {
+            let found = objects.secret(namespace, &wanted.name).await.map_err(|e| e.to_string())?;
+            match found {
+                Some(secret) => {
+                    secret.data.iter().flatten().try_for_each(|(key, value)| set(key, &value.0))?;
+                }
+                None if wanted.optional == Some(true) => {}
+                None => return Err(format!("secret {:?} not found", wanted.name)),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// `None`: an optional source that is not there.
+async fn value_of(
+    pod: &Pod,
+    container: &Container,
+    var: &EnvVar,
+    objects: &ObjectCache,
+    facts: &DownwardValues,
+    known: &Environment,
+) -> Result<Option<Vec<u8>>, String> {
+    let Some(source) = &var.value_from else {
+        return Ok(Some(known.expand(var.value.as_deref().unwrap_or_default()).into()));
+    };
+    let namespace = podsync::pod::namespace(pod);
+    if let Some(selector) = &source.field_ref {
+        return downward_api::field(pod, &selector.field_path, facts).map(|value| Some(value.into()));
+    }
+    if let Some(selector) = &source.resource_field_ref {
+        return downward_api::resource(pod, &container.name, selector, facts).map(|value| Some(value.into()));
+    }
+    if let Some(selector) = &source.config_map_key_ref {
+        let (name, key) = (&selector.name, &selector.key);
+        let map = objects.config_map(namespace, name).await.map_err(|e| e.to_string())?;
+        let value = map.as_ref().and_then(|m| Some(m.data.as_ref()?.get(key)?.clone().into()));
+        return required(value, selector.optional, map.is_some(), "configmap", "ConfigMap", namespace, name, key);
+    }
+    if let Some(selector) = &source.secret_key_ref {
+        let (name, key) = (&selector.name, &selector.key);
+        let secret = objects.secret(namespace, name).await.map_err(|e| e.to_string())?;
+        let value = secret.as_ref().and_then(|s| Some(s.data.as_ref()?.get(key)?.0.clone()));
+        return required(value, selector.optional, secret.is_some(), "secret", "Secret", namespace, name, key);
+    }
+    Err(format!("environment variable {}: unsupported valueFrom source", var.name))
+}
+
+#[allow(clippy::too_many_arguments)]
+fn required(
+    value: Option<Vec<u8>>,
+    optional: Option<bool>,
+    exists: bool,
+    resource: &str,
+    kind: &str,
+    namespace: &str,
+    name: &str,
+    key: &str,
+) -> Result<Option<Vec<u8>>, String> {
+    match value {
+        Some(value) => Ok(Some(value)),
+        None if optional == Some(true) => Ok(None),
+        None if exists => Err(format!("couldn't find key {key} in {kind} {namespace}/{name}")),
+        None => Err(format!("{resource} {name:?} not found")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_that_no_process_can_have_is_not_told() {
+        let mut env = Environment::default();
+        env.set("KEY", "sesame\0");
+        assert_eq!(env.check(), Err("environment variable KEY: its value contains a NUL byte".into()));
+    }
+
+    #[test]
+    fn full_expansion_needs_every_value() {
+        let mut env = Environment::default();
+        env.set("A", "1");
+        env.set("EMPTY", "");
+        let check = |text: &str, expected: Result<&str, &str>| {
+            assert_eq!(env.expand_fully(text).as_ref().map(String::as_str).map_err(String::as_str), expected, "{text}");
+        };
+        check("x/$(A)", Ok("x/1"));
+        check("$$(B)", Ok("$(B)"));
+        check("$(EMPTY)", Err("missing value for EMPTY"));
+        check("$(P)/$(A)/$(B)/$(P)", Err("missing value for B, P"));
+    }
+}

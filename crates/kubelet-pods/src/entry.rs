@@ -1,0 +1,243 @@
+//! What is known about one pod, shared between its worker, its sources and the HTTPS API.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use daemon::CancellationToken;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubelet_volumes::usage_cache::UsageCache;
+use kubelet_volumes::volume::Volumes;
+use parking_lot::Mutex;
+use podsync::resize::Allocation;
+use podsync::{PodRuntime, Probed, Reason};
+use tokio::sync::{Notify, Semaphore};
+
+/// What the kubelet says of a pod, and nobody else.
+pub const OWN_CONDITIONS: [&str; 7] = [
+    "PodReadyToStartContainers",
+    "Initialized",
+    "Ready",
+    "ContainersReady",
+    "PodScheduled",
+    "PodResizePending",
+    "PodResizeInProgress",
+];
+
+/// Of one pod at a time: each takes two open files and some buffers.
+const MAX_LOG_READERS: usize = 256;
+
+/// The newest word of the pod's source.
+#[derive(Debug, Clone)]
+pub struct Desired {
+    pub pod: Arc<Pod>,
+    /// The source does not have it any more.
+    pub removed: bool,
+    /// The object standing for a static pod at the API server.
+    pub mirror: Option<Arc<Pod>>,
+}
+
+/// What the worker saw last.
+#[derive(Debug, Clone, Default)]
+pub struct View {
+    pub runtime: PodRuntime,
+    pub status: Option<PodStatus>,
+}
+
+#[derive(Debug)]
+pub struct Entry {
+    pub uid: String,
+    desired: Mutex<Desired>,
+    /// Verdicts by container id.
+    pub probes: Mutex<BTreeMap<String, Probed>>,
+    /// How often probes have ended how: by container, kind and result.
+    pub probed: Mutex<BTreeMap<(String, String, &'static str), u64>>,
+    view: Mutex<View>,
+    /// Cancelled by the first view: until then there is only the status that the pod came with.
+    unseen: CancellationToken,
+    /// The status that the API server last took, and the version that the object had then.
+    pub written: Mutex<Option<(PodStatus, u64)>>,
+    /// Where its volumes are, while they are set up.
+    pub volumes: Mutex<Option<Volumes>>,
+    pub measured: UsageCache,
+    pub log_readers: Arc<Semaphore>,
+    /// Whether the node has taken it; `None` until that is decided.
+    pub is_admitted: Mutex<Option<bool>>,
+    /// Changes only under the lock of admissions, and after it is on the disk.
+    pub allocation: Mutex<Allocation>,
+    /// Why the node ends the pod, and how many seconds it has for that.
+    eviction: Mutex<Option<(Reason, i64)>>,
+    /// Pods that are to have its room, by their uids.
+    heirs: Mutex<BTreeMap<String, Weak<Entry>>>,
+    wake: Notify,
+    updated: Notify,
+}
+
+impl Entry {
+    pub fn new(pod: Arc<Pod>) -> Entry {
+        let probes = Mutex::new(seed(pod.status.as_ref()));
+        let mut whole = Pod::clone(&pod);
+        podsync::resources::inherit(&mut whole);
+        let allocation = Mutex::new(Allocation::reported(&whole));
+        let view = View { status: pod.status.clone(), ..View::default() };
+        Entry {
+            uid: podsync::pod::uid(&pod).to_owned(),
+            is_admitted: Mutex::new(pod.status.as_ref().and_then(|said| said.start_time.as_ref()).map(|_| true)),
+            desired: Mutex::new(Desired { pod, removed: false, mirror: None }),
+            probes,
+            probed: Mutex::default(),
+            view: Mutex::new(view),
+            unseen: CancellationToken::new(),
+            written: Mutex::default(),
+            volumes: Mutex::default(),
+            measured: UsageCache::default(),
+            log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),
+            allocation,
+            eviction: Mutex::default(),
+            heirs: Mutex::default(),
+            wake: Notify::new(),
+            updated: Notify::new(),
+        }
+    }
+
+    pub fn desired(&self) -> Desired {
+        self.desired.lock().clone()
+    }
+
+    pub fn update(&self, change: impl FnOnce(&mut Desired)) {
+        change(&mut self.desired.lock());
+        self.updated.notify_one();
+    }
+
+    pub fn evict(&self, reason: Reason, grace_seconds: i64) {
+        *self.eviction.lock() = Some((reason, grace_seconds));
+        self.wake();
+    }
+
+    /// By an earlier kubelet's word, which counts if there is no other, or if it is an end that the API server has not heard of.
+    pub fn has_reached(&self, status: PodStatus) {
+        self.probes.lock().extend(seed(Some(&status)));
+        let said = &mut self.view.lock().status;
+        if said.as_ref().is_none_or(|said| is_final(&status) && !is_final(said)) {
+            *said = Some(status);
+        }
+    }
+
+    pub fn eviction(&self) -> Option<(Reason, i64)> {
+        self.eviction.lock().clone()
+    }
+
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    pub async fn woken(&self) {
+        self.wake.notified().await;
+    }
+
+    /// By its source, which is no reason to ask the runtime anew: most often it is the echo of our own status.
+    pub async fn updated(&self) {
+        self.updated.notified().await;
+    }
+
+    pub fn view(&self) -> View {
+        self.view.lock().clone()
+    }
+
+    /// Returns when the runtime has been asked about it.
+    pub async fn seen(&self) {
+        self.unseen.cancelled().await;
+    }
+
+    pub fn set_view(&self, view: View) {
+        let runs = view.runtime.any_running();
+        *self.view.lock() = view;
+        self.unseen.cancel();
+        if !runs {
+            std::mem::take(&mut *self.heirs.lock()).values().filter_map(Weak::upgrade).for_each(|heir| heir.wake());
+        }
+    }
+
+    /// Whether anything of it runs, or may for all that is known yet; the heir is woken when nothing does.
+    pub fn holds_up(&self, heir: &Arc<Entry>) -> bool {
+        self.heirs.lock().insert(heir.uid.clone(), Arc::downgrade(heir));
+        !self.unseen.is_cancelled() || self.view.lock().runtime.any_running()
+    }
+
+    /// [`Entry::pod`] by the room that it takes: what it has asked for counts only once that is granted.
+    pub fn sized(&self) -> Pod {
+        let pod = self.pod();
+        self.allocation.lock().put_into(pod)
+    }
+
+    /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.
+    pub fn pod(&self) -> Pod {
+        let mut pod = Pod::clone(&self.desired.lock().pod);
+        podsync::resources::inherit(&mut pod);
+        let Some(mut own) = self.view.lock().status.clone() else { return pod };
+        let shown = pod.status.take().unwrap_or_default();
+        if is_final(&shown) && !is_final(&own) {
+            // Whoever ended it: from there is no way back.
+            own = PodStatus { phase: shown.phase, reason: shown.reason, message: shown.message, ..own };
+        }
+        let mut theirs = shown.conditions.unwrap_or_default();
+        let conditions = own.conditions.get_or_insert_default();
+        theirs.retain(|their| conditions.iter().all(|known| known.type_ != their.type_));
+        // Readiness gates and the like are others' to say.
+        conditions.extend(theirs.into_iter().filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())));
+        own.resource_claim_statuses = shown.resource_claim_statuses;
+        own.extended_resource_claim_status = shown.extended_resource_claim_status;
+        pod.status = Some(own);
+        pod
+    }
+}
+
+pub fn is_final(status: &PodStatus) -> bool {
+    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
+}
+
+/// A container reported as started before this kubelet began needs no second startup probe.
+fn seed(status: Option<&PodStatus>) -> BTreeMap<String, Probed> {
+    let all =
+        [status.and_then(|s| s.init_container_statuses.as_ref()), status.and_then(|s| s.container_statuses.as_ref())];
+    let started = all.into_iter().flatten().flatten().filter(|s| s.started == Some(true));
+    let id = |id: &str| id.rsplit_once("://").map_or(id, |(_, id)| id).to_owned();
+    let passed = Probed { startup: Some(podsync::Outcome::Success), ..Probed::default() };
+    started.filter_map(|s| Some((id(s.container_id.as_deref()?), passed))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_condition_is_there_twice() {
+        let pod = serde_json::json!({"metadata": {}, "status": {"conditions": [{"type": "gate", "status": "True"}]}});
+        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        assert_eq!(entry.pod().status, entry.desired().pod.status);
+    }
+
+    #[test]
+    fn a_victim_holds_its_room_until_it_has_been_looked_at() {
+        let [victim, heir] = [(); 2].map(|()| Arc::new(Entry::new(Arc::default())));
+        assert!(victim.holds_up(&heir));
+        victim.set_view(View::default());
+        assert!(!victim.holds_up(&heir));
+    }
+
+    #[test]
+    fn a_resize_takes_room_from_when_it_is_granted() {
+        let cpu = |cpu: &str| serde_json::json!({"requests": {"cpu": cpu}});
+        let asking = |asked: &str| -> Arc<Pod> {
+            let said = serde_json::json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": cpu("100m")});
+            let spec = serde_json::json!({"containers": [{"name": "c", "resources": cpu(asked)}]});
+            let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"containerStatuses": [said]}});
+            Arc::new(serde_json::from_value(pod).expect("a pod"))
+        };
+        let entry = Entry::new(asking("1500m"));
+        let taken = || podsync::resources::pod_request_milli(&entry.sized(), "cpu");
+        assert_eq!(taken(), 100);
+        *entry.allocation.lock() = Allocation::of(&entry.pod());
+        entry.update(|desired| desired.pod = asking("3"));
+        assert_eq!(taken(), 1500);
+    }
+}

@@ -1,0 +1,130 @@
+//! postStart and preStop handlers.
+
+use std::time::Duration;
+
+use client::recorder::Type;
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Pod};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasCri, HasEvents};
+
+use crate::probes::{http, tls};
+
+dependencies! {
+    /// Dependencies of lifecycle hooks.
+    pub trait HookDeps: HasCri + HasEvents {}
+}
+
+/// A request without a limit of its own; this one only catches a server that never answers.
+const LONGEST_REQUEST: Duration = Duration::from_secs(3600);
+
+/// Errors are the text after upstream's "... hook failed: ". A zero `limit` means none.
+pub async fn run(
+    deps: &dyn HookDeps,
+    pod: &Pod,
+    container: &Container,
+    id: &str,
+    pod_ip: Option<&str>,
+    handler: &LifecycleHandler,
+    limit: Duration,
+) -> Result<(), String> {
+    if let Some(exec) = &handler.exec {
+        let command = exec.command.clone().unwrap_or_default();
+        let result = deps.cri().exec_sync(id, command.clone(), limit).await.map_err(|e| e.to_string())?;
+        return match result.exit_code {
+            0 => Ok(()),
+            code => Err(format!(
+                "command '{}' exited with {code}: {}",
+                command.join(" "),
+                String::from_utf8_lossy(&result.stderr)
+            )),
+        };
+    }
+    let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
+    // Upstream takes the field, and fails every hook that has it.
+    if let Some(tcp) = &handler.tcp_socket {
+        let host = tcp.host.as_deref().filter(|host| !host.is_empty()).or(pod_ip).unwrap_or_default();
+        return http::connect(host, http::port(container, &tcp.port)?, timeout).await.map(drop);
+    }
+    if let Some(action) = &handler.http_get {
+        let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
+        let asking = http::RequestOptions { action, user_agent: http::HOOK_AGENT, timeout };
+        if http_get(&target, &asking).await? == Transport::WithoutTls {
+            let host = target.authority();
+            let text = format!("request to HTTPS lifecycle hook {host} got HTTP response, retry with HTTP succeeded");
+            deps.events().pod(pod, Type::Warning, "LifecycleHTTPFallback", &text);
+        }
+        return Ok(());
+    }
+    if let Some(sleep) = &handler.sleep {
+        tokio::time::sleep(Duration::from_secs(sleep.seconds.max(0).unsigned_abs())).await;
+        return Ok(());
+    }
+    Err("invalid handler".into())
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Transport {
+    AsAsked,
+    WithoutTls,
+}
+
+/// A hook tells something to the container, whose answer is its own affair: it is enough that there is one. Handlers
+/// that ask for TLS from a server without have been served in plain text since before `scheme` was heeded.
+async fn http_get(target: &http::Target, asking: &http::RequestOptions<'_>) -> Result<Transport, String> {
+    match http::get(target, asking).await {
+        Ok(_) => Ok(Transport::AsAsked),
+        Err(error) if error.contains(tls::PLAIN_HTTP) => {
+            let action = without_credentials(asking.action);
+            let plain =
+                http::RequestOptions { action: &action, user_agent: asking.user_agent, timeout: asking.timeout };
+            // The first error tells more than that of a second attempt.
+            http::get(&target.without_tls(), &plain).await.map(|_| Transport::WithoutTls).map_err(|_| error)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn without_credentials(action: &HTTPGetAction) -> HTTPGetAction {
+    let mut action = action.clone();
+    action.http_headers.get_or_insert_default().retain(|header| !header.name.eq_ignore_ascii_case("authorization"));
+    action
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+    #[tokio::test]
+    async fn any_answer_will_do() {
+        let check = async |scheme: &str, answer: &str, expected: Option<Transport>| {
+            let port = http::tests::serve(&[answer]).await;
+            let action = HTTPGetAction {
+                port: IntOrString::Int(port.into()),
+                scheme: Some(scheme.into()),
+                ..HTTPGetAction::default()
+            };
+            let target = http::Target::of(&Container::default(), &action, "127.0.0.1").expect("a target");
+            let asking = http::RequestOptions {
+                action: &action,
+                user_agent: http::HOOK_AGENT,
+                timeout: Duration::from_secs(30),
+            };
+            assert_eq!(http_get(&target, &asking).await.ok(), expected, "{scheme} {answer:?}");
+        };
+        check("HTTP", "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", Some(Transport::AsAsked)).await;
+        check("HTTP", "HTTP/1.1 500 Oops\r\ncontent-length: 0\r\n\r\n", Some(Transport::AsAsked)).await;
+        check("HTTPS", "HTTP/1.1 404 No\r\ncontent-length: 0\r\n\r\n", Some(Transport::WithoutTls)).await;
+        check("HTTP", "", None).await;
+        check("HTTPS", "rubbish", None).await;
+    }
+
+    #[test]
+    fn credentials_meant_for_tls_are_not_sent_without() {
+        let with = |names: &[&str]| -> HTTPGetAction {
+            let headers = Vec::from_iter(names.iter().map(|name| serde_json::json!({"name": name, "value": "v"})));
+            serde_json::from_value(serde_json::json!({"port": 1, "httpHeaders": headers})).expect("an action")
+        };
+        assert_eq!(without_credentials(&with(&["Authorization", "Accept"])), with(&["Accept"]));
+    }
+}

@@ -1,0 +1,181 @@
+//! Clears away what belongs to no pod: after a crash, or pods deleted while the kubelet was down.
+//!
+//! Nothing is touched before every source has said which pods there are.
+
+use std::collections::{BTreeSet, HashSet};
+
+use cri::v1::{
+    ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandbox, PodSandboxFilter,
+    RemoveContainerRequest, RemovePodSandboxRequest, StopPodSandboxRequest,
+};
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::dependencies;
+use kubelet_common::deps::HasObjects;
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_config::settings::Settings;
+use kubelet_devices::cpu_manager::{self, CpuManagerDeps};
+use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
+use kubelet_runtime::{logs, sandbox};
+use kubelet_volumes::volume_manager::{self, CleanupDeps};
+use podsync::labels;
+
+use crate::container::config::termination_file;
+use crate::manager::Pods;
+use crate::references::references;
+
+dependencies! {
+    /// Dependencies of orphaned pod cleanup.
+    pub trait HousekeepingDeps: CleanupDeps + CpuManagerDeps + HasCgroups + HasObjects {}
+}
+
+/// Nobody waits for what the container still has to say.
+const ORPHAN_GRACE_SECONDS: i64 = 1;
+
+/// Removes the instances and sandboxes that a plan has no more use for, with their logs and last words.
+pub async fn collect(
+    settings: &Settings,
+    cri: &cri::Client,
+    pod: &Pod,
+    runtime: &podsync::PodRuntime,
+    plan: &podsync::Plan,
+) {
+    for container in runtime.containers.iter().filter(|container| plan.remove_containers.contains(&container.id)) {
+        let (name, instance) = (&container.name, container.restart_count);
+        remove_container(cri, &container.id).await;
+        logs::remove(&sandbox::log_dir(settings, pod).join(name), instance);
+        let _ = std::fs::remove_file(termination_file(&settings.pod_dir(podsync::pod::uid(pod)), name, instance));
+    }
+    for id in &plan.remove_sandboxes {
+        remove_sandbox(cri, id).await;
+    }
+}
+
+/// `running` are the pods that the runtime had before this call.
+pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
+    let dirs = std::fs::read_dir(deps.settings().pods_dir()).into_iter().flatten().flatten();
+    let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
+    let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
+    // All at once: one whose driver hangs is not to keep the devices and processors of the others.
+    let ends = orphans.iter().map(|uid| async move { (!clear(deps, pods, uid).await).then_some(uid.as_str()) });
+    let stuck = futures::future::join_all(ends).await;
+    if !orphans.is_empty() {
+        cpu_manager::confine(deps).await;
+        pods.mark_waiting();
+    }
+    let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
+    for uid in deps.cgroups().pods().iter().filter(|uid| gone(uid)) {
+        deps.cgroups().remove_pod(uid).await;
+    }
+    for entry in std::fs::read_dir(&deps.settings().config.pod_logs_dir).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.rsplit('_').next().is_some_and(gone) && name.matches('_').count() == 2 {
+            remove_logs(&entry.path());
+        }
+    }
+    let used: HashSet<_> = pods.all().iter().flat_map(|entry| references(&entry.desired().pod)).collect();
+    deps.objects().retain(|reference| used.contains(reference));
+}
+
+/// Whether the runtime has nothing left of the orphan.
+async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
+    if let Err(error) = remove_runtime(deps.cri(), deps.locks(), uid, ORPHAN_GRACE_SECONDS).await {
+        tracing::warn!(%error, pod = uid, "failed to remove orphaned pod");
+        return false;
+    }
+    // A manifest may have come back meanwhile.
+    if pods.get(uid).is_none()
+        && let Err(error) = volume_manager::remove(deps, uid).await
+    {
+        tracing::warn!(%error, pod = uid, "failed to remove volumes of orphaned pod");
+    }
+    true
+}
+
+/// Ends what a static pod was before its manifest changed while no kubelet ran. That needs no word of the API server, which
+/// may be this very pod.
+pub async fn end_predecessors(
+    cri: &cri::Client,
+    locks: &KeyedMutex,
+    pods: &Pods,
+    pod: &Pod,
+    of_static_pods: &[PodSandbox],
+) -> cri::Result<()> {
+    let name = [(labels::POD_NAMESPACE, podsync::pod::namespace(pod)), (labels::POD_NAME, podsync::pod::name(pod))];
+    for sandbox in of_static_pods {
+        let has_its_name = name.iter().all(|(key, value)| sandbox.labels.get(*key).is_some_and(|own| own == value));
+        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| has_its_name && pods.get(uid).is_none()) {
+            remove_runtime(cri, locks, uid, podsync::pod::grace_period(pod)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
+    // Who comes second does not cut short the grace that the first has given.
+    let _turn = locks.take(uid).await;
+    let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
+    let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
+    let containers = cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;
+    let unless_gone = |error: cri::Error| if error.is_not_found() { Ok(()) } else { Err(error) };
+    for container in &containers {
+        cri.stop_container(&container.id, grace_seconds).await.or_else(unless_gone)?;
+        remove_container(cri, &container.id).await;
+    }
+    let filter = PodSandboxFilter { label_selector: selector, ..PodSandboxFilter::default() };
+    for sandbox in cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) }).await?.items {
+        let request = StopPodSandboxRequest { pod_sandbox_id: sandbox.id.clone() };
+        cri.stop_pod_sandbox(request).await.map(drop).or_else(unless_gone)?;
+        remove_sandbox(cri, &sandbox.id).await;
+    }
+    Ok(())
+}
+
+/// The containers, sandboxes, logs and groups of a pod that has ended. Whether they are gone.
+pub async fn remove_remains(
+    settings: &Settings,
+    cri: &cri::Client,
+    cgroups: &Cgroups,
+    pod: &Pod,
+    runtime: &podsync::PodRuntime,
+) -> bool {
+    // First: on a full disk the runtime cannot write down that it removes something.
+    remove_logs(&sandbox::log_dir(settings, pod));
+    let mut gone = true;
+    for container in &runtime.containers {
+        gone &= remove_container(cri, &container.id).await;
+    }
+    for sandbox in &runtime.sandboxes {
+        gone &= remove_sandbox(cri, &sandbox.id).await;
+    }
+    gone && cgroups.remove_pod(podsync::pod::uid(pod)).await
+}
+
+fn remove_logs(dir: &std::path::Path) {
+    match std::fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(%error, dir = %dir.display(), "failed to remove pod log directory");
+        }
+        _ => {}
+    }
+}
+
+/// Whether it is gone.
+pub async fn remove_container(cri: &cri::Client, id: &str) -> bool {
+    let removed = cri.remove_container(RemoveContainerRequest { container_id: id.to_owned() }).await;
+    is_gone(removed, id)
+}
+
+pub async fn remove_sandbox(cri: &cri::Client, id: &str) -> bool {
+    let removed = cri.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() }).await;
+    is_gone(removed, id)
+}
+
+fn is_gone<T>(removed: cri::Result<T>, id: &str) -> bool {
+    match removed {
+        Err(error) if !error.is_not_found() => {
+            tracing::debug!(%error, id, "failed to remove container or sandbox");
+            false
+        }
+        _ => true,
+    }
+}

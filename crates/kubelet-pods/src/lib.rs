@@ -1,0 +1,24 @@
+//! Kubelet pod workers: admission, container lifecycle, probes and pod status.
+//!
+//! Of the kubelet crates, it may depend on `kubelet-volumes` and the layers below it. See `docs/design/node.md`.
+
+pub mod admission;
+pub mod container;
+pub mod entry;
+pub mod hooks;
+pub mod housekeeping;
+pub mod killer;
+pub mod log_rotation;
+pub mod manager;
+pub mod mirror;
+pub mod pleg;
+mod pod_state;
+pub mod probes;
+pub mod references;
+pub mod resizer;
+pub mod runtime_status;
+pub mod starter;
+pub mod static_pods;
+pub mod status_manager;
+pub mod volume_refresh;
+pub mod worker;

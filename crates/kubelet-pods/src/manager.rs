@@ -1,0 +1,205 @@
+//! The table of all pods on this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::object_cache::Reference;
+use parking_lot::Mutex;
+use podsync::pod as spec;
+use podsync::resize::Wish;
+
+use crate::entry::Entry;
+use crate::mirror;
+use crate::references::references;
+
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) entries: BTreeMap<String, Arc<Entry>>,
+    /// Mirror pods by namespace and name.
+    pub(crate) mirrors: BTreeMap<(String, String), Arc<Pod>>,
+    /// Pods whose volumes are made of something that changed.
+    pub(crate) stale: BTreeSet<String>,
+    /// The static pods in the directory, one of each name.
+    pub(crate) manifests: Vec<Arc<Pod>>,
+    /// Pods that their source has no more, and of which nothing runs.
+    pub(crate) ended: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub struct Pods {
+    pub(crate) table: Mutex<Table>,
+    /// Held while static pods are started.
+    pub(crate) starting: Mutex<()>,
+    /// Held while one is admitted or refused.
+    pub(crate) admitting: Mutex<AdmissionState>,
+    /// Every source has said once which pods there are.
+    sources_ready: tokio::sync::watch::Sender<bool>,
+}
+
+pub(crate) fn key(pod: &Pod) -> (String, String) {
+    (spec::namespace(pod).to_owned(), spec::name(pod).to_owned())
+}
+
+/// A manifest may name its uid, and keep it when it changes.
+pub(crate) fn is_same(manifest: &Pod, running: &Pod) -> bool {
+    spec::uid(manifest) == spec::uid(running) && mirror::hash(manifest) == mirror::hash(running)
+}
+
+impl Pods {
+    /// Static pods that have not been refused, though their workers may be yet to look.
+    pub fn count_as_admitted<'a>(&self, uids: impl Iterator<Item = &'a String>) {
+        let _all_have_entries = self.starting.lock();
+        for entry in uids.filter_map(|uid| self.get(uid)) {
+            entry.is_admitted.lock().get_or_insert(true);
+        }
+    }
+
+    /// Whether a manifest has the uid of this pod that was removed, and so cannot start before it is forgotten.
+    pub fn is_awaited(&self, entry: &Entry) -> bool {
+        entry.desired().removed && self.table.lock().manifests.iter().any(|pod| spec::uid(pod) == entry.uid)
+    }
+
+    pub fn sources_are_ready(&self) -> bool {
+        *self.sources_ready.borrow()
+    }
+
+    pub async fn sources_become_ready(&self) {
+        // The sender is `self`: it cannot be gone.
+        let _ = self.sources_ready.subscribe().wait_for(|ready| *ready).await;
+    }
+
+    pub fn set_sources_ready(&self) {
+        self.sources_ready.send_replace(true);
+    }
+
+    pub fn get(&self, uid: &str) -> Option<Arc<Entry>> {
+        self.table.lock().entries.get(uid).cloned()
+    }
+
+    /// By the name clients use; of two by that name, the one that is to stay.
+    pub fn find(&self, namespace: &str, name: &str, uid: Option<&str>) -> Option<Arc<Entry>> {
+        let mut found: Vec<Arc<Entry>> = self.all();
+        found.retain(|entry| {
+            let desired = entry.desired();
+            // A client knows a static pod by its mirror's uid.
+            let known =
+                |wanted: &str| entry.uid == wanted || desired.mirror.as_ref().is_some_and(|m| spec::uid(m) == wanted);
+            key(&desired.pod) == (namespace.to_owned(), name.to_owned()) && uid.is_none_or(known)
+        });
+        found.sort_by_key(|entry| entry.desired().removed);
+        found.into_iter().next()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Entry>> {
+        self.table.lock().entries.values().cloned().collect()
+    }
+
+    /// Pods that take up room on the node, but for one.
+    pub fn active_except(&self, uid: &str) -> Vec<Arc<Pod>> {
+        self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
+    }
+
+    /// Those that a pod must fit beside to grow. Who is yet to be admitted comes first: it would fail, where a resize waits.
+    pub fn wanting_room_beside(&self, uid: &str) -> Vec<Wish> {
+        let kept = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
+        let wish = |kept: Arc<Pod>| {
+            let kept = Arc::unwrap_or_clone(kept);
+            Wish { asked: self.get(spec::uid(&kept)).map_or_else(|| kept.clone(), |entry| entry.pod()), kept }
+        };
+        kept.into_iter().map(wish).collect()
+    }
+
+    /// Those that a newcomer must fit beside. One that was deleted by force is still being stopped, but the scheduler has
+    /// given its room away, and a pod that is refused has failed for good.
+    /// First those that were admitted, then those that are yet to be.
+    pub fn staying_beside(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
+        let stays = |entry: &Entry| entry.uid != spec::uid(pod) && !entry.desired().removed;
+        [Some(true), None].map(|verdict| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == verdict))
+    }
+
+    fn active(&self, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {
+        let others = self.all().into_iter().filter(counts);
+        let ended = |pod: &Pod| {
+            let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+            matches!(phase, Some("Succeeded" | "Failed"))
+        };
+        others.map(|entry| Arc::new(entry.sized())).filter(|pod| !ended(pod)).collect()
+    }
+
+    pub fn wake(&self, uid: &str) {
+        if let Some(entry) = self.get(uid) {
+            entry.wake();
+        }
+    }
+
+    pub fn wake_all(&self) {
+        self.all().iter().for_each(|entry| entry.wake());
+    }
+
+    /// An API object changed: the pods made of it bring their volumes up to date, and what failed for its lack is tried
+    /// again.
+    pub fn mark_stale(&self, changed: &Reference) {
+        for entry in self.all() {
+            if references(&entry.desired().pod).contains(changed) {
+                self.mark(&entry);
+            }
+        }
+    }
+
+    pub(crate) fn mark(&self, entry: &Entry) {
+        self.table.lock().stale.insert(entry.uid.clone());
+        entry.wake();
+    }
+
+    /// A driver has come, or a volume: pods that could not start, or not end, try again.
+    pub fn mark_waiting(&self) {
+        let is_running =
+            |entry: &Entry| entry.view().status.is_some_and(|status| status.phase.as_deref() == Some("Running"));
+        self.all().iter().filter(|entry| !is_running(entry)).for_each(|entry| self.mark(entry));
+    }
+
+    /// Changes were missed: every pod looks.
+    pub fn mark_all_stale(&self) {
+        let all = self.all();
+        self.table.lock().stale.extend(all.iter().map(|entry| entry.uid.clone()));
+        all.iter().for_each(|entry| entry.wake());
+    }
+
+    pub fn take_stale(&self, uid: &str) -> bool {
+        self.table.lock().stale.remove(uid)
+    }
+}
+
+/// What is held while room is given out.
+#[derive(Default)]
+pub struct AdmissionState {
+    /// Whether pods have been preempted for the static pods since startup.
+    pub(crate) is_room_made: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn manifest(hash: &str) -> Arc<Pod> {
+        let mut pod = Pod::default();
+        pod.metadata.uid = Some("u".into());
+        pod.metadata.annotations = Some([(podsync::labels::CONFIG_HASH.into(), hash.into())].into());
+        Arc::new(pod)
+    }
+
+    #[test]
+    fn a_manifest_that_is_back_awaits_its_pod() {
+        let (pods, entry) = (Pods::default(), Entry::new(manifest("a")));
+        entry.update(|desired| desired.removed = true);
+        assert!(!pods.is_awaited(&entry));
+        pods.table.lock().manifests.push(manifest("a"));
+        assert!(pods.is_awaited(&entry));
+    }
+
+    #[test]
+    fn a_changed_manifest_is_another_pod_whatever_its_uid() {
+        assert!(is_same(&manifest("a"), &manifest("a")) && !is_same(&manifest("a"), &manifest("b")));
+    }
+}

@@ -1,0 +1,114 @@
+//! Mirror pods: objects at the API server that show static pods, made and removed by this node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::api::{Api, PostParams};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasApi, HasNode};
+use podsync::{labels, pod as spec};
+
+use crate::entry::Entry;
+use crate::status_manager;
+
+dependencies! {
+    /// Dependencies of mirror pod management.
+    pub trait MirrorDeps: HasApi + HasNode {}
+}
+
+const RETRY: Duration = Duration::from_secs(5);
+
+pub fn hash(pod: &Pod) -> Option<&String> {
+    pod.metadata.annotations.as_ref()?.get(labels::CONFIG_HASH)
+}
+
+fn mirrored_hash(pod: &Pod) -> Option<&String> {
+    pod.metadata.annotations.as_ref()?.get(labels::CONFIG_MIRROR)
+}
+
+/// The object for a static pod.
+fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod {
+    let mut mirror = pod.clone();
+    mirror.metadata.uid = None;
+    mirror.status = None;
+    let hash = hash(pod).cloned().unwrap_or_default();
+    mirror.metadata.annotations.get_or_insert_default().insert(labels::CONFIG_MIRROR.into(), hash);
+    mirror.metadata.owner_references = node.map(|node| {
+        vec![OwnerReference {
+            api_version: "v1".into(),
+            kind: "Node".into(),
+            name: node.metadata.name.clone().unwrap_or_default(),
+            uid: node.metadata.uid.clone().unwrap_or_default(),
+            controller: Some(true),
+            ..OwnerReference::default()
+        }]
+    });
+    mirror
+}
+
+/// Makes the mirror in the background if there is none, replaces one of another definition.
+pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
+    let Some(client) = deps.api().cloned() else { return };
+    let entry = entry.clone();
+    tokio::spawn(async move {
+        let mut has_warned = false;
+        loop {
+            let desired = entry.desired();
+            if desired.removed {
+                return;
+            }
+            let knows_node = deps.node().get().is_some();
+            let outcome: kube::Result<()> = match &desired.mirror {
+                Some(mirror)
+                    if mirrored_hash(mirror) == hash(&desired.pod) && mirror.metadata.deletion_timestamp.is_none() =>
+                {
+                    return;
+                }
+                // Its deletion comes back by the watch, and then the new one is made.
+                Some(old) => match status_manager::delete(deps.api(), old).await {
+                    Ok(()) => return,
+                    Err(error) => Err(error),
+                },
+                None => {
+                    let mirror = mirror_of(&desired.pod, deps.node().get().as_deref());
+                    let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(&mirror));
+                    match api.create(&PostParams::default(), &mirror).await {
+                        Ok(made) => {
+                            entry.update(|desired| desired.mirror = Some(Arc::new(made)));
+                            return;
+                        }
+                        // The watch has not brought it yet, or the namespace is still missing.
+                        Err(error) => Err(error),
+                    }
+                }
+            };
+            let is_refused =
+                matches!(&outcome, Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422));
+            // Before the node is known, a mirror has no owner and is refused for that.
+            let is_refused = is_refused && knows_node;
+            match outcome {
+                Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => {
+                    tracing::warn!(
+                        %error, pod = spec::name(&desired.pod),
+                        "failed to create mirror pod for static pod"
+                    );
+                }
+                outcome => tracing::debug!(?outcome, pod = entry.uid, "mirror pod not created yet"),
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    });
+}
+
+/// A mirror whose static pod is gone.
+pub fn remove(deps: Arc<dyn MirrorDeps>, pod: &Arc<Pod>) {
+    let pod = pod.clone();
+    tokio::spawn(async move {
+        while let Err(error) = status_manager::delete(deps.api(), &pod).await {
+            tracing::warn!(%error, pod = spec::name(&pod), "failed to delete mirror pod; retrying");
+            tokio::time::sleep(RETRY).await;
+        }
+    });
+}

@@ -1,0 +1,225 @@
+//! Wakes pod workers: on the runtime's events at once, and by a slow relist for what they missed; without events, by a quick one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cri::events::{self, Event, Source};
+use cri::v1::{
+    ContainerState, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxState,
+    PodSandboxStatusRequest,
+};
+use daemon::CancellationToken;
+use daemon::health::Health;
+use futures::StreamExt;
+use kubelet_common::dependencies;
+use kubelet_common::deps::HasMetrics;
+use kubelet_common::metrics::Metrics;
+use kubelet_config::settings::Settings;
+use kubelet_devices::cpu_manager;
+use kubelet_volumes::pvc;
+use tokio::sync::watch;
+
+use crate::housekeeping::{self, HousekeepingDeps};
+use crate::log_rotation;
+use crate::manager::Pods;
+
+dependencies! {
+    /// Dependencies of the pod lifecycle event generator and its periodic tasks.
+    pub trait PlegDeps: HousekeepingDeps + HasMetrics {}
+}
+
+const RELIST: Duration = Duration::from_secs(30);
+const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
+/// Longer than a runtime that hangs can hold up one relist.
+const STALLED: Duration = Duration::from_secs(300);
+const REFUSAL: Duration = Duration::from_millis(500);
+const RECONNECT: Duration = Duration::from_secs(1);
+/// The event comes from the shim; the runtime's CRI side takes note a moment later.
+const SETTLE_FIRST: Duration = Duration::from_millis(2);
+const SETTLE_TRIES: u32 = 10;
+
+pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token: CancellationToken) {
+    let (turned, last_turn) = watch::channel(Instant::now());
+    check_turns(&health, last_turn);
+    let streams = watch::Sender::new(0);
+    tokio::select! {
+        () = token.cancelled() => {}
+        () = follow_events(&deps, &pods, Source::Cri, &streams) => {}
+        () = follow_events(&deps, &pods, Source::Containerd, &streams) => {}
+        () = relist_without_events(deps.cri(), deps.metrics(), &pods, streams.subscribe()) => {}
+        () = relist(&deps, &pods, &turned) => {}
+        () = reclaim(deps.settings(), deps.api()) => {}
+        () = sweep(&*deps, &pods) => {}
+        () = log_rotation::run(deps.settings(), deps.cri(), &pods) => {}
+    }
+}
+
+/// By upstream's name for it.
+fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
+    health.live("syncloop", move || {
+        let since = last.borrow().elapsed();
+        if since < STALLED {
+            Ok(())
+        } else {
+            Err(format!("sync loop is stalled: pods were last checked {} s ago", since.as_secs()))
+        }
+    });
+}
+
+/// `streams` counts those that are open. A runtime answers with its first event only, but refuses at once: silence is consent.
+async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source, streams: &watch::Sender<u8>) {
+    loop {
+        let mut listening = std::pin::pin!(listen(deps, pods, source));
+        let pause = match tokio::time::timeout(REFUSAL, &mut listening).await {
+            Ok(pause) => pause,
+            Err(_) => {
+                streams.send_modify(|open| *open += 1);
+                // Whatever happened before the subscription is found by looking.
+                pods.wake_all();
+                let pause = listening.await;
+                streams.send_modify(|open| *open -= 1);
+                tracing::warn!(?source, "container runtime event stream closed");
+                deps.cgroups().forget_driver().await;
+                pause
+            }
+        };
+        tokio::time::sleep(pause).await;
+        if pause == RELIST {
+            // It has no such events, and logs an error whenever it is asked. While its other stream lasts, it is the same runtime.
+            streams.subscribe().wait_for(|open| *open == 0).await.map(drop).unwrap_or_default();
+        }
+    }
+}
+
+/// Until the stream ends; returns when it is worth asking again.
+async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> Duration {
+    let mut stream = match events::subscribe(deps.cri(), source).await {
+        Ok(stream) => stream,
+        Err(error) => {
+            tracing::debug!(%error, ?source, "failed to subscribe to container runtime events");
+            return if error.code() == tonic::Code::Unimplemented { RELIST } else { RECONNECT };
+        }
+    };
+    tracing::info!(?source, "subscribed to container runtime events");
+    // A runtime whose events are switched off ends CRI's stream without a word.
+    let mut has_spoken = source == Source::Containerd;
+    while let Some(event) = stream.next().await {
+        has_spoken = true;
+        tokio::spawn(settle(deps.clone(), pods.clone(), event));
+    }
+    if has_spoken { RECONNECT } else { RELIST }
+}
+
+async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods, mut streams: watch::Receiver<u8>) {
+    let mut last = Snapshot::new();
+    while streams.wait_for(|open| *open == 0).await.is_ok() {
+        tokio::time::sleep(RELIST_WITHOUT_EVENTS).await;
+        if *streams.borrow() == 0 {
+            wake_changed(cri, metrics, pods, &mut last).await.unwrap_or_default();
+        }
+    }
+}
+
+/// Waits until CRI agrees that the container has ended, then wakes its pod.
+async fn settle(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
+    let (Event::Exited { id } | Event::OutOfMemory { id }) = &event;
+    let mut pause = SETTLE_FIRST;
+    for _ in 0..SETTLE_TRIES {
+        match ended(deps.cri(), id).await {
+            Some((uid, true)) => return pods.wake(&uid),
+            Some((uid, false)) if matches!(event, Event::OutOfMemory { .. }) => return pods.wake(&uid),
+            Some(_) => tokio::time::sleep(pause).await,
+            // Somebody has removed it.
+            None => {
+                return pods.all().iter().filter(|entry| entry.view().runtime.has(id)).for_each(|entry| entry.wake());
+            }
+        }
+        pause *= 2;
+    }
+    pods.wake_all();
+}
+
+/// The pod's uid and whether CRI reports the container or sandbox as ended. One that is quick ends while it counts as created.
+async fn ended(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
+    let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
+    if let Ok(answer) = cri.container_status(request).await {
+        let status = answer.status?;
+        return Some((
+            uid_of(&status.labels)?,
+            !matches!(status.state(), ContainerState::ContainerRunning | ContainerState::ContainerCreated),
+        ));
+    }
+    let request = PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
+    let status = cri.pod_sandbox_status(request).await.ok()?.status?;
+    Some((uid_of(&status.labels)?, status.state() != PodSandboxState::SandboxReady))
+}
+
+async fn wake_changed(cri: &cri::Client, metrics: &Metrics, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
+    let began = Instant::now();
+    let now = snapshot(cri).await;
+    metrics.relists.observe(began.elapsed().as_secs_f64());
+    let now = now?;
+    now.keys().chain(last.keys()).filter(|uid| now.get(*uid) != last.get(*uid)).for_each(|uid| pods.wake(uid));
+    *last = now;
+    Ok(())
+}
+
+async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, turned: &watch::Sender<Instant>) {
+    let mut last = Snapshot::new();
+    loop {
+        tokio::time::sleep(RELIST).await;
+        turned.send_replace(Instant::now());
+        if wake_changed(deps.cri(), deps.metrics(), pods, &mut last).await.is_err() {
+            continue;
+        }
+        cpu_manager::confine(&**deps).await;
+        deps.cgroups().weigh(&pods.active_except(""));
+        if let Err(error) = deps.cgroups().settle().await {
+            tracing::warn!(error = format!("{error:#}"), "failed to set up pod cgroups");
+        }
+    }
+}
+
+/// Apart from the relist, for it waits for the API server.
+async fn reclaim(settings: &Settings, api: Option<&kube::Client>) {
+    loop {
+        tokio::time::sleep(RELIST).await;
+        pvc::sweep(settings, api).await;
+    }
+}
+
+/// Apart from the relist, for it waits for drivers.
+async fn sweep(deps: &dyn PlegDeps, pods: &Pods) {
+    pods.sources_become_ready().await;
+    loop {
+        if let Ok(running) = snapshot(deps.cri()).await {
+            housekeeping::sweep(deps, pods, running.keys()).await;
+        }
+        tokio::time::sleep(RELIST).await;
+    }
+}
+
+/// Per pod: the ids and states of its sandboxes and containers.
+type Snapshot = BTreeMap<String, Vec<(String, i32)>>;
+
+async fn snapshot(cri: &cri::Client) -> cri::Result<Snapshot> {
+    let mut all = Snapshot::new();
+    for sandbox in cri.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items {
+        if let Some(uid) = uid_of(&sandbox.labels) {
+            all.entry(uid).or_default().push((sandbox.id, sandbox.state));
+        }
+    }
+    for container in cri.list_containers(ListContainersRequest::default()).await?.containers {
+        if let Some(uid) = uid_of(&container.labels) {
+            all.entry(uid).or_default().push((container.id, container.state));
+        }
+    }
+    all.values_mut().for_each(|list| list.sort());
+    Ok(all)
+}
+
+/// The uid in a sandbox's or container's labels.
+fn uid_of(labels: &std::collections::HashMap<String, String>) -> Option<String> {
+    labels.get(podsync::labels::POD_UID).cloned()
+}

@@ -1,0 +1,101 @@
+//! Gives running containers other resources, without a restart.
+
+use std::time::Duration;
+
+use client::recorder::Type;
+use cri::v1::{ContainerStatsRequest, UpdateContainerResourcesRequest};
+use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
+use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasCri, HasEvents, HasSettings};
+use kubelet_devices::cpu_manager::{self, HasCpuManager};
+use kubelet_runtime::cgroups::{HasCgroups, NO_QUOTA};
+use podsync::{Group, Resize};
+
+dependencies! {
+    /// Dependencies of in-place resizes.
+    pub trait ResizerDeps: HasCgroups + HasCpuManager + HasCri + HasEvents + HasSettings {}
+}
+
+/// After something could not be changed.
+pub const RETRY: Duration = Duration::from_secs(5);
+
+/// By a container's name: the runtime remembers only what an instance was made with.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct Resized {
+    pub id: String,
+    pub resources: ResourceRequirements,
+    /// The runtime is being asked for others.
+    #[serde(default)]
+    pub is_changing: bool,
+}
+
+impl Checkpoint for Resized {
+    const FOLDER: &str = "resized";
+}
+
+/// Those that could be changed, and what the pod's own group is like now, if it could. That bounds those of the
+/// containers: it grows before them and shrinks after them. Last, the first thing that failed.
+pub async fn run(
+    deps: &dyn ResizerDeps,
+    pod: &Pod,
+    resizes: Vec<Resize>,
+) -> (Vec<Resize>, Option<Group>, Option<String>) {
+    // Not yet possible where it shrinks, and then no reason to stop.
+    let _ = deps.cgroups().create_pod(pod).await;
+    let mut done = Vec::new();
+    let mut failure = None;
+    for resize in resizes {
+        match one(deps, pod, &resize).await {
+            Ok(()) => {
+                let text = format!("Container {} was resized", resize.name);
+                deps.events().container(pod, &resize.name, Type::Normal, "ResizeCompleted", &text);
+                done.push(resize);
+            }
+            Err(message) => {
+                tracing::warn!(message, container = resize.id, "failed to resize container");
+                deps.events().container(pod, &resize.name, Type::Warning, "ResizeError", &message);
+                failure = failure.or(Some(message));
+            }
+        }
+    }
+    let grouped = deps.cgroups().create_pod(pod).await;
+    if let Err(error) = &grouped {
+        tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "failed to resize pod cgroup");
+        deps.events().pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));
+        failure = failure.or_else(|| Some(format!("{error:#}")));
+    }
+    (done, grouped.ok().map(|()| Group::of(pod)), failure)
+}
+
+async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), String> {
+    if resize.shrinks {
+        leaves_room(deps.cri(), resize).await?;
+    }
+    let mut limits = resize.limits;
+    if deps.cpu_manager().is_some() && cpu_manager::own(deps.settings(), podsync::pod::uid(pod), &resize.name).is_some()
+    {
+        limits.cpu_quota = NO_QUOTA;
+    }
+    let linux = deps.cgroups().for_runtime(limits);
+    let request = UpdateContainerResourcesRequest { container_id: resize.id.clone(), linux: Some(linux) };
+    let note = |resources: &ResourceRequirements, is_changing| {
+        let record = Resized { id: resize.id.clone(), resources: resources.clone(), is_changing };
+        checkpoint::write(&deps.settings().pod_dir(podsync::pod::uid(pod)), &resize.name, &record)
+    };
+    note(&resize.before, true)?;
+    deps.cri().update_container_resources(request).await.map_err(|error| error.to_string())?;
+    note(&resize.resources, false)
+}
+
+/// The kernel would kill a container that uses more than its new limit.
+async fn leaves_room(cri: &cri::Client, resize: &Resize) -> Result<(), String> {
+    let request = ContainerStatsRequest { container_id: resize.id.clone() };
+    let stats = cri.container_stats(request).await.map_err(|error| error.to_string())?.stats;
+    let used = stats.and_then(|s| s.memory).and_then(|m| m.working_set_bytes).map_or(0, |bytes| bytes.value);
+    if i64::try_from(used).unwrap_or(i64::MAX) < resize.limits.memory_bytes {
+        return Ok(());
+    }
+    let limit = resize.limits.memory_bytes;
+    Err(format!("attempting to set container memory limit ({limit}) below current usage ({used})"))
+}

@@ -1,0 +1,222 @@
+//! Reads one pod's state back from the runtime.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read as _, Seek as _};
+use std::path::{Path, PathBuf};
+
+use cri::v1::{
+    ContainerFilter, ContainerState, ContainerStatus, ContainerStatusRequest, ListContainersRequest,
+    ListPodSandboxRequest, PodSandbox, PodSandboxFilter, PodSandboxState, PodSandboxStatusRequest,
+};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::LinuxContainerUser;
+use kubelet_common::deps::{HasCri, HasNode, HasSettings};
+use kubelet_common::fs::open_at_once;
+use kubelet_common::{checkpoint, dependencies};
+use kubelet_config::settings::Settings;
+use kubelet_runtime::logs::tail;
+use kubelet_runtime::pod_cidrs;
+use podsync::{Container, Exit, PodRuntime, Sandbox, State, labels};
+
+use crate::container::config::termination_file;
+use crate::resizer::Resized;
+
+dependencies! {
+    /// Dependencies of [`Observer`].
+    pub trait ObserverDeps: HasCri + HasNode + HasSettings {}
+}
+
+/// Upstream's bounds on last words.
+const MAX_MESSAGE_BYTES: u64 = 4096;
+const MAX_LOG_MESSAGE_BYTES: usize = 2048;
+const MAX_LOG_MESSAGE_LINES: usize = 80;
+
+/// Remembers what can no longer change, to ask for less.
+#[derive(Default)]
+pub struct Observer {
+    /// Until something may have changed it.
+    last: Option<PodRuntime>,
+    exited: BTreeMap<String, Container>,
+    addresses: BTreeMap<String, Vec<String>>,
+}
+
+pub fn timestamp(nanos: i64) -> Option<Timestamp> {
+    (nanos > 0).then(|| Timestamp::from_nanosecond(i128::from(nanos)).ok()).flatten()
+}
+
+fn selector(uid: &str) -> HashMap<String, String> {
+    HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())])
+}
+
+impl Observer {
+    pub fn forget(&mut self) {
+        self.last = None;
+    }
+
+    pub async fn observe(&mut self, deps: &dyn ObserverDeps, uid: &str) -> cri::Result<PodRuntime> {
+        if let Some(last) = &self.last {
+            return Ok(last.clone());
+        }
+        let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
+        let sandboxes = deps.cri().list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) });
+        let filter = ContainerFilter { label_selector: selector(uid), ..ContainerFilter::default() };
+        let containers = deps.cri().list_containers(ListContainersRequest { filter: Some(filter) });
+        let (sandboxes, containers) = tokio::try_join!(sandboxes, containers)?;
+        let mut runtime = PodRuntime::default();
+        for sandbox in sandboxes.items {
+            runtime.sandboxes.extend(self.sandbox(deps, sandbox).await?);
+        }
+        for container in &containers.containers {
+            runtime.containers.extend(self.container(deps, uid, &container.id, &container.pod_sandbox_id).await?);
+        }
+        let alive: Vec<&String> = containers.containers.iter().map(|c| &c.id).collect();
+        self.exited.retain(|id, _| alive.contains(&id));
+        runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
+        runtime.containers.sort_by_key(|c| std::cmp::Reverse((c.created_at, c.restart_count)));
+        Ok(self.last.insert(runtime).clone())
+    }
+
+    async fn sandbox(&mut self, deps: &dyn ObserverDeps, found: PodSandbox) -> cri::Result<Option<Sandbox>> {
+        let ready = found.state() == PodSandboxState::SandboxReady;
+        let ips = match self.addresses.get(&found.id) {
+            Some(known) => known.clone(),
+            None if ready => {
+                let Some(ips) = addresses(deps.cri(), &found.id).await? else { return Ok(None) };
+                self.addresses.insert(found.id.clone(), ips.clone());
+                ips
+            }
+            None => Vec::new(),
+        };
+        // Without an address it is made anew.
+        let had = found.annotations.get(pod_cidrs::ANNOTATION);
+        let is_lost = had.is_some_and(|had| pod_cidrs::are_given_up(&ips, had, &pod_cidrs::of_node(deps.node())));
+        let ips = if is_lost { Vec::new() } else { ips };
+        Ok(Some(Sandbox {
+            attempt: found.metadata.map_or(0, |m| m.attempt),
+            created_at: timestamp(found.created_at).unwrap_or_default(),
+            id: found.id,
+            ready,
+            ips,
+        }))
+    }
+
+    async fn container(
+        &mut self,
+        deps: &dyn ObserverDeps,
+        uid: &str,
+        id: &str,
+        sandbox: &str,
+    ) -> cri::Result<Option<Container>> {
+        if let Some(known) = self.exited.get(id) {
+            return Ok(Some(known.clone()));
+        }
+        let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
+        let status = match deps.cri().container_status(request).await {
+            Ok(answer) => answer.status,
+            // Gone between the list and now.
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(error),
+        };
+        let container = status.map(|status| convert(deps.settings(), uid, sandbox, status));
+        if let Some(container) = container.as_ref().filter(|c| c.exit().is_some()) {
+            self.exited.insert(id.to_owned(), container.clone());
+        }
+        Ok(container)
+    }
+}
+
+/// `None` when the sandbox has just been removed.
+async fn addresses(cri: &cri::Client, id: &str) -> cri::Result<Option<Vec<String>>> {
+    let request = PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
+    let network = match cri.pod_sandbox_status(request).await {
+        Ok(answer) => answer.status.and_then(|s| s.network),
+        Err(error) if error.is_not_found() => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let network = network.unwrap_or_default();
+    let all = std::iter::once(network.ip).chain(network.additional_ips.into_iter().map(|a| a.ip));
+    Ok(Some(all.filter(|ip| !ip.is_empty()).collect()))
+}
+
+fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatus) -> Container {
+    let note = |key: &str| status.annotations.get(key).cloned().unwrap_or_default();
+    let metadata = status.metadata.clone().unwrap_or_default();
+    let restart_count = note(labels::RESTART_COUNT).parse().unwrap_or(metadata.attempt);
+    let name = status.labels.get(labels::CONTAINER_NAME).cloned().unwrap_or(metadata.name);
+    let state = match status.state() {
+        ContainerState::ContainerCreated => State::Created,
+        ContainerState::ContainerUnknown => State::Unknown,
+        ContainerState::ContainerRunning => {
+            State::Running { started_at: timestamp(status.started_at).unwrap_or_default() }
+        }
+        ContainerState::ContainerExited => State::Exited(Exit {
+            code: status.exit_code,
+            reason: status.reason.clone(),
+            message: last_words(&settings.pod_dir(uid), &name, restart_count, &status),
+            started_at: timestamp(status.started_at),
+            finished_at: timestamp(status.finished_at),
+        }),
+    };
+    let resized = checkpoint::read::<Resized>(&settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
+    Container {
+        hash: note(labels::CONTAINER_HASH),
+        is_being_resized: resized.as_ref().is_some_and(|to| to.is_changing),
+        resources: resized
+            .map(|to| to.resources)
+            .or_else(|| serde_json::from_str(&note(labels::CONTAINER_RESOURCES)).ok()),
+        created_at: timestamp(status.created_at).unwrap_or_default(),
+        round: note(labels::CONTAINER_ROUND).parse().ok(),
+        image: status.image.map(|i| i.image).unwrap_or_default(),
+        image_id: status.image_ref,
+        user: status.user.and_then(user),
+        id: status.id,
+        sandbox_id: sandbox.to_owned(),
+        name,
+        restart_count,
+        state,
+    }
+}
+
+/// An image may name ids for which the API server would refuse the whole status.
+fn user(told: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
+    let cri::v1::LinuxContainerUser { uid, gid, supplemental_groups } = told.linux?;
+    let is_valid = supplemental_groups.iter().chain([&uid, &gid]).all(|id| (0..=i64::from(i32::MAX)).contains(id));
+    let supplemental_groups = Some(supplemental_groups).filter(|groups| !groups.is_empty());
+    is_valid.then_some(LinuxContainerUser { uid, gid, supplemental_groups })
+}
+
+/// The termination message: from its file, or from the log's end if the container failed silently.
+fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &ContainerStatus) -> String {
+    // Another kubelet may have named the file; it is the last of the mounts.
+    let mounted = status.mounts.last().map(|mount| PathBuf::from(&mount.host_path));
+    let mounted = mounted.filter(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
+    let written =
+        end_of(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
+    let policy = status.annotations.get(labels::TERMINATION_MESSAGE_POLICY).map(String::as_str);
+    let own = match written.is_empty() && policy == Some("FallbackToLogsOnError") && status.exit_code != 0 {
+        true => tail(Path::new(&status.log_path), MAX_LOG_MESSAGE_LINES, MAX_LOG_MESSAGE_BYTES),
+        false => String::from_utf8_lossy(&written).into_owned(),
+    };
+    Vec::from_iter([&*status.message, &own].into_iter().filter(|words| !words.is_empty())).join(": ")
+}
+
+/// A container can make the file as long as it likes, at no cost.
+fn end_of(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut end) = (open_at_once(path)?, Vec::new());
+    file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
+    file.take(MAX_MESSAGE_BYTES).read_to_end(&mut end)?;
+    Ok(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt as _;
+
+    #[test]
+    fn of_a_terabyte_the_end_is_read() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file().write_all_at(b"bye", 1 << 40).expect("a sparse file");
+        let end = super::end_of(file.path()).expect("read");
+        assert!(end.len() == 4096 && end.ends_with(b"bye"));
+    }
+}

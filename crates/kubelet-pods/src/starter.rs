@@ -1,0 +1,351 @@
+//! Carries out one job of a pod: volumes, devices, cgroup, sandbox, then its containers one after another.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use client::recorder::Type;
+use cri::v1::{
+    CreateContainerRequest, PodSandboxConfig, PodSandboxStatusRequest, RunPodSandboxRequest, StartContainerRequest,
+    StatusRequest,
+};
+use daemon::CancellationToken;
+use futures::FutureExt as _;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::node::v1::RuntimeClass;
+use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::dependencies;
+use kubelet_common::events::node_reference;
+use kubelet_devices::{allocation, cpu_manager};
+use kubelet_runtime::conditions::not_ready;
+use kubelet_runtime::isolation::{Isolation, IsolationDeps};
+use kubelet_runtime::{dns, images, log_links, logs, sandbox};
+use kubelet_volumes::volume::Volumes;
+use kubelet_volumes::volume_manager::{self, VolumeDeps};
+use podsync::{Job, Reason, Start, pod as spec};
+use tokio::sync::mpsc;
+
+use crate::container::config::{self, ContainerDeps};
+use crate::hooks;
+use crate::killer::{self, KillerDeps};
+
+dependencies! {
+    /// Dependencies of [`Starter`].
+    pub trait StarterDeps: ContainerDeps + IsolationDeps + KillerDeps + VolumeDeps {}
+}
+
+/// For volumes under way when the pod is to end: time for a driver's call to be answered, but not for a pull that trickles.
+const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
+
+const CLASS: &str = "class";
+
+/// That of the pod's RuntimeClass, kept so that restarts need no API server.
+#[derive(serde::Deserialize, serde::Serialize)]
+struct Handler(String);
+
+impl Checkpoint for Handler {
+    const FOLDER: &str = "runtime";
+}
+
+/// News for the worker while the job runs.
+#[derive(Debug)]
+pub enum Progress {
+    Volumes(Volumes),
+    Launching(Start),
+    /// It runs, and its postStart hook is to come.
+    Running,
+    /// It runs, and its hook is through.
+    Started(String),
+    Failed(String, Reason),
+    /// Nothing could be started at all; what the containers are to say of it.
+    Blocked(Option<Reason>),
+}
+
+pub struct Starter {
+    pub deps: Arc<dyn StarterDeps>,
+    pub pod: Arc<Pod>,
+    pub job: Job,
+    /// The sandbox in use and its addresses, unless the job makes one.
+    pub sandbox: Option<(String, Vec<String>, u32)>,
+    /// The pod's volumes as they were set up last.
+    pub volumes: Option<Volumes>,
+    /// The newest instance of each container, by name.
+    pub instances: BTreeMap<String, String>,
+    pub notes: mpsc::Sender<Progress>,
+    /// The pod is to end: no further step is begun. A call to the runtime under way is not cut
+    /// off, because the runtime would finish it all the same, unseen.
+    pub cancel: CancellationToken,
+}
+
+impl Starter {
+    pub async fn run(self) {
+        let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
+        let before = config::facts(&*self.deps, &known_ips);
+        let volumes = tokio::select! {
+            volumes = volume_manager::setup(&*self.deps, &self.pod, &before, self.volumes.as_ref()) => volumes,
+            () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return,
+        };
+        let (outcome, shown) = match volumes {
+            Ok(volumes) => (self.try_run(volumes).await, None),
+            Err(lack) => (Err(("FailedMount", lack.message)), lack.of_image),
+        };
+        if let Err((reason, message)) = outcome {
+            self.deps.events().pod(&self.pod, Type::Warning, reason, &message);
+            self.note(Progress::Blocked(shown)).await;
+        }
+    }
+
+    async fn note(&self, note: Progress) {
+        // The worker outlives its job.
+        let _ = self.notes.send(note).await;
+    }
+
+    async fn try_run(&self, mut volumes: Volumes) -> Result<(), (&'static str, String)> {
+        Box::pin(allocation::prepare(&*self.deps, &self.pod, self.job.create_sandbox.is_some())).await?;
+        self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
+        let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
+        let isolation = self.isolation().await.map_err(failed)?;
+        let (id, ips, attempt) = match (&self.sandbox, self.job.create_sandbox) {
+            (Some(known), None) => known.clone(),
+            (_, _) if self.cancel.is_cancelled() => return Ok(()),
+            (_, attempt) => {
+                self.check_network().await.map_err(|why| ("NetworkNotReady", why))?;
+                sandbox::check_hostname(self.deps.settings(), &self.pod).map_err(failed)?;
+                let handler = self.runtime_handler().await.map_err(failed)?;
+                let made = self.create_sandbox(attempt.unwrap_or(0), handler.clone(), &isolation).await;
+                let made = made.map_err(|e| failed(e.to_string()))?;
+                if !handler.is_empty() {
+                    // Only one that has worked: a class with a wrong one may be made anew.
+                    let dir = self.deps.settings().pod_dir(spec::uid(&self.pod));
+                    checkpoint::jot(&dir, CLASS, &Handler(handler)).map_err(failed)?;
+                }
+                // Files made from the pod's address could not be right before.
+                let facts = config::facts(&*self.deps, &made.1);
+                let again = volume_manager::setup(&*self.deps, &self.pod, &facts, Some(&volumes)).await;
+                volumes = again.map_err(|lack| ("FailedMount", lack.message))?;
+                made
+            }
+        };
+        self.note(Progress::Volumes(volumes.clone())).await;
+        let mut sandbox = sandbox::config(&*self.deps, &self.pod, attempt);
+        isolation.confine_sandbox(&mut sandbox);
+        for start in &self.job.start {
+            if self.cancel.is_cancelled() {
+                break;
+            }
+            let Some(container) = spec::container(&self.pod, &start.name) else { continue };
+            let start = &self.counted(start);
+            self.note(Progress::Launching(start.clone())).await;
+            let launch = Launch {
+                starter: self,
+                container: &container,
+                start,
+                volumes: &volumes,
+                ips: &ips,
+                isolation: &isolation,
+            };
+            match launch.run(&id, &sandbox).await {
+                Ok(()) => self.note(Progress::Started(start.name.clone())).await,
+                Err(reason) => self.note(Progress::Failed(start.name.clone(), reason)).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// A static pod has no status to tell of instances that the runtime has lost; their logs are not to be written to again.
+    fn counted(&self, start: &Start) -> Start {
+        let logs = sandbox::log_dir(self.deps.settings(), &self.pod).join(&start.name);
+        let logged = if spec::is_static(&self.pod) { logs::instances(&logs) } else { 0 };
+        Start { restart_count: start.restart_count.max(logged), ..start.clone() }
+    }
+
+    /// containerd 1.6 would leave half a sandbox, which it cannot stop until there is a network.
+    async fn check_network(&self) -> Result<(), String> {
+        if spec::host_network(&self.pod) {
+            return Ok(());
+        }
+        let status =
+            self.deps.cri().status(StatusRequest { verbose: false }).await.ok().and_then(|answer| answer.status);
+        let mut conditions = status.map(|status| status.conditions).unwrap_or_default();
+        conditions.retain(|condition| condition.r#type == "NetworkReady");
+        let lack = not_ready(&conditions).pop();
+        lack.map_or(Ok(()), |why| Err(format!("network is not ready: {why}")))
+    }
+
+    /// A sandbox that runs has its group. Limits which that does not take are the resizer's affair, and hold up no restart.
+    async fn group(&self) -> anyhow::Result<()> {
+        self.deps.cgroups().settle().await?;
+        let made = self.deps.cgroups().create_pod(&self.pod).await;
+        if self.sandbox.is_some() && self.job.create_sandbox.is_none() { Ok(()) } else { made }
+    }
+
+    async fn isolation(&self) -> Result<Isolation, String> {
+        if !Isolation::is_asked(&self.pod) {
+            return Ok(Isolation::default());
+        }
+        Isolation::new(&*self.deps, &self.pod, &self.runtime_handler().await?).await
+    }
+
+    /// What the pod's class is called in the runtime's configuration; without a class it is the runtime's default.
+    async fn runtime_handler(&self) -> Result<String, String> {
+        let name = self.pod.spec.as_ref().and_then(|s| s.runtime_class_name.as_deref()).unwrap_or_default();
+        if name.is_empty() {
+            return Ok(String::new());
+        }
+        let dir = self.deps.settings().pod_dir(spec::uid(&self.pod));
+        if let Some(Handler(known)) = checkpoint::read(&dir, CLASS) {
+            return Ok(known);
+        }
+        let unknown = |why: &str| format!("failed to get runtime handler for pod: RuntimeClass {name:?}: {why}");
+        let client =
+            self.deps.api().cloned().ok_or_else(|| unknown("the kubelet runs in standalone mode (no --kubeconfig)"))?;
+        let class = kube::Api::<RuntimeClass>::all(client).get(name).await;
+        class.map(|class| class.handler).map_err(|error| match error {
+            kube::Error::Api(status) => unknown(&status.message),
+            error => unknown(&error.to_string()),
+        })
+    }
+
+    fn warn_of_resolver(&self) {
+        for warning in sandbox::resolver(self.deps.settings(), &self.pod).1 {
+            self.deps.events().pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
+        }
+        if let Some(text) = dns::missing(&self.pod, &self.deps.settings().config) {
+            let node = node_reference(&self.deps.settings().node_name);
+            self.deps.events().node(&node, Type::Warning, "MissingClusterDNS", text);
+            let text = format!("pod: {:?}. {text}", spec::full_name(&self.pod));
+            self.deps.events().pod(&self.pod, Type::Warning, "MissingClusterDNS", &text);
+        }
+    }
+
+    async fn create_sandbox(
+        &self,
+        attempt: u32,
+        handler: String,
+        isolation: &Isolation,
+    ) -> cri::Result<(String, Vec<String>, u32)> {
+        let dir = sandbox::log_dir(self.deps.settings(), &self.pod);
+        if let Err(error) = std::fs::create_dir_all(&dir) {
+            tracing::warn!(%error, dir = %dir.display(), "failed to create pod log directory");
+        }
+        self.warn_of_resolver();
+        let mut config = sandbox::config(&*self.deps, &self.pod, attempt);
+        isolation.confine_sandbox(&mut config);
+        let request = RunPodSandboxRequest { config: Some(config), runtime_handler: handler };
+        let id = self.deps.cri().run_pod_sandbox(request).await?.pod_sandbox_id;
+        let status =
+            self.deps.cri().pod_sandbox_status(PodSandboxStatusRequest { pod_sandbox_id: id.clone(), verbose: false });
+        let network = status.await?.status.and_then(|s| s.network).unwrap_or_default();
+        let all = std::iter::once(network.ip).chain(network.additional_ips.into_iter().map(|a| a.ip));
+        let mut ips: Vec<String> = all.filter(|ip| !ip.is_empty()).collect();
+        if spec::host_network(&self.pod) {
+            ips = self.deps.host_ips();
+        }
+        Ok((id, ips, attempt))
+    }
+}
+
+struct Launch<'a> {
+    starter: &'a Starter,
+    container: &'a Container,
+    start: &'a Start,
+    volumes: &'a Volumes,
+    ips: &'a [String],
+    isolation: &'a Isolation,
+}
+
+impl Launch<'_> {
+    async fn run(&self, sandbox_id: &str, sandbox: &PodSandboxConfig) -> Result<(), Reason> {
+        let (deps, pod) = (&*self.starter.deps, &self.starter.pod);
+        let wanted = images::ImageRequest {
+            pod,
+            container: Some(&self.container.name),
+            image: self.container.image.as_deref().unwrap_or_default(),
+            policy: self.container.image_pull_policy.as_deref(),
+        };
+        let image = tokio::select! {
+            image = deps.images().ensure(&wanted, sandbox) => image?,
+            () = self.starter.cancel.cancelled() => return Err(self.cancelled()),
+        };
+        let target_id = self.target_id().map_err(|message| self.fail("CreateContainerConfigError", message))?;
+        let wanted = config::ContainerRequest {
+            pod,
+            target_id,
+            container: self.container,
+            restart_count: self.start.restart_count,
+            image: &image,
+            volumes: self.volumes,
+            pod_ips: self.ips,
+        };
+        let config = config::build(deps, &wanted).await;
+        let config = config.and_then(|mut config| self.isolation.confine(self.container, &mut config).map(|()| config));
+        let mut config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
+        config.annotations.extend(self.start.round.map(|at| (podsync::labels::CONTAINER_ROUND.into(), at.to_string())));
+        let logs = sandbox::log_dir(deps.settings(), pod).join(&self.container.name);
+        std::fs::create_dir_all(&logs).map_err(|e| self.fail("CreateContainerError", e.to_string()))?;
+        let request = CreateContainerRequest {
+            pod_sandbox_id: sandbox_id.to_owned(),
+            config: Some(config),
+            sandbox_config: Some(sandbox.clone()),
+        };
+        let created = deps.cri().create_container(request).await;
+        let id = created.map_err(|e| self.fail("CreateContainerError", e.message()))?.container_id;
+        self.event(Type::Normal, "Created", &format!("Created container: {}", self.container.name));
+        let started = deps.cri().start_container(StartContainerRequest { container_id: id.clone() }).await;
+        started
+            .map_err(|e| self.fail("RunContainerError", podsync::expand::unexpanded(self.container, &e.message())))?;
+        log_links::ensure(deps.settings(), pod, &self.container.name, &id, self.start.restart_count);
+        self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
+        if self.container.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some()) {
+            self.starter.note(Progress::Running).await;
+        }
+        // Another pod may have been given processors while this container was being made.
+        Box::pin(cpu_manager::confine(deps)).await;
+        self.post_start(&id).await
+    }
+
+    fn target_id(&self) -> Result<Option<&str>, String> {
+        let Some(name) = spec::target(&self.starter.pod, &self.container.name) else { return Ok(None) };
+        let id = self.starter.instances.get(name);
+        id.map(|id| Some(id.as_str())).ok_or_else(|| format!("unable to find target container {name}"))
+    }
+
+    async fn post_start(&self, id: &str) -> Result<(), Reason> {
+        let Some(handler) = self.container.lifecycle.as_ref().and_then(|l| l.post_start.as_ref()) else {
+            return Ok(());
+        };
+        let (deps, pod) = (&*self.starter.deps, &self.starter.pod);
+        let ip = self.ips.first().map(String::as_str);
+        let hook = tokio::select! {
+            hook = hooks::run(deps, pod, self.container, id, ip, handler, std::time::Duration::ZERO) => hook,
+            () = self.starter.cancel.cancelled() => return Err(self.cancelled()),
+        };
+        let Err(error) = hook else { return Ok(()) };
+        let message = format!("PostStartHook failed: {error}");
+        tracing::error!(pod = spec::full_name(pod), container = self.container.name, error, "PostStartHook failed");
+        // Who may read events need not know what a hook says: there may be secrets in it.
+        self.event(Type::Warning, "FailedPostStartHook", "PostStartHook failed");
+        let (id, name, grace_seconds) = (id.to_owned(), self.container.name.clone(), spec::grace_period(pod));
+        let kill = podsync::Kill {
+            id,
+            name,
+            message: "FailedPostStartHook".into(),
+            grace_seconds,
+            part: podsync::plan::Part::Whole,
+        };
+        let _ = Box::pin(killer::run(deps, pod, &kill, ip)).await;
+        Err(Reason::new("PostStartHookError", message))
+    }
+
+    fn cancelled(&self) -> Reason {
+        Reason::new("ContainerCreating", "")
+    }
+
+    fn event(&self, kind: Type, reason: &str, message: &str) {
+        self.starter.deps.events().container(&self.starter.pod, &self.container.name, kind, reason, message);
+    }
+
+    fn fail(&self, reason: &str, message: String) -> Reason {
+        self.event(Type::Warning, "Failed", &format!("Error: {message}"));
+        Reason::new(reason, message)
+    }
+}

@@ -1,0 +1,69 @@
+//! What drivers are asked from time to time for a pod's published volumes: to publish them again, or to grow them.
+//!
+//! In a task of its own, for a driver may take minutes to answer: that must hold up neither restarts nor projected files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::recorder::Type;
+use daemon::CancellationToken;
+use kubelet_volumes::csi::{self, CsiDeps};
+use kubelet_volumes::{pvc, volume, volume_manager};
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use crate::entry::Entry;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub struct VolumeRefresher {
+    task: Option<JoinHandle<()>>,
+    asked: Arc<Notify>,
+    cancel: CancellationToken,
+}
+
+impl VolumeRefresher {
+    /// Begins, if the pod may have such volumes; `is_urgent` brings the next round forward.
+    pub fn keep(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<Entry>, is_urgent: bool) {
+        let may_have = || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_one(one) || one.csi.is_some());
+        if self.task.is_none() && may_have() {
+            self.task = Some(tokio::spawn(run(deps, entry.clone(), self.asked.clone(), self.cancel.clone())));
+        }
+        if is_urgent {
+            self.asked.notify_one();
+        }
+    }
+
+    /// For good. A call under way is waited for: it could publish again what has been given back.
+    pub async fn stop(&mut self) {
+        self.cancel.cancel();
+        if let Some(task) = self.task.take()
+            && let Err(error) = task.await
+        {
+            tracing::error!(%error, "pod volume refresh task exited unexpectedly");
+        }
+    }
+}
+
+async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<Entry>, asked: Arc<Notify>, cancel: CancellationToken) {
+    let dir = deps.settings().pod_dir(&entry.uid);
+    while cancel.run_until_cancelled(tokio::time::timeout(INTERVAL, asked.notified())).await.is_some() {
+        let desired = entry.desired();
+        for volume in volume::list(&desired.pod) {
+            // All of them: a driver may have learnt to grow volumes, or be asked to publish them again, since.
+            if csi::standing(volume, &dir).is_some()
+                && !desired.removed
+                && !cancel.is_cancelled()
+                && let Err(why) = Box::pin(volume_manager::setup_storage(&*deps, &desired.pod, volume, &dir)).await
+            {
+                deps.events().pod(
+                    &desired.pod,
+                    Type::Warning,
+                    "FailedMount",
+                    &volume_manager::failure_message(volume, &why),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Applies changes from the API server and the static pod path, and starts a worker for each pod.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::Change;
+use futures::FutureExt as _;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_volumes::volume_manager;
+use podsync::pod as spec;
+
+use super::{Worker, WorkerDeps};
+use crate::entry::Entry;
+use crate::manager::{Pods, is_same, key};
+use crate::{admission, mirror, pod_state};
+
+const AFTER_PANIC: Duration = Duration::from_secs(10);
+
+impl Pods {
+    /// A change at the API server.
+    pub fn apply(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, change: &Change<Pod>) {
+        let pod = change.object();
+        let deleted = matches!(change, Change::Deleted(_));
+        if spec::is_mirror(pod) {
+            return self.apply_mirror(deps, pod, deleted);
+        }
+        match self.get(spec::uid(pod)) {
+            Some(entry) => {
+                let old = entry.desired().pod;
+                entry.update(|desired| {
+                    desired.pod = pod.clone();
+                    desired.removed |= deleted;
+                });
+                if volume_manager::follow(&old, pod) {
+                    self.mark(&entry);
+                }
+            }
+            None if deleted => {}
+            None => self.start(deps, pod.clone()),
+        }
+    }
+
+    /// The static pods now in the directory, one of each name. What is not among them any more ends.
+    pub fn apply_static(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, pods: Vec<Pod>) {
+        let starting = self.starting.lock();
+        for entry in self.all() {
+            let desired = entry.desired();
+            if spec::is_static(&desired.pod) && !desired.removed && !pods.iter().any(|pod| is_same(pod, &desired.pod)) {
+                entry.update(|desired| desired.removed = true);
+            }
+        }
+        self.table.lock().manifests = pods.into_iter().map(Arc::new).collect();
+        drop(starting);
+        self.start_static(deps);
+    }
+
+    /// Each once nothing of its predecessor runs: they may have the same files on the host.
+    fn start_static(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>) {
+        let _starting = self.starting.lock();
+        let (manifests, ended) = {
+            let table = self.table.lock();
+            (table.manifests.clone(), table.ended.clone())
+        };
+        for pod in manifests.into_iter().filter(|pod| self.get(spec::uid(pod)).is_none()) {
+            let is_in_the_way = |other: &Pod| spec::is_static(other) && key(other) == key(&pod);
+            if !self.all().iter().any(|other| !ended.contains(&other.uid) && is_in_the_way(&other.desired().pod)) {
+                self.start(deps, pod);
+            }
+        }
+    }
+
+    /// Nothing runs of a pod that was removed. Its successor does not wait for the rest, which takes an API server.
+    pub fn make_way(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: &Entry) {
+        self.table.lock().ended.insert(entry.uid.clone());
+        self.start_static(deps);
+    }
+
+    fn start(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, pod: Arc<Pod>) {
+        let entry = Arc::new(Entry::new(pod.clone()));
+        if let Some(allocation) = admission::recalled(deps.settings(), &entry.uid) {
+            *entry.allocation.lock() = allocation;
+        }
+        pod_state::resume(deps.settings(), &entry);
+        if spec::is_static(&pod) {
+            let mirror = self.table.lock().mirrors.get(&key(&pod)).cloned();
+            entry.update(|desired| desired.mirror = mirror);
+            mirror::ensure(deps.clone(), &entry);
+        }
+        self.table.lock().entries.insert(entry.uid.clone(), entry.clone());
+        tokio::spawn(self.clone().supervise(deps.clone(), entry));
+    }
+
+    /// After a panic a new worker finds the pod as a new kubelet would. Else the pod could never end.
+    async fn supervise(self: Arc<Self>, deps: Arc<dyn WorkerDeps>, entry: Arc<Entry>) {
+        let work = || AssertUnwindSafe(Worker::new(deps.clone(), self.clone(), entry.clone()).run()).catch_unwind();
+        while work().await.is_err() {
+            tracing::error!(pod = entry.uid, "pod worker panicked; restarting it");
+            tokio::time::sleep(AFTER_PANIC).await;
+        }
+    }
+
+    fn apply_mirror(&self, deps: &Arc<dyn WorkerDeps>, pod: &Arc<Pod>, deleted: bool) {
+        let mirror = (!deleted).then(|| pod.clone());
+        {
+            let mut table = self.table.lock();
+            match &mirror {
+                Some(mirror) => drop(table.mirrors.insert(key(pod), mirror.clone())),
+                None => drop(table.mirrors.remove(&key(pod))),
+            }
+        }
+        let owner = self.all().into_iter().find(|entry| {
+            let desired = entry.desired();
+            spec::is_static(&desired.pod) && !desired.removed && key(&desired.pod) == key(pod)
+        });
+        match owner {
+            Some(entry) => {
+                entry.update(|desired| desired.mirror = mirror);
+                mirror::ensure(deps.clone(), &entry);
+            }
+            None if !deleted => mirror::remove(deps.clone(), pod),
+            None => {}
+        }
+    }
+
+    /// Called by the worker when nothing of the pod is left.
+    pub fn forget(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, uid: &str) {
+        let mut table = self.table.lock();
+        table.entries.remove(uid);
+        table.stale.remove(uid);
+        table.ended.remove(uid);
+        drop(table);
+        // Its manifest may have come back meanwhile.
+        self.start_static(deps);
+    }
+}

@@ -1,0 +1,77 @@
+//! Releases the resources of a pod that has stopped, and completes its deletion.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubelet_devices::cpu_manager;
+use kubelet_volumes::volume_manager;
+use podsync::{PodRuntime, pod as spec};
+
+use super::{FINISH_RETRY, Next, REFRESH_RETRY_MOST, Worker};
+use crate::entry::Desired;
+use crate::housekeeping::remove_remains;
+use crate::{pod_state, status_manager};
+
+impl Worker {
+    /// Nothing runs any more. Resources go; the pod itself only when its source wants it gone.
+    pub(super) async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> Next {
+        self.observer.forget();
+        let desired = self.entry.desired();
+        if desired.removed {
+            self.pods.make_way(&self.deps, &self.entry);
+        }
+        // What its containers wrote may be the very thing that it was evicted for, and must not wait for a driver.
+        let is_evicted = status.reason.as_deref() == Some(podsync::victim::EVICTED);
+        let is_cleared = !is_evicted
+            || remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await;
+        // The object stays for as long as a driver has anything of it: that keeps its volumes attached and its devices its own.
+        let is_released = self.released || self.release(pod, status).await;
+        self.publish(&self.shown(status));
+        if !is_released {
+            let pause = self.release_pause;
+            self.release_pause = (pause * 2).min(REFRESH_RETRY_MOST);
+            return Next::At(Some(Timestamp::now() + pause));
+        }
+        let deleted = pod.metadata.deletion_timestamp.is_some() || desired.removed;
+        let again = Next::At(Some(Timestamp::now() + FINISH_RETRY));
+        if !deleted {
+            return if is_cleared { Next::At(None) } else { again };
+        }
+        // It may be the API server itself that waits to start again; the mirror is then its successor's affair.
+        if !self.handed_back && !self.pods.is_awaited(&self.entry) {
+            if let Err(error) = self.hand_back(&desired, status).await {
+                tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");
+                return again;
+            }
+            self.handed_back = true;
+        }
+        if !remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await {
+            return again;
+        }
+        pod_state::discard(self.deps.settings(), &self.entry.uid);
+        self.pods.forget(&self.deps, &self.entry.uid);
+        Next::Gone
+    }
+
+    async fn release(&mut self, pod: &Pod, status: &PodStatus) -> bool {
+        self.upkeep.stop().await;
+        match volume_manager::remove(&*self.deps, spec::uid(pod)).await {
+            Ok(()) => self.released = true,
+            Err(error) => tracing::warn!(%error, pod = self.entry.uid, "failed to remove pod volumes; retrying"),
+        }
+        pod_state::keep_outcome(self.deps.settings(), &self.entry, status);
+        self.deps.tokens().forget(&self.entry.uid);
+        self.deps.cgroups().remove_pod(&self.entry.uid).await;
+        cpu_manager::confine(&*self.deps).await;
+        *self.entry.volumes.lock() = None;
+        self.released
+    }
+
+    async fn hand_back(&mut self, desired: &Desired, status: &PodStatus) -> kube::Result<()> {
+        let shown = if spec::is_static(&desired.pod) { desired.mirror.clone() } else { Some(desired.pod.clone()) };
+        let Some(object) = shown.filter(|_| !desired.removed || spec::is_static(&desired.pod)) else {
+            return Ok(());
+        };
+        status_manager::write(self.deps.api(), &self.entry, status).await?;
+        status_manager::delete(self.deps.api(), &object).await
+    }
+}

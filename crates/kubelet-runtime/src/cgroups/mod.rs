@@ -1,0 +1,264 @@
+//! The pods' cgroups: `kubepods`, one group for each quality-of-service class, and one for each pod.
+//!
+//! They are kept as the runtime keeps those of the containers, by cgroupfs or by systemd; the runtime is asked which (KEP-4033).
+//! Groups are found and removed whoever has made them.
+
+mod files;
+mod slices;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use anyhow::Context;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::accessors;
+use kubelet_config::fields::{Driver, KubeletConfiguration};
+use parking_lot::Mutex;
+use podsync::eviction::Level;
+use podsync::qos::{self, Qos};
+use podsync::resources::{self, Limits};
+
+use self::files::Hierarchy;
+use crate::containerd;
+
+/// Lifts a quota, where 0 leaves it as it is.
+pub const NO_QUOTA: i64 = -1;
+
+const GUARANTEED: &str = "";
+const BURSTABLE: &str = "/burstable";
+const BEST_EFFORT: &str = "/besteffort";
+const CLASSES: [&str; 3] = [GUARANTEED, BURSTABLE, BEST_EFFORT];
+
+/// Converts a cgroup path to the naming scheme of `driver`.
+fn driver_path(driver: Driver, group: &str) -> String {
+    if driver == Driver::Systemd { slices::path(group) } else { group.to_owned() }
+}
+
+pub struct Cgroups {
+    hierarchy: Hierarchy,
+    cri: cri::Client,
+    /// `cgroupRoot`, without a slash at its end.
+    root: String,
+    per_qos: bool,
+    has_quotas: bool,
+    gives_processors: bool,
+    kills_singly: bool,
+    pod_pids: Option<i64>,
+    /// Of all pods together.
+    allocatable: Limits,
+    /// The configured one, until the runtime has told its own.
+    driver: Mutex<Driver>,
+    trouble: Mutex<Option<String>>,
+    burstable_shares: AtomicI64,
+    /// Those that are in force; `None` until the runtime has been asked, and the groups of the classes are there.
+    weighed: tokio::sync::Mutex<Option<i64>>,
+}
+
+impl Cgroups {
+    pub fn new(config: &KubeletConfiguration, cri: cri::Client, milli_cpu: i64, memory_bytes: i64) -> Self {
+        Self {
+            hierarchy: Hierarchy::mounted(),
+            cri,
+            root: config.cgroup_root.trim_end_matches('/').to_owned(),
+            per_qos: config.cgroups_per_qos,
+            has_quotas: config.cpu_cfs_quota,
+            gives_processors: config.cpu_manager_policy == "static",
+            kills_singly: config.single_process_oom_kill,
+            pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
+            allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
+            driver: Mutex::new(config.cgroup_driver),
+            trouble: Mutex::default(),
+            weighed: None.into(),
+            burstable_shares: resources::MIN_SHARES.into(),
+        }
+    }
+
+    fn class(&self, class: &str) -> String {
+        format!("{}/kubepods{class}", self.root)
+    }
+
+    fn of(&self, pod: &Pod) -> String {
+        let class = match qos::class(pod) {
+            Qos::Guaranteed => GUARANTEED,
+            Qos::Burstable => BURSTABLE,
+            Qos::BestEffort => BEST_EFFORT,
+        };
+        format!("{}/pod{}", self.class(class), podsync::pod::uid(pod))
+    }
+
+    fn enforced(&self, limits: Limits) -> Limits {
+        if self.has_quotas { limits } else { Limits { cpu_quota: 0, cpu_period: 0, ..limits } }
+    }
+
+    /// What the runtime is told of a container. It gets no swap, and is killed as a whole where the kernel can do that.
+    pub fn for_runtime(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
+        let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.enforced(limits);
+        let (is_unified, counts_swap) = (matches!(self.hierarchy, Hierarchy::Unified), self.hierarchy.counts_swap());
+        let unified = [("memory.oom.group", "1", !self.kills_singly), ("memory.swap.max", "0", counts_swap)];
+        let unified = unified.into_iter().filter(|(.., is_due)| is_unified && *is_due);
+        cri::v1::LinuxContainerResources {
+            cpu_shares,
+            cpu_quota,
+            cpu_period,
+            memory_limit_in_bytes: memory_bytes,
+            memory_swap_limit_in_bytes: if counts_swap { memory_bytes } else { 0 },
+            unified: unified.map(|(file, value, _)| (file.to_owned(), value.to_owned())).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// The path a sandbox is told as its parent.
+    pub fn parent(&self, pod: &Pod) -> String {
+        driver_path(*self.driver.lock(), &if self.per_qos { self.of(pod) } else { self.root.clone() })
+    }
+
+    /// The runtime has gone, and may come back with another driver.
+    pub async fn forget_driver(&self) {
+        *self.weighed.lock().await = None;
+    }
+
+    /// Burstable pods together weigh what they ask for; with less, Guaranteed ones would leave them nothing of a busy node.
+    /// It counts from the next [`Cgroups::settle`] on.
+    pub fn weigh(&self, pods: &[Arc<Pod>]) {
+        let burstable = pods.iter().filter(|pod| qos::class(pod) == Qos::Burstable);
+        let shares = resources::cpu_shares(resources::requested_milli(burstable.map(AsRef::as_ref), "cpu"));
+        self.burstable_shares.store(shares, Ordering::Relaxed);
+    }
+
+    /// Brings the groups that the pods' live in up to date.
+    pub async fn settle(&self) -> anyhow::Result<()> {
+        let settled = self.try_to_settle().await;
+        // A runtime that does not answer is told by itself.
+        let failure = settled.as_ref().err().filter(|error| !error.is::<cri::Error>());
+        *self.trouble.lock() = failure.map(|error| format!("failed to set up pod cgroups: {error:#}"));
+        settled
+    }
+
+    /// Why no pod can start, as long as that is so.
+    pub async fn trouble(&self) -> Option<String> {
+        if self.weighed.try_lock().is_ok_and(|weighed| weighed.is_none()) || self.trouble.lock().is_some() {
+            let _ = self.settle().await;
+        }
+        self.trouble.lock().clone()
+    }
+
+    async fn try_to_settle(&self) -> anyhow::Result<()> {
+        let mut weighed = self.weighed.lock().await;
+        let weighing = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
+        if weighed.is_none() {
+            let told = containerd::cgroup_driver(&self.cri)
+                .await
+                .context("failed to get the cgroup driver from the container runtime")?;
+            told.into_iter().for_each(|told| *self.driver.lock() = told);
+            self.create(&self.class(GUARANTEED), self.allocatable, None).await?;
+            self.create(&self.class(BEST_EFFORT), weighing(resources::MIN_SHARES), None).await?;
+            tracing::info!(driver = ?*self.driver.lock(), "pod cgroups initialized");
+        }
+        let shares = self.burstable_shares.load(Ordering::Relaxed);
+        if *weighed != Some(shares) {
+            self.create(&self.class(BURSTABLE), weighing(shares), None).await?;
+            *weighed = Some(shares);
+        }
+        Ok(())
+    }
+
+    /// Or changes its limits.
+    pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
+        self.settle().await?;
+        let (group, limits) = (self.of(pod), self.enforced(pod_limits(pod, self.gives_processors)));
+        // systemd does not tell when the kernel refuses.
+        if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
+            self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
+        }
+        self.create(&group, limits, self.pod_pids).await
+    }
+
+    async fn create(&self, group: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
+        let (driver, is_unified) = (*self.driver.lock(), matches!(self.hierarchy, Hierarchy::Unified));
+        match driver {
+            _ if !self.per_qos => Ok(()),
+            Driver::Cgroupfs => self.hierarchy.create(group, limits, pids),
+            Driver::Systemd => Box::pin(slices::create(&slices::path(group), limits, pids, is_unified)).await,
+        }
+    }
+
+    /// What all pods together have left.
+    pub fn memory(&self) -> Level {
+        let path = driver_path(*self.driver.lock(), &self.class(GUARANTEED));
+        let capacity = self.allocatable.memory_bytes.unsigned_abs();
+        Level { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
+    }
+
+    /// The working set of a pod's own group. It has what no container that runs is charged for, too: the files that one which
+    /// has ended left in a volume in memory.
+    pub fn working_set(&self, pod: &Pod) -> Option<u64> {
+        self.per_qos.then(|| self.hierarchy.working_set(&self.parent(pod))).filter(|bytes| *bytes > 0)
+    }
+
+    /// How many processes a pod has.
+    pub fn pids(&self, pod: &Pod) -> u64 {
+        if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }
+    }
+
+    /// A file of the group that the runtime has made for a pod's container or sandbox.
+    pub fn read(&self, pod: &Pod, id: &str, controller: &str, file: &str) -> Option<String> {
+        self.hierarchy.read_child(controller, &self.parent(pod), id, file)
+    }
+
+    /// Removes a pod's groups, by uid: its class may not be known any more. True when none is left.
+    pub async fn remove_pod(&self, uid: &str) -> bool {
+        let mut gone = true;
+        for group in CLASSES.map(|class| format!("{}/pod{uid}", self.class(class))) {
+            let slice = slices::path(&group);
+            if self.hierarchy.exists(&slice) {
+                // It may be left of a slice that systemd has forgotten, in a hierarchy that is not systemd's.
+                let _ = Box::pin(slices::stop(&slice)).await;
+                gone &= self.hierarchy.remove(&slice);
+            }
+            gone &= self.hierarchy.remove(&group);
+        }
+        gone
+    }
+
+    /// Pods that have a group, by uid.
+    pub fn pods(&self) -> BTreeSet<String> {
+        let in_class = |group: String| {
+            let slices =
+                self.hierarchy.children(&slices::path(&group)).into_iter().filter_map(|name| slices::part(&name));
+            slices.chain(self.hierarchy.children(&group))
+        };
+        let names = CLASSES.into_iter().filter(|_| self.per_qos).flat_map(|class| in_class(self.class(class)));
+        names.filter_map(|name| Some(name.strip_prefix("pod")?.to_owned())).collect()
+    }
+}
+
+/// The pod's quota would throttle the containers that have processors to themselves. The others have their own, unless the pod
+/// is limited as a whole.
+fn pod_limits(pod: &Pod, gives_processors: bool) -> Limits {
+    let limits = resources::pod_limits(pod);
+    let is_whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();
+    let is_free = gives_processors && !is_whole && podsync::cpus::is_exclusive(pod);
+    if is_free { Limits { cpu_quota: NO_QUOTA, ..limits } } else { limits }
+}
+
+accessors! {
+    /// Provides the pod cgroup manager.
+    pub trait HasCgroups { fn cgroups(&self) -> &Cgroups; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_with_its_own_processors_has_no_quota() {
+        let quota = |cpu: &str, gives_processors: bool| {
+            let amounts = serde_json::json!({"cpu": cpu, "memory": "1Gi"});
+            let container = serde_json::json!({"name": "c", "resources": {"requests": amounts, "limits": amounts}});
+            let pod = serde_json::json!({"metadata": {}, "spec": {"containers": [container]}});
+            pod_limits(&serde_json::from_value::<Pod>(pod).expect("a pod"), gives_processors).cpu_quota
+        };
+        assert_eq!([quota("1", true), quota("1", false), quota("500m", true)], [NO_QUOTA, 100_000, 50_000]);
+    }
+}

@@ -1,0 +1,97 @@
+//! What containerd tells of itself and its images beyond CRI, in the `info` of verbose answers. Of another runtime that does
+//! not, the defaults hold.
+
+use cri::v1::{CgroupDriver, ImageSpec, ImageStatusRequest, RuntimeConfigRequest, StatusRequest};
+use kubelet_config::fields::Driver;
+use serde_json::Value;
+
+/// What layers are kept in unless the configuration says otherwise.
+const SNAPSHOTTER: &str = "overlayfs";
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct RuntimeInfo {
+    pub snapshotter: String,
+    /// What sandboxes are made of: nobody names it, and none could start without it.
+    pub sandbox_image: Option<String>,
+}
+
+/// An error is no answer: whoever removes images must know what sandboxes are made of.
+pub async fn facts(cri: &cri::Client) -> cri::Result<RuntimeInfo> {
+    let info = cri.status(StatusRequest { verbose: true }).await?.info;
+    Ok(read(&parsed(info.get("config"))))
+}
+
+fn read(config: &Value) -> RuntimeInfo {
+    let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    RuntimeInfo {
+        snapshotter: text(&config["containerd"]["snapshotter"]).unwrap_or_else(|| SNAPSHOTTER.to_owned()),
+        sandbox_image: text(&config["sandboxImage"]),
+    }
+}
+
+/// `None` of a runtime that does not tell. CRI has a question for it, which containerd answers from 2.0 on.
+pub async fn cgroup_driver(cri: &cri::Client) -> cri::Result<Option<Driver>> {
+    let is_systemd = match cri.runtime_config(RuntimeConfigRequest {}).await {
+        Ok(answer) => answer.linux.map(|linux| linux.cgroup_driver() == CgroupDriver::Systemd),
+        Err(error) if error.is_unimplemented() => {
+            uses_systemd(&parsed(cri.status(StatusRequest { verbose: true }).await?.info.get("config")))
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(is_systemd.map(|is_systemd| if is_systemd { Driver::Systemd } else { Driver::Cgroupfs }))
+}
+
+fn uses_systemd(config: &Value) -> Option<bool> {
+    let own = &config["containerd"];
+    Some(own["runtimes"].get(own["defaultRuntimeName"].as_str()?)?["options"]["SystemdCgroup"] == true)
+}
+
+fn parsed(text: Option<&String>) -> Value {
+    text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+/// Whether a runtime takes images as mounts of a container. CRI has no way to ask; containerd does from 2.2 on: 2.1 overlooks a `subPath`.
+pub fn mounts_images(runtime: &str, version: &str) -> bool {
+    let numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
+    runtime != "containerd" || numbers.ge([2, 2])
+}
+
+/// The chain id of an image's layers.
+pub async fn layers(cri: &cri::Client, image: &str) -> Result<String, String> {
+    let asked = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
+    let answer = cri.image_status(ImageStatusRequest { image: Some(asked), verbose: true }).await;
+    let info = parsed(answer.map_err(|error| error.to_string())?.info.get("info"));
+    let chain = info["chainID"].as_str().filter(|id| !id.is_empty());
+    chain
+        .map(str::to_owned)
+        .ok_or_else(|| format!("the container runtime did not report the layer chain ID of image {image:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_is_not_told_has_its_default() {
+        let told = json!({"containerd": {"snapshotter": "native"}, "sandboxImage": "registry.k8s.io/pause:3.10"});
+        let sandbox_image = Some("registry.k8s.io/pause:3.10".to_owned());
+        assert_eq!(read(&told), RuntimeInfo { snapshotter: "native".into(), sandbox_image });
+        assert_eq!(read(&Value::Null), RuntimeInfo { snapshotter: SNAPSHOTTER.into(), sandbox_image: None });
+    }
+
+    #[test]
+    fn only_an_old_containerd_needs_help_with_images() {
+        let versions = ["1.6.20~ds1", "2.1.9+unknown", "", "v2.2.0", "v2.10.0"];
+        assert_eq!(versions.map(|version| mounts_images("containerd", version)), [false, false, false, true, true]);
+        assert!(mounts_images("cri-o", "1.33.0"));
+    }
+
+    #[test]
+    fn the_default_runtime_says_who_keeps_cgroups() {
+        let runtimes = json!({"a": {"options": {"SystemdCgroup": true}}, "b": {"options": null}});
+        let of = |name: &str| uses_systemd(&json!({"containerd": {"defaultRuntimeName": name, "runtimes": runtimes}}));
+        assert_eq!(["a", "b", "c"].map(of), [Some(true), Some(false), None]);
+    }
+}

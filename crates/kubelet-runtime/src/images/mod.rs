@@ -1,0 +1,283 @@
+//! Getting a container's image: pull policy, pull secrets, and upstream's events.
+
+pub mod pull_records;
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use client::recorder::Type;
+use cri::v1::{
+    AuthConfig, Image, ImageSpec, ImageStatusRequest, ListImagesRequest, PodSandboxConfig, PullImageRequest,
+};
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::accessors;
+use kubelet_common::events::Events;
+use kubelet_common::object_cache::ObjectCache;
+use kubelet_config::settings::Settings;
+use kubelet_config::{credential_provider, keyring};
+use podsync::backoff::Backoff;
+use podsync::duration::go;
+use podsync::{Reason, image_name};
+use tokio::sync::Semaphore;
+
+use self::pull_records::{ANYBODY, PullRecords};
+
+pub struct Images {
+    cri: cri::Client,
+    events: Events,
+    objects: ObjectCache,
+    slots: Semaphore,
+    root_dir: PathBuf,
+    providers: Vec<credential_provider::Provider>,
+    pub pulls: PullRecords,
+    /// Of the pulls for volumes. Those for containers are their pods' workers' to pace.
+    backoff: parking_lot::Mutex<Backoff>,
+}
+
+/// One way to ask a registry, and what it proves if that answers.
+type Attempt = (Option<AuthConfig>, Vec<String>);
+
+/// `nginx` is `docker.io/library/nginx:latest` to the runtime; only an explicit tag or digest
+/// changes the default pull policy.
+fn default_policy(image: &str) -> &'static str {
+    if image.contains('@') {
+        return "IfNotPresent";
+    }
+    let name = image.rsplit('/').next().unwrap_or(image);
+    match name.split_once(':') {
+        None | Some((_, "latest")) => "Always",
+        Some(_) => "IfNotPresent",
+    }
+}
+
+/// An image that a container of a pod is made from, or a volume of the pod as a whole.
+pub struct ImageRequest<'a> {
+    pub pod: &'a Pod,
+    pub container: Option<&'a str>,
+    pub image: &'a str,
+    pub policy: Option<&'a str>,
+}
+
+/// What the container is created from, and the user the image asks for.
+#[derive(Debug, Clone, PartialEq)]
+pub struct LocalImage {
+    pub image_ref: String,
+    /// The image's numeric user, or its name.
+    pub uid: Option<i64>,
+    pub username: String,
+}
+
+impl From<Image> for LocalImage {
+    fn from(found: Image) -> Self {
+        Self { image_ref: found.id, uid: found.uid.map(|uid| uid.value), username: found.username }
+    }
+}
+
+impl Images {
+    pub fn new(cri: cri::Client, events: Events, objects: ObjectCache, settings: &Settings) -> Images {
+        let (root_dir, providers) = (settings.root_dir.clone(), settings.credential_providers.clone());
+        let pulls = PullRecords {
+            dir: root_dir.join("image_manager"),
+            policy: settings.config.image_pull_credentials_verification_policy,
+            allowlist: settings.config.preloaded_images_verification_allowlist.clone(),
+            writing: Default::default(),
+        };
+        Images {
+            pulls,
+            backoff: Default::default(),
+            cri,
+            events,
+            objects,
+            slots: Semaphore::new(settings.config.pulls_at_once()),
+            root_dir,
+            providers,
+        }
+    }
+
+    pub async fn ensure(&self, wanted: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
+        let image = wanted.image;
+        // One event says what happened, the next what it means for who waits.
+        let fail = |event: &str, text: &str, reason: Reason| {
+            self.tell(wanted, Type::Warning, event, text);
+            self.tell(wanted, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
+            reason
+        };
+        if let Err(why) = image_name::check(image) {
+            let message =
+                format!("Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {why}");
+            return Err(fail("InspectFailed", &message, Reason::new("InvalidImageName", message.clone())));
+        }
+        let present = self.accessible(wanted).await.map_err(|error| {
+            let message = format!("Failed to inspect image {image:?}: {error}");
+            fail("InspectFailed", &message, Reason::new("ImageInspectError", message.clone()))
+        })?;
+        let policy = wanted.policy.unwrap_or_else(|| default_policy(image));
+        match (policy, present) {
+            ("Never", None) => {
+                let message = format!("Container image {image:?} is not present with pull policy of Never");
+                Err(fail("ErrImageNeverPull", &message, Reason::new("ErrImageNeverPull", message.clone())))
+            }
+            ("Never" | "IfNotPresent", Some(present)) => {
+                let message =
+                    format!("Container image {image:?} already present on machine and can be accessed by the pod");
+                self.tell(wanted, Type::Normal, "Pulled", &message);
+                Ok(present.into())
+            }
+            _ => Box::pin(self.pull(wanted, sandbox)).await.map_err(|reason| {
+                fail("Failed", &format!("Failed to pull image {image:?}: {}", reason.message), reason)
+            }),
+        }
+    }
+
+    /// The same, but no sooner after a failed pull than a container's image would be.
+    pub async fn ensure_paced(
+        &self,
+        wanted: &ImageRequest<'_>,
+        sandbox: &PodSandboxConfig,
+    ) -> Result<LocalImage, Reason> {
+        let key = format!("{}/{}", podsync::pod::uid(wanted.pod), wanted.image);
+        if self.backoff.lock().until_since_update(&key, jiff::Timestamp::now()).is_some() {
+            return Err(Reason::new("ImagePullBackOff", format!("Back-off pulling image {:?}", wanted.image)));
+        }
+        self.ensure(wanted, sandbox).await.inspect_err(|failure| {
+            let (mut backoff, now) = (self.backoff.lock(), jiff::Timestamp::now());
+            backoff.forget_old(now);
+            if failure.reason == "ErrImagePull" {
+                backoff.next(&key, now, now);
+            }
+        })
+    }
+
+    pub async fn status(&self, image: &str) -> cri::Result<Option<Image>> {
+        let spec = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
+        Ok(self.cri.image_status(ImageStatusRequest { image: Some(spec), verbose: false }).await?.image)
+    }
+
+    /// If it is there, and the pod may have it without asking its registry.
+    async fn accessible(&self, wanted: &ImageRequest<'_>) -> cri::Result<Option<Image>> {
+        let Some(found) = self.status(wanted.image).await? else { return Ok(None) };
+        let Some(demanded) = self.pulls.demanded(wanted.image, &found) else { return Ok(Some(found)) };
+        let own = Box::pin(self.of_secrets(wanted.pod, wanted.image)).await;
+        Ok(own.iter().flat_map(|(_, proofs)| proofs).any(|proof| demanded.contains(proof)).then_some(found))
+    }
+
+    fn tell(&self, wanted: &ImageRequest<'_>, kind: Type, reason: &str, message: &str) {
+        match wanted.container {
+            Some(name) => self.events.container(wanted.pod, name, kind, reason, message),
+            None => self.events.pod(wanted.pod, kind, reason, message),
+        }
+    }
+
+    async fn pull(&self, wanted: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
+        let image = wanted.image;
+        let error = |message: String| Reason::new("ErrImagePull", message);
+        self.tell(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
+        let waiting = Instant::now();
+        let _slot = self.slots.acquire().await.map_err(|e| error(e.to_string()))?;
+        let pulling = Instant::now();
+        let present = self.pull_on_record(wanted.pod, image, sandbox).await.map_err(error)?;
+        let rounded = |since: Instant| {
+            go(std::time::Duration::from_millis(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)))
+        };
+        let size = present.size;
+        let message = format!(
+            "Successfully pulled image {image:?} in {} ({} including waiting). Image size: {size} bytes.",
+            rounded(pulling),
+            rounded(waiting)
+        );
+        self.tell(wanted, Type::Normal, "Pulled", &message);
+        Ok(present.into())
+    }
+
+    async fn pull_on_record(&self, pod: &Pod, image: &str, sandbox: &PodSandboxConfig) -> Result<Image, String> {
+        let before = self.cri.list_images(ListImagesRequest::default()).await.map_err(|e| e.to_string())?.images;
+        let own = self.of_secrets(pod, image).await;
+        // What comes without them is everybody's, as what is preloaded.
+        let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
+        let proofs = self.pull_with_any(own, image, sandbox).await;
+        let found = self.status(image).await.map_err(|e| e.to_string())?;
+        // A preloaded image stays everybody's: its pods may have no registry to ask.
+        let was_free =
+            |found: &Image| before.iter().any(|one| one.id == found.id) && self.pulls.demanded(image, found).is_none();
+        // A call may fail after the image has come.
+        if let Some(found) = found.as_ref().filter(|found| !was_free(found) && (proofs.is_ok() || pull.is_some())) {
+            self.pulls.grant(image, &found.id, proofs.as_deref().unwrap_or_default())?;
+        }
+        pull.map_or(Ok(()), |pull| self.pulls.end(&pull)).and(proofs)?;
+        found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
+    }
+
+    /// Each matching credential in turn, or none at all. Returns what the one that worked proves.
+    async fn pull_with_any(
+        &self,
+        mut attempts: Vec<Attempt>,
+        image: &str,
+        sandbox: &PodSandboxConfig,
+    ) -> Result<Vec<String>, String> {
+        attempts.extend(self.of_node(image).await.into_iter().map(|auth| (Some(auth), vec![ANYBODY.into()])));
+        attempts.extend(attempts.is_empty().then(|| (None, vec![ANYBODY.into()])));
+        let mut last = String::new();
+        for (auth, proofs) in attempts {
+            let spec =
+                ImageSpec { image: image.to_owned(), user_specified_image: image.to_owned(), ..ImageSpec::default() };
+            let request = PullImageRequest { image: Some(spec), auth, sandbox_config: Some(sandbox.clone()) };
+            match self.cri.pull_image(request).await {
+                Ok(_) => return Ok(proofs),
+                Err(error) => last = error.to_string().replace("rpc error: code = Unknown desc = ", ""),
+            }
+        }
+        Err(last)
+    }
+
+    /// A missing pull secret is no error: the image may be public.
+    async fn of_secrets(&self, pod: &Pod, image: &str) -> Vec<Attempt> {
+        let references = pod.spec.as_ref().and_then(|s| s.image_pull_secrets.as_deref()).unwrap_or_default();
+        let mut found = Vec::new();
+        for reference in references.iter().filter(|reference| !reference.name.is_empty()) {
+            match self.objects.secret(podsync::pod::namespace(pod), &reference.name).await {
+                Ok(Some(secret)) => {
+                    let uid = secret.metadata.uid.as_deref().unwrap_or_default();
+                    let logins = keyring::matching(&keyring::of_secret(&secret), image);
+                    found.extend(logins.iter().map(|auth| (Some(auth.clone()), pull_records::proofs(uid, auth))));
+                }
+                Ok(None) => {
+                    let message = format!(
+                        "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+                        reference.name
+                    );
+                    self.events.pod(pod, Type::Warning, "FailedToRetrieveImagePullSecret", &message);
+                }
+                Err(error) => tracing::warn!(%error, secret = reference.name, "failed to get image pull secret"),
+            }
+        }
+        found
+    }
+
+    async fn of_node(&self, image: &str) -> Vec<AuthConfig> {
+        let mut found = keyring::matching(&keyring::of_node(&self.root_dir), image);
+        for provider in &self.providers {
+            found.extend(Box::pin(provider.credentials(image)).await);
+        }
+        found
+    }
+}
+
+accessors! {
+    /// Provides the image manager.
+    pub trait HasImages { fn images(&self) -> &Images; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policies_by_tag() {
+        let check = |image: &str, expected: &str| assert_eq!(default_policy(image), expected, "{image}");
+        check("nginx", "Always");
+        check("nginx:latest", "Always");
+        check("nginx:1.27", "IfNotPresent");
+        check("localhost:5000/nginx", "Always");
+        check("a/b@sha256:00", "IfNotPresent");
+    }
+}

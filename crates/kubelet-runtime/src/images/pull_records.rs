@@ -1,0 +1,187 @@
+//! Who has shown that they may have an image (KEP-2535). A private image that one pod has brought to the node is not there for
+//! another, unless that has the same credentials or pulls it, too.
+//!
+//! An image that nobody has a record of was loaded in another way. So a pull is noted before it begins: the runtime may
+//! finish it while no kubelet looks.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use cri::v1::{AuthConfig, Image};
+use jiff::Timestamp;
+use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_config::fields::Verification;
+use kubelet_config::keyring::repository;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// For each image. The oldest are forgotten, and their pods pull again.
+const MAX_PROOFS: usize = 200;
+const LONGEST_PULL_SECONDS: i64 = 2 * 3600;
+/// The proof of a pull without credentials, or with the node's.
+pub const ANYBODY: &str = "";
+
+/// By the hash of the image's id.
+#[derive(Default, Deserialize, Serialize)]
+struct Pulled {
+    /// Each with the repository that took it.
+    proofs: Vec<(String, String)>,
+}
+
+impl Checkpoint for Pulled {
+    const FOLDER: &str = "pulled";
+}
+
+/// A pull whose end was not seen, by a name of its own.
+#[derive(Deserialize, Serialize)]
+struct PullIntent {
+    repository: String,
+    at_second: i64,
+    /// The ids of the images that were there before.
+    before: BTreeSet<String>,
+}
+
+impl PullIntent {
+    fn may_have_brought(&self, image: &Image) -> bool {
+        let mut names = image.repo_tags.iter().chain(&image.repo_digests);
+        !self.before.contains(&image.id) && names.any(|name| repository(name) == self.repository)
+    }
+}
+
+impl Checkpoint for PullIntent {
+    const FOLDER: &str = "pulling";
+}
+
+pub struct PullRecords {
+    pub dir: PathBuf,
+    pub policy: Verification,
+    /// Repositories, or their beginnings with `/*`.
+    pub allowlist: Vec<String>,
+    pub writing: Mutex<()>,
+}
+
+fn hash(text: &str) -> String {
+    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The same Secret stays good when its password changes, and the same password in another Secret.
+pub fn proofs(secret_uid: &str, auth: &AuthConfig) -> Vec<String> {
+    vec![format!("secret {secret_uid}"), hash(&format!("{:?}", [&auth.username, &auth.password, &auth.identity_token]))]
+}
+
+impl PullRecords {
+    /// One of which a pod needs for an image that is there; `None` if it needs none.
+    pub fn demanded(&self, image: &str, found: &Image) -> Option<Vec<String>> {
+        if self.policy == Verification::NeverVerify {
+            return None;
+        }
+        let (asked, _still) = (repository(image), self.writing.lock());
+        let Some(pulled) = checkpoint::read::<Pulled>(&self.dir, &hash(&found.id)) else {
+            let is_suspect =
+                checkpoint::of_pod::<PullIntent>(&self.dir).iter().any(|(_, pull)| pull.may_have_brought(found));
+            return (!self.trusts_preloaded(&asked) || is_suspect).then(Vec::new);
+        };
+        let proofs = Vec::from_iter(pulled.proofs.into_iter().filter(|(at, _)| *at == asked).map(|(_, proof)| proof));
+        proofs.iter().all(|proof| proof != ANYBODY).then_some(proofs)
+    }
+
+    fn trusts_preloaded(&self, repository: &str) -> bool {
+        let lists =
+            |entry: &String| entry.strip_suffix('*').map_or(entry == repository, |start| repository.starts_with(start));
+        match self.policy {
+            Verification::AlwaysVerify => false,
+            Verification::NeverVerifyAllowlistedImages => self.allowlist.iter().any(lists),
+            _ => true,
+        }
+    }
+
+    /// Given all images. Returns what [`PullRecords::end`] takes.
+    pub fn begin(&self, image: &str, all: &[Image], now: Timestamp) -> Result<String, String> {
+        let at_second = now.as_second();
+        let (name, before) = (hash(&format!("{image} {now}")), all.iter().map(|one| one.id.clone()).collect());
+        checkpoint::write(&self.dir, &name, &PullIntent { repository: repository(image), at_second, before })
+            .map(|()| name)
+    }
+
+    /// Pulls that were given up long ago have brought all that they ever will.
+    pub fn expire(&self, all: &[Image], now: Timestamp) -> Result<(), String> {
+        for (name, pull) in checkpoint::of_pod::<PullIntent>(&self.dir) {
+            if pull.at_second + LONGEST_PULL_SECONDS < now.as_second() {
+                all.iter()
+                    .filter(|one| pull.may_have_brought(one))
+                    .try_for_each(|one| self.grant(&pull.repository, &one.id, &[]))?;
+                self.end(&name)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn grant(&self, image: &str, id: &str, proofs: &[String]) -> Result<(), String> {
+        let _writing = self.writing.lock();
+        let mut pulled = checkpoint::read::<Pulled>(&self.dir, &hash(id)).unwrap_or_default();
+        let new = proofs.iter().map(|proof| (repository(image), proof.clone()));
+        let new = Vec::from_iter(new.filter(|one| !pulled.proofs.contains(one)));
+        if new.is_empty() && !pulled.proofs.is_empty() {
+            return Ok(());
+        }
+        pulled.proofs.extend(new);
+        pulled.proofs.drain(..pulled.proofs.len().saturating_sub(MAX_PROOFS));
+        checkpoint::write(&self.dir, &hash(id), &pulled)
+    }
+
+    /// The runtime has answered, and what it brought has been granted.
+    pub fn end(&self, pull: &str) -> Result<(), String> {
+        let _writing = self.writing.lock();
+        checkpoint::remove::<PullIntent>(&self.dir, pull)
+    }
+
+    /// Of an image that has been removed.
+    pub fn forget(&self, id: &str) {
+        let _ = checkpoint::remove::<Pulled>(&self.dir, &hash(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IMAGE: &str = "example.com/team/app:1";
+
+    fn found(id: &str) -> Image {
+        Image { id: id.into(), repo_tags: vec![IMAGE.into()], ..Image::default() }
+    }
+
+    fn pulls(dir: &tempfile::TempDir, policy: Verification) -> PullRecords {
+        PullRecords {
+            dir: dir.path().into(),
+            policy,
+            allowlist: vec!["example.com/team/*".into()],
+            writing: Mutex::new(()),
+        }
+    }
+
+    #[test]
+    fn an_image_is_for_those_who_could_pull_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let pulls = pulls(&dir, Verification::NeverVerifyPreloadedImages);
+        let demanded = |image, id| pulls.demanded(image, &found(id));
+        let pull = pulls.begin(IMAGE, &[found("preloaded")], Timestamp::UNIX_EPOCH).expect("noted");
+        assert_eq!((demanded(IMAGE, "preloaded"), demanded("sha256:new", "new")), (None, Some(vec![])));
+        pulls.grant(IMAGE, "new", &["mine".into()]).and_then(|()| pulls.end(&pull)).expect("noted");
+        assert_eq!(demanded("example.com/team/app@sha256:1", "new"), Some(vec!["mine".into()]));
+        assert_eq!((demanded("sha256:new", "new"), demanded(IMAGE, "loaded later")), (Some(vec![]), None));
+        pulls.grant(IMAGE, "new", &[ANYBODY.into()]).expect("noted");
+        assert_eq!(demanded(IMAGE, "new"), None);
+    }
+
+    #[test]
+    fn preloaded_images_go_by_the_policy() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let is_free = |policy| {
+            [IMAGE, "example.com/teams/app"].map(|image| pulls(&dir, policy).demanded(image, &found("a")).is_none())
+        };
+        assert_eq!(is_free(Verification::NeverVerifyAllowlistedImages), [true, false]);
+        assert_eq!(is_free(Verification::AlwaysVerify), [false, false]);
+    }
+}

@@ -1,0 +1,148 @@
+//! What confines a pod only if its runtime can. A runtime passes over what it does not know, so the pod would run with less than it
+//! has asked for: it is asked first, and the pod does not start there.
+
+use cri::v1::{
+    ContainerConfig, IdMapping, NamespaceMode, PodSandboxConfig, RuntimeHandlerFeatures, StatusRequest, UserNamespace,
+};
+use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasCri, HasLocks, HasSettings};
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_config::settings::Settings;
+use podsync::pod as spec;
+use serde::{Deserialize, Serialize};
+
+dependencies! {
+    /// Dependencies of user namespace allocation and runtime feature checks.
+    pub trait IsolationDeps: HasCri + HasLocks + HasSettings {}
+}
+
+/// Ids in a user namespace; the first so many are the host's.
+const IDS: u32 = 1 << 16;
+const NAME: &str = "range";
+
+/// The first id on the host of a pod's user namespace (KEP-127).
+#[derive(Serialize, Deserialize)]
+struct Range(u32);
+
+impl Checkpoint for Range {
+    const FOLDER: &str = "users";
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Isolation {
+    users: Option<IdMapping>,
+    can_read_only_below: bool,
+}
+
+fn mounts(container: &Container) -> impl Iterator<Item = &VolumeMount> {
+    container.volume_mounts.iter().flatten()
+}
+
+fn wants_read_only_below(mount: &VolumeMount) -> bool {
+    matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"))
+}
+
+pub fn has_strict_groups(pod: &Pod) -> bool {
+    let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    context.is_some_and(|context| context.supplemental_groups_policy.as_deref() == Some("Strict"))
+}
+
+impl Isolation {
+    /// Whether the runtime need be asked at all.
+    pub fn is_asked(pod: &Pod) -> bool {
+        let debuggers = spec::ephemeral_containers(pod);
+        let mut all = spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&debuggers);
+        has_own_users(pod)
+            || has_strict_groups(pod)
+            || all.any(|container| mounts(container).any(wants_read_only_below))
+    }
+
+    pub async fn new(deps: &dyn IsolationDeps, pod: &Pod, handler: &str) -> Result<Self, String> {
+        let said = deps.cri().status(StatusRequest { verbose: false }).await.map_err(|error| error.to_string())?;
+        let own = said.runtime_handlers.iter().find(|of| of.name == handler).and_then(|of| of.features);
+        let RuntimeHandlerFeatures { recursive_read_only_mounts, user_namespaces } = own.unwrap_or_default();
+        if has_strict_groups(pod) && !said.features.is_some_and(|can| can.supplemental_groups_policy) {
+            return Err("SupplementalGroupsPolicy=Strict is not supported in this node".to_owned());
+        }
+        if has_own_users(pod) && !user_namespaces {
+            return Err(format!("RuntimeClass handler {handler:?} does not support user namespaces"));
+        }
+        let users = if has_own_users(pod) { Some(range(deps.settings(), deps.locks(), pod).await?) } else { None };
+        Ok(Self { users, can_read_only_below: recursive_read_only_mounts })
+    }
+
+    fn namespace(&self) -> Option<UserNamespace> {
+        self.users.map(|ids| UserNamespace { mode: NamespaceMode::Pod.into(), uids: vec![ids], gids: vec![ids] })
+    }
+
+    pub fn confine_sandbox(&self, config: &mut PodSandboxConfig) {
+        let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
+        if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {
+            options.userns_options = self.namespace();
+        }
+    }
+
+    /// The container's own mounts are the first of `config`, in their order.
+    pub fn confine(&self, container: &Container, config: &mut ContainerConfig) -> Result<(), String> {
+        let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
+        if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {
+            options.userns_options = self.namespace();
+        }
+        for mount in &mut config.mounts {
+            (mount.uid_mappings, mount.gid_mappings) = (Vec::from_iter(self.users), Vec::from_iter(self.users));
+        }
+        for (asked, mount) in
+            mounts(container).zip(&mut config.mounts).filter(|(asked, _)| wants_read_only_below(asked))
+        {
+            if !self.can_read_only_below && asked.recursive_read_only.as_deref() == Some("Enabled") {
+                let name = &asked.name;
+                return Err(format!(
+                    "volume {name:?} requested recursive read-only mode, but it is not supported by the runtime"
+                ));
+            }
+            mount.recursive_read_only = self.can_read_only_below;
+        }
+        Ok(())
+    }
+}
+
+fn has_own_users(pod: &Pod) -> bool {
+    pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false))
+}
+
+async fn range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdMapping, String> {
+    let (dir, _turn) = (settings.pod_dir(spec::uid(pod)), locks.take(Range::FOLDER).await);
+    let first = match checkpoint::read(&dir, NAME) {
+        Some(Range(first)) => first,
+        None => {
+            let taken = checkpoint::of_node::<Range>(&settings.pods_dir());
+            let free = (1..IDS - 1).map(|nth| nth * IDS).find(|first| taken.iter().all(|range| range.0 != *first));
+            let first = free.ok_or("no free UID/GID range is left on this node for the pod's user namespace")?;
+            checkpoint::write(&dir, NAME, &Range(first))?;
+            first
+        }
+    };
+    Ok(IdMapping { host_id: first, container_id: 0, length: IDS })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn read_only_below_is_had_or_refused_unless_it_is_only_wished() {
+        let confined = |mode: &str, can_read_only_below: bool| {
+            let mounts = json!([{"name": "v", "mountPath": "/v", "recursiveReadOnly": mode}]);
+            let container = serde_json::from_value(json!({"name": "c", "volumeMounts": mounts})).expect("a container");
+            let mut config = ContainerConfig { mounts: vec![Default::default()], ..ContainerConfig::default() };
+            let done = Isolation { users: None, can_read_only_below }.confine(&container, &mut config);
+            done.ok().map(|()| config.mounts[0].recursive_read_only)
+        };
+        assert_eq!([confined("Enabled", true), confined("Enabled", false)], [Some(true), None]);
+        assert_eq!([confined("IfPossible", false), confined("Disabled", true)], [Some(false); 2]);
+    }
+}

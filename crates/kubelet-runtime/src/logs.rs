@@ -1,0 +1,304 @@
+//! Reads container logs in the CRI format, following them across rotation.
+
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use bytes::{Bytes, BytesMut};
+use jiff::Timestamp;
+
+const READ: usize = 64 << 10;
+
+/// A line without an end is passed on in pieces of this size.
+const MAX_LINE: usize = 1 << 20;
+
+/// One line: `2026-01-02T03:04:05.000000006Z stdout F text`. `P` marks a part of a longer line.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Line<'a> {
+    pub time: &'a str,
+    pub stream: &'a str,
+    pub partial: bool,
+    pub content: &'a [u8],
+}
+
+pub fn parse(line: &[u8]) -> Option<Line<'_>> {
+    let mut parts = line.splitn(4, |byte| *byte == b' ');
+    let mut word = || std::str::from_utf8(parts.next()?).ok();
+    let (time, stream, tags) = (word()?, word()?, word()?);
+    let content = parts.next()?;
+    let partial = tags.split(':').next() == Some("P");
+    matches!(stream, "stdout" | "stderr").then_some(Line { time, stream, partial, content })
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    pub follow: bool,
+    pub timestamps: bool,
+    pub tail: Option<usize>,
+    pub since: Option<Timestamp>,
+    pub limit: Option<u64>,
+    pub stream: Option<&'static str>,
+}
+
+/// Turns raw log bytes into what the client sees.
+struct Filter {
+    options: Options,
+    left: Option<u64>,
+    /// The last piece was partial: the next continues its line, without a timestamp.
+    within_line: bool,
+}
+
+impl Filter {
+    fn new(options: Options) -> Filter {
+        Filter { left: options.limit, options, within_line: false }
+    }
+
+    fn is_full(&self) -> bool {
+        self.left == Some(0)
+    }
+
+    fn push(&mut self, raw: &[u8], out: &mut BytesMut) {
+        let Some(line) = parse(raw) else { return };
+        if self.options.stream.is_some_and(|wanted| wanted != line.stream) {
+            return;
+        }
+        let time = line.time.parse::<Timestamp>().ok();
+        if self.options.since.is_some_and(|since| time.is_some_and(|time| time < since)) {
+            return;
+        }
+        let mut piece = Vec::with_capacity(line.content.len() + 40);
+        if self.options.timestamps && !self.within_line {
+            piece.extend(time.map_or_else(|| line.time.to_owned(), |time| format!("{time:.9}")).bytes());
+            piece.push(b' ');
+        }
+        piece.extend(line.content);
+        if !line.partial {
+            piece.push(b'\n');
+        }
+        self.within_line = line.partial;
+        if let Some(left) = &mut self.left {
+            piece.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
+            *left -= piece.len() as u64;
+        }
+        out.extend_from_slice(&piece);
+    }
+}
+
+/// Where the last `lines` lines of the file begin.
+fn tail_offset(file: &mut std::fs::File, lines: usize) -> std::io::Result<u64> {
+    let mut end = file.seek(SeekFrom::End(0))?;
+    if lines == 0 {
+        return Ok(end);
+    }
+    let mut seen = 0;
+    let mut buffer = vec![0; READ];
+    let last = end;
+    while end > 0 {
+        let start = end.saturating_sub(READ as u64);
+        let size = usize::try_from(end - start).unwrap_or(READ);
+        file.seek(SeekFrom::Start(start))?;
+        file.read_exact(&mut buffer[..size])?;
+        for (index, byte) in buffer[..size].iter().enumerate().rev() {
+            // The newline at the very end closes the last line rather than beginning another.
+            if *byte == b'\n' && start + index as u64 + 1 != last {
+                seen += 1;
+                if seen == lines {
+                    return Ok(start + index as u64 + 1);
+                }
+            }
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+/// The end of a log as plain text.
+pub fn tail(path: &Path, lines: usize, max_bytes: usize) -> String {
+    let read = || -> std::io::Result<Vec<u8>> {
+        let mut file = std::fs::File::open(path)?;
+        let offset = tail_offset(&mut file, lines)?;
+        file.seek(SeekFrom::Start(offset))?;
+        let mut raw = Vec::new();
+        file.take(MAX_LINE as u64).read_to_end(&mut raw)?;
+        Ok(raw)
+    };
+    let raw = read().unwrap_or_default();
+    let mut filter = Filter::new(Options::default());
+    let mut out = BytesMut::new();
+    raw.split(|byte| *byte == b'\n').for_each(|line| filter.push(line, &mut out));
+    let start = out.len().saturating_sub(max_bytes);
+    String::from_utf8_lossy(&out[start..]).into_owned()
+}
+
+/// How many instances there have been, by the newest log.
+pub fn instances(dir: &Path) -> u32 {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let numbers = files.filter_map(|file| file.file_name().to_str()?.split_once(".log")?.0.parse::<u32>().ok());
+    numbers.max().map_or(0, |last| last.saturating_add(1))
+}
+
+/// Removes an instance's log and what was rotated out of it.
+pub fn remove(dir: &Path, restart_count: u32) {
+    let name = format!("{restart_count}.log");
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        let file = entry.file_name().to_string_lossy().into_owned();
+        if file == name || file.starts_with(&format!("{name}.")) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
+/// Reads one container log in chunks.
+pub struct Reader {
+    path: PathBuf,
+    /// Who does not follow gets what there was when it asked.
+    file: std::io::Take<std::fs::File>,
+    pending: BytesMut,
+    filter: Filter,
+}
+
+impl Reader {
+    /// Whether the client asked to follow the log.
+    pub fn follows(&self) -> bool {
+        self.filter.options.follow
+    }
+
+    /// Whether the byte limit has been reached.
+    pub fn is_full(&self) -> bool {
+        self.filter.is_full()
+    }
+
+    /// Opens the log at the first line that `options` selects.
+    pub fn open(path: PathBuf, options: Options) -> std::io::Result<Reader> {
+        let mut file = std::fs::File::open(&path)?;
+        let offset = options.tail.map_or(Ok(0), |lines| tail_offset(&mut file, lines))?;
+        file.seek(SeekFrom::Start(offset))?;
+        let length = if options.follow { u64::MAX } else { file.metadata()?.len().saturating_sub(offset) };
+        Ok(Reader { path, file: file.take(length), pending: BytesMut::new(), filter: Filter::new(options) })
+    }
+
+    /// The next chunk for the client; `None` at the end of the file.
+    pub fn next_chunk(&mut self) -> std::io::Result<Option<Bytes>> {
+        let mut buffer = vec![0; READ];
+        loop {
+            let count = self.file.read(&mut buffer)?;
+            if count == 0 {
+                return Ok(None);
+            }
+            self.pending.extend_from_slice(&buffer[..count]);
+            let mut out = BytesMut::new();
+            while let Some(end) = self.pending.iter().position(|byte| *byte == b'\n') {
+                let line = self.pending.split_to(end + 1);
+                self.filter.push(&line[..end], &mut out);
+            }
+            if self.pending.len() > MAX_LINE {
+                self.pending.clear();
+            }
+            if !out.is_empty() || self.filter.is_full() {
+                return Ok(Some(out.freeze()));
+            }
+        }
+    }
+
+    /// After rotation the name leads to another file, which continues this one.
+    pub fn follow_rotation(&mut self) -> std::io::Result<bool> {
+        let Ok(named) = std::fs::metadata(&self.path) else { return Ok(false) };
+        if named.ino() == self.file.get_ref().metadata()?.ino() {
+            return Ok(false);
+        }
+        self.file = std::fs::File::open(&self.path)?.take(u64::MAX);
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_tell_of_instances_that_nobody_remembers() {
+        let dir = tempfile::tempdir().expect("a directory");
+        assert_eq!(instances(&dir.path().join("none")), 0);
+        for name in ["9.log", "10.log.20261229-220000.gz", "notes"] {
+            std::fs::write(dir.path().join(name), "").expect("writable");
+        }
+        assert_eq!(instances(dir.path()), 11);
+    }
+    use std::io::Write;
+
+    #[test]
+    fn lines() {
+        let line = parse(b"2026-01-02T03:04:05.000000006Z stdout F hello world").expect("a line");
+        assert_eq!((line.time, line.stream, line.partial), ("2026-01-02T03:04:05.000000006Z", "stdout", false));
+        assert_eq!(line.content, b"hello world");
+        assert!(parse(b"2026-01-02T03:04:05Z stderr P part").expect("a line").partial);
+        assert_eq!(parse(b"2026-01-02T03:04:05Z stdout F ").expect("a line").content, b"");
+        for bad in [&b""[..], b"rubbish", b"2026 stdout", b"2026 nowhere F x"] {
+            assert_eq!(parse(bad), None, "{bad:?}");
+        }
+    }
+
+    const LOG: &str = "2026-01-01T00:00:01Z stdout F one\n2026-01-01T00:00:02Z stdout P tw\n\
+        2026-01-01T00:00:02Z stdout F o\n2026-01-01T00:00:03Z stderr F three\n";
+
+    fn read(options: Options) -> String {
+        let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+        file.write_all(LOG.as_bytes()).expect("writable");
+        let mut reader = Reader::open(file.path().to_owned(), options).expect("readable");
+        let mut all = Vec::new();
+        while let Ok(Some(chunk)) = reader.next_chunk() {
+            all.extend(chunk);
+            if reader.filter.is_full() {
+                break;
+            }
+        }
+        String::from_utf8(all).expect("text")
+    }
+
+    #[test]
+    fn options() {
+        let check = |options: Options, expected: &str| assert_eq!(read(options.clone()), expected, "{options:?}");
+        check(Options::default(), "one\ntwo\nthree\n");
+        check(Options { tail: Some(1), ..Options::default() }, "three\n");
+        check(Options { tail: Some(0), ..Options::default() }, "");
+        check(Options { tail: Some(99), ..Options::default() }, "one\ntwo\nthree\n");
+        check(Options { limit: Some(5), ..Options::default() }, "one\nt");
+        check(Options { stream: Some("stderr"), ..Options::default() }, "three\n");
+        check(Options { since: "2026-01-01T00:00:03Z".parse().ok(), ..Options::default() }, "three\n");
+        let stamped = "2026-01-01T00:00:01.000000000Z one\n2026-01-01T00:00:02.000000000Z two\n2026-01-01T00:00:03.000000000Z three\n";
+        check(Options { timestamps: true, ..Options::default() }, stamped);
+    }
+
+    #[test]
+    fn the_end_of_a_log() {
+        let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+        file.write_all(LOG.as_bytes()).expect("writable");
+        assert_eq!(tail(file.path(), 1, 100), "three\n");
+        assert_eq!(tail(file.path(), 80, 4), "ree\n");
+        assert_eq!(tail(Path::new("/nonexistent"), 80, 100), "");
+    }
+
+    #[test]
+    fn rotation_is_followed() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("0.log");
+        std::fs::write(&path, "2026-01-01T00:00:01Z stdout F old\n").expect("writable");
+        let mut reader = Reader::open(path.clone(), Options::default()).expect("readable");
+        assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"old\n"[..]));
+        assert!(!reader.follow_rotation().expect("same file"));
+        std::fs::rename(&path, dir.path().join("0.log.1")).expect("renamed");
+        std::fs::write(&path, "2026-01-01T00:00:02Z stdout F new\n").expect("writable");
+        assert!(reader.follow_rotation().expect("another file"));
+        assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"new\n"[..]));
+    }
+
+    #[test]
+    fn a_tail_does_not_grow_while_it_is_read() {
+        let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+        file.write_all(LOG.as_bytes()).expect("writable");
+        let options = Options { tail: Some(1), ..Options::default() };
+        let mut reader = Reader::open(file.path().to_owned(), options).expect("readable");
+        file.write_all(LOG.as_bytes()).expect("writable");
+        assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"three\n"[..]));
+    }
+}

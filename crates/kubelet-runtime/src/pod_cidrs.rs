@@ -1,0 +1,43 @@
+//! A node that is registered anew may have other pod ranges than before, and its old ones be another node's.
+//!
+//! Not every network plugin goes by these ranges. So a sandbox is noted with those that the node had when it was made, and is lost
+//! only if its address was taken from them.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use kubelet_common::node_cache::NodeCache;
+
+/// Of a sandbox.
+pub const ANNOTATION: &str = "coxswain.io/pod-cidrs";
+
+/// With commas between them; empty while none is known.
+pub fn of_node(node: &NodeCache) -> String {
+    let node = node.get();
+    node.as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref()).map(|all| all.join(",")).unwrap_or_default()
+}
+
+/// Whether one of the addresses is of a range that the node `had`, and of none that it `has`.
+pub fn are_given_up(ips: &[String], had: &str, has: &str) -> bool {
+    let is_in =
+        |ranges: &str, ip: &IpAddr| ranges.split(',').flat_map(str::parse).any(|range: IpNet| range.contains(ip));
+    !has.is_empty() && ips.iter().flat_map(|ip| ip.parse()).any(|ip| is_in(had, &ip) && !is_in(has, &ip))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_an_address_of_a_former_range_is_given_up() {
+        let (one, two) = ("10.0.1.0/24,fd00:1::/64", "10.0.2.0/24");
+        for (ip, had, has, expected) in [
+            ("10.0.1.5", one, two, true),
+            ("fd00:1::5", one, two, true),
+            ("10.0.1.5", one, one, false),
+            ("10.0.1.5", one, "", false),
+            ("10.0.1.5", "", two, false),
+            ("192.168.0.5", one, two, false),
+        ] {
+            assert_eq!(super::are_given_up(&[ip.to_owned()], had, has), expected, "{ip} {had} {has}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The `/containerLogs` endpoint.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use jiff::{SignedDuration, Timestamp};
+use kubelet_config::settings::Settings;
+use kubelet_pods::entry::Entry;
+use kubelet_pods::manager::Pods;
+use kubelet_runtime::logs::{Options, Reader};
+use kubelet_runtime::sandbox;
+use podsync::{Container, pod as spec};
+use tokio::sync::mpsc;
+
+use crate::body::{Body, text};
+use crate::request::{self, Query};
+
+/// Chunks waiting for a slow client.
+const CHUNKS: usize = 8;
+/// How often a follower looks. Not by inotify: all of root on the node has 128 of these.
+const FOLLOW_CHECK: Duration = Duration::from_millis(200);
+
+fn parse_options(query: &Query, now: Timestamp) -> Result<Options, Box<Response<Body>>> {
+    let bad = |message: &str| Box::new(text(StatusCode::UNPROCESSABLE_ENTITY, message));
+    let seconds: Option<i64> = query.number("sinceSeconds")?;
+    let since = match (query.get("sinceTime"), seconds) {
+        (Some(_), Some(_)) => return Err(bad("at most one of `sinceTime` or `sinceSeconds` may be specified")),
+        (Some(text), None) => Some(text.parse().map_err(|_| bad("unable to decode query: invalid sinceTime"))?),
+        (None, Some(seconds)) if seconds < 1 => return Err(bad("sinceSeconds: must be greater than 0")),
+        (None, Some(seconds)) => now.checked_sub(SignedDuration::from_secs(seconds)).ok(),
+        (None, None) => None,
+    };
+    let stream = match query.get("stream") {
+        None | Some("All") => None,
+        Some("Stdout") => Some("stdout"),
+        Some("Stderr") => Some("stderr"),
+        Some(_) => return Err(bad("stream: must be All, Stdout or Stderr")),
+    };
+    Ok(Options {
+        follow: query.flag("follow"),
+        timestamps: query.flag("timestamps"),
+        tail: query.number("tailLines")?,
+        since,
+        limit: query.number("limitBytes")?,
+        stream,
+    })
+}
+
+pub async fn serve(
+    settings: &Settings,
+    pods: &Pods,
+    request: &Request<Incoming>,
+    namespace: &str,
+    pod: &str,
+    container: &str,
+) -> Response<Body> {
+    match try_serve(settings, pods, request, namespace, pod, container).await {
+        Ok(response) => response,
+        Err(refusal) => *refusal,
+    }
+}
+
+async fn try_serve(
+    settings: &Settings,
+    pods: &Pods,
+    request: &Request<Incoming>,
+    namespace: &str,
+    pod: &str,
+    container: &str,
+) -> Result<Response<Body>, Box<Response<Body>>> {
+    let query = Query::of(request.uri());
+    let options = parse_options(&query, Timestamp::now())?;
+    let entry = request::pod(pods, namespace, pod, None).await?;
+    let desired = entry.desired();
+    if spec::container(&desired.pod, container).is_none() {
+        let message = format!("container {container:?} not found in pod {pod:?}");
+        return Err(Box::new(text(StatusCode::NOT_FOUND, message)));
+    }
+    let bad = |message: String| Box::new(text(StatusCode::BAD_REQUEST, message));
+    let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
+    let crowded =
+        |_| Box::new(text(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}")));
+    let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
+    let dir = sandbox::log_dir(settings, &desired.pod).join(container);
+    let path = dir.join(format!("{}.log", instance.restart_count));
+    let reader = Reader::open(path, options)
+        .map_err(|e| Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}"))))?;
+    let (chunks, receiver) = mpsc::channel(CHUNKS);
+    tokio::spawn(pump(reader, chunks, entry, instance.id).map(|()| drop(turn)));
+    let mut response = Response::new(Body::stream(receiver));
+    response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("text/plain"));
+    Ok(response)
+}
+
+/// The instance whose log is asked for; errors in upstream's words.
+fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, String> {
+    let view = entry.view();
+    let pod = spec::name(&entry.desired().pod).to_owned();
+    let mut instances = view.runtime.containers.into_iter().filter(|c| c.name == name);
+    let lists = view
+        .status
+        .iter()
+        .flat_map(|s| [&s.init_container_statuses, &s.container_statuses, &s.ephemeral_container_statuses]);
+    let said = lists.flatten().flatten().find(|said| said.name == name);
+    if previous {
+        let last = said.and_then(|said| said.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
+        let ended = instances.find(|c| last.is_some_and(|id| id.ends_with(&c.id)));
+        return ended.ok_or_else(|| format!("previous terminated container {name:?} in pod {pod:?} not found"));
+    }
+    let why = match said.and_then(|said| said.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) {
+        Some("ErrImagePull") => "image can't be pulled",
+        Some("ImagePullBackOff") => "trying and failing to pull image",
+        other => other.unwrap_or("ContainerCreating"),
+    };
+    let found = instances.find(|c| c.is_running() || c.exit().is_some());
+    let has_ended = said.and_then(|said| said.state.as_ref()).is_some_and(|state| state.terminated.is_some());
+    let has_failed = view.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"));
+    let state = if has_ended {
+        "terminated".to_owned()
+    } else if has_failed {
+        "not available".to_owned()
+    } else {
+        format!("waiting to start: {why}")
+    };
+    found.ok_or_else(|| format!("container {name:?} in pod {pod:?} is {state}"))
+}
+
+async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
+    let follow = reader.follows();
+    loop {
+        match reader.next_chunk() {
+            Ok(Some(chunk)) => {
+                if chunks.send(chunk).await.is_err() || reader.is_full() {
+                    return;
+                }
+                continue;
+            }
+            Ok(None) if !follow => return,
+            Ok(None) => {}
+            Err(_) => return,
+        }
+        if reader.follow_rotation().unwrap_or(false) {
+            continue;
+        }
+        // Asked before waiting, believed only after one more look at the file.
+        let running = entry.view().runtime.containers.iter().any(|c| c.id == id && c.is_running());
+        if !running {
+            while let Ok(Some(chunk)) = reader.next_chunk() {
+                if chunks.send(chunk).await.is_err() {
+                    return;
+                }
+            }
+            return;
+        }
+        tokio::select! {
+            () = tokio::time::sleep(FOLLOW_CHECK) => {}
+            () = chunks.closed() => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_that_was_removed_is_not_waiting() {
+        let said = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
+        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [said]}});
+        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        assert_eq!(instance(&entry, "c", false).err().as_deref(), Some(r#"container "c" in pod "p" is terminated"#));
+    }
+}

@@ -1,0 +1,281 @@
+//! `/stats/summary`, and the pages for Prometheus: `/metrics`, and its `resource`, `cadvisor` and `probes`.
+//! https://kubernetes.io/docs/reference/instrumentation/metrics/
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Arc;
+
+use daemon::health::Health;
+use futures::{StreamExt as _, stream};
+use http::{Response, StatusCode};
+use kubelet_node::certificates::Role;
+use kubelet_node::pressure;
+use kubelet_pods::manager::Pods;
+use kubelet_volumes::disk::Disk;
+use kubelet_volumes::pvc;
+use podsync::resources::{CPU_PERIOD, Limits};
+use podsync::{State, pod as spec};
+
+use crate::body::{Body, json, page, text};
+use crate::stats::kernel::{self, Interface, Throttling};
+use crate::stats::{self, Running, Sample, StatsDeps, summary, volumes};
+
+/// Name, help, and how it is read.
+type Figure<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+
+/// The first three are those of `/metrics/resource`, too.
+const CONTAINERS: [Figure<Sample>; 7] = [
+    ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed by the container in seconds", cpu_seconds),
+    ("container_memory_working_set_bytes", "Memory working set of the container in bytes", working_set),
+    ("container_start_time_seconds", "Start time of the container in seconds since the Unix epoch", |it| {
+        Some(it.container.started_at()?.as_second() as f64)
+    }),
+    ("container_memory_usage_bytes", "Memory usage of the container in bytes, including page cache", |it| {
+        Some(it.memory().usage_bytes?.value as f64)
+    }),
+    ("container_memory_rss", "Anonymous memory (RSS) of the container in bytes", |it| {
+        Some(it.memory().rss_bytes?.value as f64)
+    }),
+    ("container_fs_usage_bytes", "Bytes used by the container's writable layer", |it| {
+        Some(it.stats.writable_layer.as_ref()?.used_bytes?.value as f64)
+    }),
+    ("container_fs_inodes_used", "Number of inodes used by the container's writable layer", |it| {
+        Some(it.stats.writable_layer.as_ref()?.inodes_used?.value as f64)
+    }),
+];
+
+const PODS: [Figure<Running>; 2] = [
+    ("pod_cpu_usage_seconds_total", "Cumulative CPU time consumed by the pod's running containers in seconds", |it| {
+        it.containers.iter().filter_map(cpu_seconds).reduce(|sum, one| sum + one)
+    }),
+    ("pod_memory_working_set_bytes", "Memory working set of the pod in bytes", |it| Some(it.working_set? as f64)),
+];
+
+const THROTTLING: [Figure<Throttling>; 3] = [
+    ("container_cpu_cfs_periods_total", "Number of elapsed CPU limit enforcement periods", |it| Some(it.periods)),
+    ("container_cpu_cfs_throttled_periods_total", "Number of periods in which the container was CPU throttled", |it| {
+        Some(it.throttled_periods)
+    }),
+    ("container_cpu_cfs_throttled_seconds_total", "Total time the container was CPU throttled in seconds", |it| {
+        Some(it.seconds)
+    }),
+];
+
+/// From the runtime's record of what a container was given.
+const LIMITS: [Figure<Limits>; 4] = [
+    ("container_spec_cpu_shares", "CPU shares of the container", |it| Some(it.cpu_shares as f64)),
+    ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |_| Some(CPU_PERIOD as f64)),
+    ("container_spec_cpu_quota", "CPU quota of the container in microseconds per period", |it| {
+        (it.cpu_quota > 0).then_some(it.cpu_quota as f64)
+    }),
+    ("container_spec_memory_limit_bytes", "Memory limit of the container in bytes, or 0 if unlimited", |it| {
+        Some(it.memory_bytes as f64)
+    }),
+];
+
+/// From the files of its cgroup, by their names in either version.
+const MEMORY: [Figure<String>; 2] = [
+    ("container_memory_cache", "Page cache memory of the container in bytes", |it| {
+        kernel::field(it, "total_cache").or(kernel::field(it, "file"))
+    }),
+    ("container_oom_events_total", "Number of OOM-killed processes in the container", |it| {
+        kernel::field(it, "oom_kill")
+    }),
+];
+
+const NETWORKS: [Figure<Interface>; 8] = [
+    ("container_network_receive_bytes_total", "Bytes received", |it| Some(it.rx_bytes as f64)),
+    ("container_network_receive_packets_total", "Packets received", |it| Some(it.rx_packets as f64)),
+    ("container_network_receive_errors_total", "Errors while receiving", |it| Some(it.rx_errors as f64)),
+    ("container_network_receive_packets_dropped_total", "Packets dropped while receiving", |it| {
+        Some(it.rx_dropped as f64)
+    }),
+    ("container_network_transmit_bytes_total", "Bytes transmitted", |it| Some(it.tx_bytes as f64)),
+    ("container_network_transmit_packets_total", "Packets transmitted", |it| Some(it.tx_packets as f64)),
+    ("container_network_transmit_errors_total", "Errors while transmitting", |it| Some(it.tx_errors as f64)),
+    ("container_network_transmit_packets_dropped_total", "Packets dropped while transmitting", |it| {
+        Some(it.tx_dropped as f64)
+    }),
+];
+
+const CLAIMS: [Figure<Disk>; 6] = [
+    ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes", |it| Some(it.capacity_bytes as f64)),
+    ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |it| Some(it.available_bytes as f64)),
+    ("kubelet_volume_stats_used_bytes", "Used bytes in the volume", |it| Some(it.used_bytes as f64)),
+    ("kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", |it| Some(it.inodes as f64)),
+    ("kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", |it| Some(it.inodes_free as f64)),
+    ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |it| Some(it.inodes_used as f64)),
+];
+
+fn cpu_seconds(of: &Sample) -> Option<f64> {
+    Some(of.cpu().usage_core_nano_seconds?.value as f64 / 1e9)
+}
+
+fn working_set(of: &Sample) -> Option<f64> {
+    Some(of.memory().working_set_bytes?.value as f64)
+}
+
+/// Prometheus' text, a family at a time.
+#[derive(Default)]
+struct Page(String);
+
+impl Page {
+    fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, f64)>) {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
+        for (labels, value) in samples {
+            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+            let _ = writeln!(self.0, "{name}{labels} {value}");
+        }
+    }
+
+    fn one(&mut self, name: &str, help: &str, value: f64) {
+        self.family(name, help, [(String::new(), value)]);
+    }
+
+    /// Every figure of everything, by its labels.
+    fn table<T>(&mut self, figures: &[Figure<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
+        for (name, help, read) in figures {
+            self.family(name, help, of.iter().filter_map(|(labels, it)| Some((labels.clone(), read(it.borrow())?))));
+        }
+    }
+
+    fn respond(self) -> Response<Body> {
+        page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", self.0)
+    }
+}
+
+fn of_pod(pod: &Running) -> String {
+    format!("namespace={:?},pod={:?}", spec::namespace(&pod.pod), spec::name(&pod.pod))
+}
+
+fn of_container(pod: &Running, sample: &Sample) -> String {
+    format!("container={:?},{}", sample.container.name, of_pod(pod))
+}
+
+fn containers(running: &[Running]) -> impl Iterator<Item = (&Running, &Sample)> {
+    running.iter().flat_map(|pod| pod.containers.iter().map(move |sample| (pod, sample)))
+}
+
+/// A page that takes the runtime's figures: `summary`, `resource` or `cadvisor`.
+pub async fn usage(deps: &Arc<dyn StatsDeps>, pods: &Pods, name: &str, query: &str) -> Response<Body> {
+    let running = match stats::running(deps.cri(), deps.cgroups(), pods).await {
+        Ok(running) => running,
+        Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
+    let whole = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
+    match name {
+        "summary" => json(&summary::summary(deps, &running, whole).await),
+        "resource" => resource(&running).respond(),
+        _ => cadvisor(&**deps, &running).respond(),
+    }
+}
+
+fn resource(running: &[Running]) -> Page {
+    let mut page = Page::default();
+    let samples = containers(running).map(|(pod, sample)| (of_container(pod, sample), sample));
+    page.table(&CONTAINERS[..3], &Vec::from_iter(samples));
+    page.table(&PODS, &Vec::from_iter(running.iter().map(|pod| (of_pod(pod), pod))));
+    let memory = pressure::memory().map_or(0, |level| level.capacity.saturating_sub(level.available));
+    page.one(
+        "node_cpu_usage_seconds_total",
+        "Cumulative CPU time consumed by the node in seconds",
+        kernel::processors().0 as f64 / 1e9,
+    );
+    page.one("node_memory_working_set_bytes", "Memory working set of the node in bytes", memory as f64);
+    page
+}
+
+/// Dashboards tell containers from their pods' groups by `image` and `name`. A network is its sandbox's.
+fn cadvisor(deps: &dyn StatsDeps, running: &[Running]) -> Page {
+    let mut page = Page::default();
+    let labels = |pod: &Running, it: &Sample| {
+        let (id, above) = (&it.container.id, deps.cgroups().parent(&pod.pod));
+        format!("{},image={:?},name={id:?},id=\"{above}/{id}\"", of_container(pod, it), it.container.image)
+    };
+    page.table(&CONTAINERS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
+    let throttled = containers(running).filter_map(|(pod, it)| Some((labels(pod, it), pod.throttling(deps, it)?)));
+    page.table(&THROTTLING, &Vec::from_iter(throttled));
+    let limits = containers(running)
+        .filter_map(|(pod, it)| Some((labels(pod, it), podsync::resize::given(it.container.resources.as_ref()?))));
+    page.table(&LIMITS, &Vec::from_iter(limits));
+    page.table(
+        &MEMORY,
+        &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), pod.memory_counters(deps, it)))),
+    );
+    let mut interfaces = Vec::new();
+    for (pod, network) in running.iter().filter_map(|pod| Some((pod, pod.network(deps)?))) {
+        let id = pod.sandbox.as_ref().map_or("", |sandbox| &sandbox.id);
+        let whose = format!("container=\"\",{},image=\"pause\",name={id:?}", of_pod(pod));
+        interfaces
+            .extend(network.interfaces.into_iter().map(|it| (format!("{whose},interface={}", quoted(&it.name)), it)));
+    }
+    page.table(&NETWORKS, &interfaces);
+    let cores = deps.machine().capacity.get("cpu").map_or(0, podsync::quantity::value);
+    page.one("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
+    page.one("machine_memory_bytes", "Memory capacity of the node in bytes", deps.machine().memory_bytes as f64);
+    page
+}
+
+/// For a name that a pod may have chosen.
+fn quoted(value: &str) -> String {
+    format!("\"{}\"", daemon::metrics::escaped(value))
+}
+
+/// `/metrics`: what every daemon tells, and the pods and their claims.
+pub async fn own(deps: &Arc<dyn StatsDeps>, pods: &Pods, health: &Health) -> Response<Body> {
+    let (mut own, entries) = (Page::default(), pods.all());
+    let runtimes = Vec::from_iter(entries.iter().map(|entry| entry.view().runtime));
+    own.family(
+        "kubelet_node_name",
+        "Name of the node, in the node label. The value is always 1",
+        [(format!("node={:?}", deps.settings().node_name), 1.0)],
+    );
+    let pods = runtimes.iter().filter(|runtime| runtime.sandboxes.iter().any(|sandbox| sandbox.ready)).count();
+    own.one("kubelet_running_pods", "Number of pods with a running sandbox", pods as f64);
+    for (role, name) in [(Role::Server, "server"), (Role::Client, "client")] {
+        if let Some(facts) = role.facts(deps.settings()).filter(|_| role.is_renewed(deps.settings())) {
+            let left = facts.not_after.duration_since(jiff::Timestamp::now()).as_secs();
+            own.one(
+                &format!("kubelet_certificate_manager_{name}_ttl_seconds"),
+                "Seconds until the kubelet certificate expires",
+                left as f64,
+            );
+        }
+    }
+    let mut states = BTreeMap::new();
+    for container in runtimes.iter().flat_map(|runtime| &runtime.containers) {
+        let state = match container.state {
+            State::Created => "created",
+            State::Running { .. } => "running",
+            State::Exited(_) => "exited",
+            State::Unknown => "unknown",
+        };
+        *states.entry(format!("container_state={state:?}")).or_default() += 1.0;
+    }
+    own.family("kubelet_running_containers", "Number of containers by state", states);
+    let volumes = Vec::from_iter(entries.iter().map(|entry| volumes::of(deps, entry, pvc::is_one)));
+    let volumes = stream::iter(volumes).buffer_unordered(stats::AT_A_TIME).concat().await;
+    // Several pods may have one claim.
+    let claims = BTreeMap::from_iter(volumes.into_iter().filter_map(|volume| {
+        let claim = volume.claim?;
+        Some((format!("namespace={:?},persistentvolumeclaim={:?}", claim.namespace, claim.name), volume.disk))
+    }));
+    own.table(&CLAIMS, &Vec::from_iter(claims));
+    page(StatusCode::OK, daemon::metrics::CONTENT_TYPE, own.0 + &health.metrics().encode())
+}
+
+pub fn probes(pods: &Pods) -> Response<Body> {
+    let (mut page, mut samples) = (Page::default(), Vec::new());
+    for entry in pods.all() {
+        let (pod, uid) = (entry.desired().pod, &entry.uid);
+        let (namespace, name) = (spec::namespace(&pod), spec::name(&pod));
+        for ((container, kind, result), count) in entry.probed.lock().iter() {
+            let whose = format!("container={container:?},namespace={namespace:?},pod={name:?},pod_uid={uid:?}");
+            samples.push((format!("{whose},probe_type={kind:?},result={result:?}"), *count as f64));
+        }
+    }
+    page.family("prober_probe_total", "Number of liveness, readiness and startup probes by result", samples);
+    page.respond()
+}

@@ -1,0 +1,66 @@
+//! Finding what a request is about.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::{Response, StatusCode};
+use kubelet_pods::entry::Entry;
+use kubelet_pods::manager::Pods;
+use podsync::Container;
+
+use crate::body::{Body, text};
+
+/// How long a request waits for the runtime's first word of a pod.
+const FIRST_LOOK: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Query parameters; repeated ones keep their order.
+#[derive(Debug, Default)]
+pub struct Query(BTreeMap<String, Vec<String>>);
+
+impl Query {
+    pub fn of(uri: &http::Uri) -> Query {
+        let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
+            all.entry(name.into_owned()).or_default().push(value.into_owned());
+        }
+        Query(all)
+    }
+
+    pub fn all(&self, name: &str) -> Vec<String> {
+        self.0.get(name).cloned().unwrap_or_default()
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.first().map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// `1` and `true`, as Go parses booleans.
+    pub fn flag(&self, name: &str) -> bool {
+        self.get(name).and_then(gosyntax::boolean) == Some(true)
+    }
+
+    pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Box<Response<Body>>> {
+        let bad = |value: &str| Box::new(text(StatusCode::BAD_REQUEST, format!("invalid {name}: {value:?}")));
+        self.get(name).map(|value| value.parse().map_err(|_| bad(value))).transpose()
+    }
+}
+
+/// A kubelet that has just started knows its pods before it knows their containers, and would deny that these run.
+pub async fn pod(
+    pods: &Pods,
+    namespace: &str,
+    name: &str,
+    uid: Option<&str>,
+) -> Result<Arc<Entry>, Box<Response<Body>>> {
+    let found = pods.find(namespace, name, uid);
+    let entry = found.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found"))))?;
+    let _ = tokio::time::timeout(FIRST_LOOK, entry.seen()).await;
+    Ok(entry)
+}
+
+/// The running instance of a container.
+pub fn running(entry: &Entry, name: &str) -> Result<Container, Box<Response<Body>>> {
+    let view = entry.view();
+    let instance = view.runtime.latest(name).filter(|c| c.is_running()).cloned();
+    instance.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("container not found (\"{name}\")"))))
+}

@@ -1,0 +1,176 @@
+//! The node's HTTPS API: every request is authenticated, then authorized by the API server.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::CancellationToken;
+use daemon::health::Health;
+use daemon::places::Places;
+use daemon::trust::{ClientTrust, Shown};
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kubelet_pods::manager::Pods;
+use nix::sys::socket::{setsockopt, sockopt};
+use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+
+use crate::auth::{Attributes, Authenticator, ClientCertificate};
+use crate::body::{self, Body, text};
+use crate::stats::StatsDeps;
+use crate::{logs, metrics, node_logs, pods, streams, tls};
+
+/// Connections on which nothing has been allowed yet. The others have no common bound, which one tenant's followers of logs
+/// could use up through the API server.
+const MAX_STRANGERS: usize = 512;
+/// The longest URL, which has the command of an `exec`, and a token.
+const MAX_HEAD: usize = 96 << 10;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_SECONDS: u32 = 15;
+
+pub struct Server {
+    deps: Arc<dyn StatsDeps>,
+    pods: Arc<Pods>,
+    health: Health,
+    authenticator: Authenticator,
+}
+
+impl Server {
+    pub fn new(deps: Arc<dyn StatsDeps>, pods: Arc<Pods>, health: Health, authenticator: Authenticator) -> Server {
+        Server { deps, pods, health, authenticator }
+    }
+
+    pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
+        let server = Arc::new(self);
+        let acceptor = TlsAcceptor::from(tls.config);
+        let mut strangers = Places::new(MAX_STRANGERS);
+        loop {
+            let accepted =
+                tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
+            let Ok((stream, peer)) = accepted else {
+                // Out of file descriptors, most likely: others need time to close theirs.
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            };
+            let known = CancellationToken::new();
+            let mut served =
+                Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), known.clone()));
+            strangers.seat(peer.ip(), async move {
+                if known.run_until_cancelled(&mut served).await.is_none() {
+                    tokio::spawn(served);
+                }
+            });
+        }
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        acceptor: TlsAcceptor,
+        clients: Option<Arc<ClientTrust>>,
+        known: CancellationToken,
+    ) {
+        let _ = stream.set_nodelay(true);
+        let _ = keep_alive(&stream);
+        let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
+        let shown = clients.map(|trust| Arc::new(Shown::new(trust, stream.get_ref().1.peer_certificates())));
+        let service = service_fn(move |request| {
+            let (server, shown, known) = (self.clone(), shown.clone(), known.clone());
+            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &known).await) }
+        });
+        // HTTP/1.1 only: upgrades are what this API is mostly for.
+        let connection = hyper::server::conn::http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HANDSHAKE_TIMEOUT)
+            .max_buf_size(MAX_HEAD)
+            .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades();
+        if let Err(error) = connection.await {
+            tracing::debug!(%error, "kubelet API connection closed with an error");
+        }
+    }
+
+    async fn handle(
+        &self,
+        request: Request<Incoming>,
+        shown: Option<&Shown>,
+        known: &CancellationToken,
+    ) -> Response<Body> {
+        if let Some(refusal) = daemon::framing::refusal(&request) {
+            return refusal.map(Body::from);
+        }
+        let identity = match self.authenticator.authenticate(ClientCertificate::of(shown), request.headers()).await {
+            Ok(identity) => identity,
+            Err(response) => return response,
+        };
+        let attributes = Attributes::of(request.method(), request.uri().path());
+        if let Err(response) = self.authenticator.authorize(&identity, &attributes).await {
+            return response;
+        }
+        known.cancel();
+        self.route(request).await
+    }
+
+    async fn route(&self, request: Request<Incoming>) -> Response<Body> {
+        let path = request.uri().path().to_owned();
+        let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
+        let read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let config = &self.deps.settings().config;
+        match parts.as_slice() {
+            ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz" | "runningpods", ..]
+                if !config.enable_debugging_handlers =>
+            {
+                text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.\n")
+            }
+            ["logs", ..] if !config.enable_system_log_handler => {
+                text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n")
+            }
+            ["pods"] if read => pods::list(&self.pods),
+            ["runningpods"] if read => Box::pin(pods::running(self.deps.cri())).await,
+            ["configz"] if read => body::json(&json!({"kubeletconfig": self.deps.settings().config})),
+            ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
+            ["containerLogs", namespace, pod, container] if read => {
+                logs::serve(self.deps.settings(), &self.pods, &request, namespace, pod, container).await
+            }
+            ["exec" | "attach", ..] => streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await,
+            ["portForward", ..] => streams::port_forward(self.deps.cri(), &self.pods, request, &parts).await,
+            ["run", ..] if *request.method() == Method::POST => {
+                streams::run(self.deps.cri(), &self.pods, &request, &parts).await
+            }
+            ["stats", name @ "summary"] | ["metrics", name @ ("resource" | "cadvisor")] if read => {
+                Box::pin(metrics::usage(&self.deps, &self.pods, name, request.uri().query().unwrap_or_default())).await
+            }
+            ["metrics"] if read => Box::pin(metrics::own(&self.deps, &self.pods, &self.health)).await,
+            ["metrics", "probes"] if read => metrics::probes(&self.pods),
+            ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] if read => {
+                match self.health.respond(&path, request.uri().query().unwrap_or_default()) {
+                    Some((status, kind, page)) => body::page(status, kind, page),
+                    None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+                }
+            }
+            _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+        }
+    }
+}
+
+/// A follower of a quiet log, or a shell, would stay for ever when its peer's machine has gone.
+fn keep_alive(socket: &impl std::os::fd::AsFd) -> nix::Result<()> {
+    setsockopt(socket, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepInterval, &KEEP_ALIVE_SECONDS)?;
+    setsockopt(socket, sockopt::KeepAlive, &true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_peer_is_probed() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        keep_alive(&socket).expect("set");
+        assert!(socket.keepalive().expect("readable"));
+    }
+}

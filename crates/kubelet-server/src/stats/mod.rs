@@ -1,0 +1,136 @@
+//! What the node and its pods use. Nothing is measured until somebody asks.
+//!
+//! Processor, memory and writable layers are the runtime's accounts; networks and throttling are read from the kernel.
+
+pub mod kernel;
+pub mod summary;
+pub mod volumes;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use cri::v1::{ContainerStats, CpuUsage, ListContainerStatsRequest, MemoryUsage};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::deps::{HasCri, HasMachine, HasSettings};
+use kubelet_common::{accessors, dependencies};
+use kubelet_devices::plugins::HasPlugins;
+use kubelet_pods::entry::Entry;
+use kubelet_pods::manager::Pods;
+use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
+use parking_lot::Mutex;
+use podsync::{Container, Sandbox, pod as spec};
+
+use self::kernel::{Network, Throttling};
+
+dependencies! {
+    /// Dependencies of the stats and metrics endpoints.
+    pub trait StatsDeps: HasCgroups + HasCpuRate + HasCri + HasMachine + HasPlugins + HasSettings {}
+}
+
+/// Pods whose disks are measured at a time.
+pub const AT_A_TIME: usize = 8;
+
+/// A pod of which something runs.
+pub struct Running {
+    pub entry: Arc<Entry>,
+    pub pod: Arc<Pod>,
+    pub sandbox: Option<Sandbox>,
+    pub containers: Vec<Sample>,
+    /// Of its own group; without one, of its containers.
+    pub working_set: Option<u64>,
+}
+
+/// A container that runs.
+pub struct Sample {
+    pub container: Container,
+    pub stats: ContainerStats,
+}
+
+pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<Running>> {
+    let listed = cri.list_container_stats(ListContainerStatsRequest::default()).await?.stats;
+    let by_id = |stats: ContainerStats| stats.cpu.and(Some((stats.attributes.as_ref()?.id.clone(), stats)));
+    let mut stats: HashMap<String, ContainerStats> = listed.into_iter().filter_map(by_id).collect();
+    let of_pod = |entry: Arc<Entry>| {
+        let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
+        let sandbox = runtime.current_sandbox(spec::host_network(&pod)).cloned();
+        let sample = |container: Container| Some(Sample { stats: stats.remove(&container.id)?, container });
+        let containers =
+            Vec::from_iter(runtime.containers.into_iter().filter(Container::is_running).filter_map(sample));
+        let each = containers.iter().filter_map(|sample| Some(sample.memory().working_set_bytes?.value));
+        let working_set = cgroups.working_set(&pod).or_else(|| each.reduce(u64::saturating_add));
+        (sandbox.is_some() || !containers.is_empty()).then_some(Running {
+            entry,
+            pod,
+            sandbox,
+            containers,
+            working_set,
+        })
+    };
+    Ok(pods.all().into_iter().filter_map(of_pod).collect())
+}
+
+impl Running {
+    /// As the process sees it that holds the sandbox.
+    pub fn network(&self, deps: &dyn HasCgroups) -> Option<Network> {
+        let processes = deps.cgroups().read(&self.pod, &self.sandbox.as_ref()?.id, "memory", "cgroup.procs")?;
+        Network::of(processes.lines().next()?)
+    }
+
+    /// Lines of a name and a number.
+    pub fn memory_counters(&self, deps: &dyn HasCgroups, of: &Sample) -> String {
+        ["memory.stat", "memory.events", "memory.oom_control"]
+            .iter()
+            .filter_map(|file| deps.cgroups().read(&self.pod, &of.container.id, "memory", file))
+            .collect()
+    }
+
+    pub fn throttling(&self, deps: &dyn HasCgroups, of: &Sample) -> Option<Throttling> {
+        Throttling::parse(&deps.cgroups().read(&self.pod, &of.container.id, "cpu", "cpu.stat")?)
+    }
+}
+
+impl Sample {
+    pub fn cpu(&self) -> CpuUsage {
+        self.stats.cpu.unwrap_or_default()
+    }
+
+    pub fn memory(&self) -> MemoryUsage {
+        self.stats.memory.unwrap_or_default()
+    }
+}
+
+/// Turns a counter of nanoseconds into nanoseconds a second, between two who ask.
+#[derive(Default)]
+pub struct Rate(Mutex<Option<(Timestamp, u64, Option<u64>)>>);
+
+impl Rate {
+    /// The kernel counts in hundredths of a second: who asks within a second of the last is told the same.
+    pub fn rate(&self, now: Timestamp, count: u64) -> Option<u64> {
+        let mut last = self.0.lock();
+        let (then, before, rate) = *last.get_or_insert((now, count, None));
+        match u64::try_from(now.duration_since(then).as_millis()) {
+            Ok(..1000) => rate,
+            millis => last.insert((now, count, millis.ok().map(|ms| count.saturating_sub(before) / ms * 1000))).2,
+        }
+    }
+}
+
+accessors! {
+    /// Provides the node's CPU usage rate.
+    pub trait HasCpuRate { fn cpu_rate(&self) -> &Rate; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_takes_two_counts_a_second_apart() {
+        let (rate, at) = (Rate::default(), |millis| Timestamp::from_millisecond(millis).expect("in range"));
+        assert_eq!(rate.rate(at(0), 7_000_000), None);
+        assert_eq!(rate.rate(at(2000), 9_000_000), Some(1_000_000));
+        assert_eq!(rate.rate(at(2001), 99_000_000), Some(1_000_000));
+        assert_eq!(rate.rate(at(5), 99_000_000), None, "the clock was set back");
+    }
+}

@@ -1,0 +1,145 @@
+//! `/stats/summary`, in the shape of `stats/v1alpha1`: https://kubernetes.io/docs/reference/instrumentation/node-metrics/
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_config::settings::Settings;
+use kubelet_node::pressure;
+use kubelet_pods::runtime_status::timestamp;
+use kubelet_runtime::sandbox;
+use kubelet_volumes::disk::{Disk, Used};
+use kubelet_volumes::usage_cache::directory;
+use podsync::pod as spec;
+use serde_json::{Value, json};
+
+use super::kernel::{self, Network};
+use super::{AT_A_TIME, Rate, Running, Sample, StatsDeps, volumes};
+
+/// The node's file systems.
+struct Disks {
+    node: Disk,
+    /// Unless the runtime does not say where they are.
+    images: Option<Disk>,
+}
+
+/// `whole`: not only processor and memory.
+pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[Running], whole: bool) -> Value {
+    let disks = if whole { disks(deps.settings(), deps.cri()).await } else { None };
+    let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref())));
+    let pods: Vec<Value> = stream::iter(pods).buffered(AT_A_TIME).collect().await;
+    let mut summary = json!({"node": node(deps.settings(), deps.cpu_rate(), running, disks.as_ref()), "pods": pods});
+    drop_nulls(&mut summary);
+    summary
+}
+
+async fn disks(settings: &Settings, cri: &cri::Client) -> Option<Disks> {
+    let node = Disk::at(&settings.root_dir)?;
+    let info = cri.image_fs_info(cri::v1::ImageFsInfoRequest {}).await;
+    let info = info
+        .inspect_err(|error| tracing::warn!(%error, "failed to get image filesystem stats for the stats summary"))
+        .ok();
+    let usage = info.as_ref().and_then(|info| info.image_filesystems.first());
+    let images = usage.and_then(|usage| Some(Disk::at(usage.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage))));
+    Some(Disks { node, images })
+}
+
+fn used(usage: &cri::v1::FilesystemUsage) -> Used {
+    Used { bytes: usage.used_bytes.map_or(0, |it| it.value), inodes: usage.inodes_used.map_or(0, |it| it.value) }
+}
+
+fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: Option<&Disks>) -> Value {
+    let (now, (busy, booted)) = (Timestamp::now(), kernel::processors());
+    let memory = pressure::memory().map(|level| {
+        json!({"time": now, "availableBytes": level.available, "workingSetBytes": level.capacity.saturating_sub(level.available)})
+    });
+    let mut pods = total(&Vec::from_iter(running.iter().flat_map(|pod| &pod.containers)));
+    (pods["name"], pods["startTime"]) = ("pods".into(), json!(booted));
+    let processes = |level: podsync::eviction::Level| json!({"time": now, "maxpid": level.capacity, "curproc": level.capacity - level.available});
+    json!({
+        "nodeName": settings.node_name, "startTime": booted, "systemContainers": [pods],
+        "cpu": {"time": now, "usageCoreNanoSeconds": busy, "usageNanoCores": cpu_rate.rate(now, busy)},
+        "memory": memory,
+        "network": disks.and_then(|_| Network::of("self")),
+        "fs": disks.map(|disks| disks.node),
+        "runtime": disks.map(|disks| json!({"imageFs": disks.images, "containerFs": disks.images})),
+        "rlimit": disks.and_then(|_| pressure::pids()).map(processes),
+    })
+}
+
+async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>) -> Value {
+    let (Running { entry, pod, .. }, samples) = (running, Vec::from_iter(&running.containers));
+    let mut containers = Vec::from_iter(samples.iter().map(|sample| container(sample)));
+    let mut stats = total(&samples);
+    stats["memory"]["workingSetBytes"] = json!(running.working_set);
+    // Which is a part of this.
+    stats["memory"]["usageBytes"] = json!(stats["memory"]["usageBytes"].as_u64().max(running.working_set));
+    stats["podRef"] = json!({"name": spec::name(pod), "namespace": spec::namespace(pod), "uid": entry.uid});
+    stats["startTime"] = json!(running.sandbox.as_ref().map(|sandbox| sandbox.created_at));
+    if let Some(disks) = disks {
+        let volumes = volumes::of(deps, entry, |_| true).await;
+        let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_on_the_node).map(|it| it.disk));
+        for (sample, container) in samples.iter().zip(&mut containers) {
+            let rootfs = sample.stats.writable_layer.as_ref().zip(disks.images).map(|(layer, on)| on.with(used(layer)));
+            let logs = logs(deps.settings(), running, pod, &sample.container.name).await;
+            (container["rootfs"], container["logs"]) = (json!(rootfs), json!(logs));
+            parts.extend(rootfs.into_iter().chain(logs));
+        }
+        stats["ephemeral-storage"] = json!(disks.node.with_all(parts.iter()));
+        stats["volume"] = json!(Some(volumes).filter(|all| !all.is_empty()));
+        stats["network"] = json!(running.network(&**deps));
+        stats["process_stats"] = json!({"process_count": deps.cgroups().pids(pod)});
+    }
+    stats["containers"] = containers.into();
+    stats
+}
+
+async fn logs(settings: &Settings, running: &Running, pod: &Pod, container: &str) -> Option<Disk> {
+    let dir = sandbox::log_dir(settings, pod).join(container);
+    running.entry.measured.get(format!("logs/{container}"), directory(dir)).await
+}
+
+fn container(sample: &Sample) -> Value {
+    let mut stats = total(&[sample]);
+    (stats["name"], stats["startTime"]) = (json!(sample.container.name), json!(sample.container.started_at()));
+    // Without a limit the runtime says 0.
+    stats["memory"]["availableBytes"] = json!(sample.memory().available_bytes.map(|it| it.value).filter(|it| *it > 0));
+    stats
+}
+
+/// Processor and memory of these together.
+fn total(samples: &[&Sample]) -> Value {
+    let sum = |read: fn(&Sample) -> Option<cri::v1::UInt64Value>| {
+        samples.iter().filter_map(|sample| read(sample)).map(|it| it.value).reduce(u64::saturating_add)
+    };
+    let time =
+        samples.iter().filter_map(|sample| timestamp(sample.cpu().timestamp)).max().unwrap_or_else(Timestamp::now);
+    json!({
+        "cpu": {
+            "time": time,
+            "usageCoreNanoSeconds": sum(|it| it.cpu().usage_core_nano_seconds),
+            "usageNanoCores": sum(|it| it.cpu().usage_nano_cores),
+        },
+        "memory": {
+            "time": time,
+            "workingSetBytes": sum(|it| it.memory().working_set_bytes),
+            "usageBytes": sum(|it| it.memory().usage_bytes),
+            "rssBytes": sum(|it| it.memory().rss_bytes),
+            "pageFaults": sum(|it| it.memory().page_faults),
+            "majorPageFaults": sum(|it| it.memory().major_page_faults),
+        },
+    })
+}
+
+/// What is not known is left out.
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.retain(|_, member| !member.is_null());
+            members.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
+    }
+}

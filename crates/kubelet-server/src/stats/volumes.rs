@@ -1,0 +1,61 @@
+//! How full a pod's volumes are.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use kubelet_pods::entry::Entry;
+use kubelet_volumes::disk::Disk;
+use kubelet_volumes::usage_cache::{apart, directory};
+use kubelet_volumes::{csi, projection, volume};
+use podsync::pod as spec;
+use serde::Serialize;
+
+use super::StatsDeps;
+
+/// `VolumeStats` of the summary API.
+#[derive(Debug, Serialize)]
+pub struct VolumeStats {
+    name: String,
+    #[serde(flatten)]
+    pub disk: Disk,
+    #[serde(rename = "pvcRef", skip_serializing_if = "Option::is_none")]
+    pub claim: Option<ClaimReference>,
+    /// It counts as the pod's ephemeral storage.
+    #[serde(skip)]
+    pub is_on_the_node: bool,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct ClaimReference {
+    pub name: String,
+    pub namespace: String,
+}
+
+/// Of those that are set up and `wanted`. Paths of the host and images are not measured.
+pub async fn of(deps: &Arc<dyn StatsDeps>, entry: &Entry, wanted: fn(&Volume) -> bool) -> Vec<VolumeStats> {
+    let pod = entry.desired().pod;
+    let measured = |volume: &&Volume| wanted(volume) && volume.host_path.is_none() && volume.image.is_none();
+    let all = volume::list(&pod).iter().filter(measured).map(|volume| one(deps, entry, &pod, volume));
+    futures::future::join_all(all).await.into_iter().flatten().collect()
+}
+
+async fn one(deps: &Arc<dyn StatsDeps>, entry: &Entry, pod: &Pod, volume: &Volume) -> Option<VolumeStats> {
+    let path = entry.volumes.lock().as_ref()?.path(&volume.name)?.to_owned();
+    let is_directory = volume.empty_dir.is_some() || projection::of(volume).is_some();
+    let has_driver = !is_directory && csi::standing(volume, &deps.settings().pod_dir(&entry.uid)).is_some();
+    let (deps, uid, name) = (deps.clone(), entry.uid.clone(), volume.name.clone());
+    let measure = async move {
+        if has_driver {
+            return Disk::of_driver(&csi::usage(deps.settings(), deps.plugins(), &uid, &name).await?);
+        }
+        if is_directory { directory(path).await } else { apart(move || Disk::at(&path)).await }
+    };
+    let namespace = spec::namespace(pod).to_owned();
+    let on_disk = volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref().unwrap_or_default().is_empty());
+    Some(VolumeStats {
+        name: volume.name.clone(),
+        disk: entry.measured.get(format!("volumes/{}", volume.name), measure).await?,
+        claim: api::volumes::claim_of(pod, volume).map(|name| ClaimReference { name, namespace }),
+        is_on_the_node: on_disk || volume.config_map.is_some(),
+    })
+}

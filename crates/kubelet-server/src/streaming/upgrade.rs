@@ -1,0 +1,127 @@
+//! Upgrades: accepting the client's, asking the runtime for its SPDY.
+
+use daemon::join::LINGER;
+use futures::stream::{SplitSink, SplitStream};
+use http::{HeaderMap, Request, Response, StatusCode, Uri, header};
+use http_body_util::Empty;
+use hyper::body::Bytes;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+
+pub const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
+
+/// What a client may ask a connection to become.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpgradeProtocol {
+    WebSocket,
+    Spdy,
+}
+
+pub fn wanted(headers: &HeaderMap) -> Option<UpgradeProtocol> {
+    let upgrade = headers.get(header::UPGRADE)?.to_str().ok()?.to_ascii_lowercase();
+    match upgrade.as_str() {
+        "websocket" => Some(UpgradeProtocol::WebSocket),
+        "spdy/3.1" => Some(UpgradeProtocol::Spdy),
+        _ => None,
+    }
+}
+
+/// The first of ours that the client offers.
+pub fn negotiate(headers: &HeaderMap, ours: &[&'static str]) -> Option<&'static str> {
+    let offered: Vec<&str> = headers
+        .get_all(header::SEC_WEBSOCKET_PROTOCOL)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(',').map(str::trim))
+        .collect();
+    ours.iter().find(|ours| offered.contains(ours)).copied()
+}
+
+/// The 101 of a WebSocket handshake; `None` when the request is no handshake.
+pub fn accept_websocket<B: Default>(headers: &HeaderMap, protocol: Option<&str>) -> Option<Response<B>> {
+    let key = headers.get(header::SEC_WEBSOCKET_KEY)?;
+    let accept = tokio_tungstenite::tungstenite::handshake::derive_accept_key(key.as_bytes());
+    let mut response = Response::builder()
+        .status(StatusCode::SWITCHING_PROTOCOLS)
+        .header(header::UPGRADE, "websocket")
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::SEC_WEBSOCKET_ACCEPT, accept);
+    if let Some(protocol) = protocol {
+        response = response.header(header::SEC_WEBSOCKET_PROTOCOL, protocol);
+    }
+    response.body(B::default()).ok()
+}
+
+/// Ends a WebSocket whose streams have ended, and the connection under it: with what TLS ends with, too.
+pub async fn end<A>(sink: SplitSink<WebSocketStream<A>, Message>, source: SplitStream<WebSocketStream<A>>)
+where
+    A: AsyncRead + AsyncWrite + Unpin,
+{
+    let Ok(mut client) = sink.reunite(source) else { return };
+    let ending = async {
+        let _ = client.close(None).await;
+        let _ = client.get_mut().shutdown().await;
+    };
+    let _ = tokio::time::timeout(LINGER, ending).await;
+}
+
+/// A connection to the runtime's streaming server, and what it has answered.
+pub struct RuntimeStream {
+    pub io: TokioIo<Upgraded>,
+    pub headers: HeaderMap,
+}
+
+/// Speaking SPDY.
+pub async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStream> {
+    let request = Request::builder().method("POST").header(header::UPGRADE, "SPDY/3.1");
+    ask(url, protocols.iter().fold(request, |request, protocol| request.header(STREAM_PROTOCOL, *protocol))).await
+}
+
+/// With a client's own handshake of a WebSocket.
+pub async fn connect_as(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
+    let own = client.iter().filter(|(name, _)| *name == header::UPGRADE || name.as_str().starts_with("sec-websocket-"));
+    ask(url, own.fold(Request::builder(), |request, (name, value)| request.header(name, value))).await
+}
+
+async fn ask(url: &str, request: http::request::Builder) -> anyhow::Result<RuntimeStream> {
+    use anyhow::Context;
+    let uri: Uri = url.parse().context("the container runtime returned an invalid streaming URL")?;
+    let authority = uri.authority().context("the container runtime's streaming URL has no host")?;
+    let stream = TcpStream::connect((authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(80)));
+    let stream = stream.await.context("failed to connect to the container runtime's streaming server")?;
+    stream.set_nodelay(true)?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection.with_upgrades());
+    let path = uri.path_and_query().map_or("/", |p| p.as_str());
+    let request = request.uri(path).header(header::HOST, authority.as_str()).header(header::CONNECTION, "Upgrade");
+    let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
+    anyhow::ensure!(
+        response.status() == StatusCode::SWITCHING_PROTOCOLS,
+        "the container runtime's streaming server rejected the upgrade with status {}",
+        response.status()
+    );
+    let headers = response.headers().clone();
+    let upgraded = hyper::upgrade::on(response).await?;
+    Ok(RuntimeStream { io: TokioIo::new(upgraded), headers })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn protocols() {
+        let check = |offered: &str, expected: Option<&str>| {
+            let mut headers = HeaderMap::new();
+            headers.insert(header::SEC_WEBSOCKET_PROTOCOL, offered.parse().expect("a header value"));
+            assert_eq!(negotiate(&headers, &["v5.channel.k8s.io", "v4.channel.k8s.io"]), expected);
+        };
+        check("v4.channel.k8s.io, v5.channel.k8s.io", Some("v5.channel.k8s.io"));
+        check("v4.channel.k8s.io", Some("v4.channel.k8s.io"));
+        check("base64.channel.k8s.io", None);
+    }
+}

@@ -1,0 +1,68 @@
+//! The serving certificate: configured, or one made for this node when there is none.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use daemon::tls::{ClientAuth, ReloadingCert, server_config_under};
+use daemon::trust::ClientTrust;
+use jiff::Timestamp;
+use kubelet_config::settings::Settings;
+use kubelet_node::certificates::{Role, replace};
+
+pub struct Tls {
+    pub config: Arc<rustls::ServerConfig>,
+    /// Whose client certificates name users, if anybody's do.
+    pub clients: Option<Arc<ClientTrust>>,
+}
+
+/// Needs a runtime.
+pub fn config(settings: &Settings) -> anyhow::Result<Tls> {
+    let configured = settings.config.tls_cert_file.clone().zip(settings.config.tls_private_key_file.clone());
+    let (cert, key) = match configured {
+        Some(pair) => pair,
+        None => own_certificate(settings)?,
+    };
+    let (cert, key) =
+        if settings.config.server_tls_bootstrap { bootstrapped(settings, &cert, &key)? } else { (cert, key) };
+    let cert = ReloadingCert::load(&cert, &key)?;
+    let ca = settings.config.authentication.x509.client_ca_file.as_deref();
+    let clients = ca.map(ClientTrust::load).transpose()?;
+    let asked = clients.as_ref().map_or(ClientAuth::None, ClientAuth::Requested);
+    Ok(Tls {
+        config: Arc::new(server_config_under(&settings.config.tls_policy()?, cert, asked, &["http/1.1"])?),
+        clients,
+    })
+}
+
+/// Until the cluster has issued one, the given certificate serves.
+fn bootstrapped(settings: &Settings, cert: &Path, key: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
+    anyhow::ensure!(settings.kubeconfig.is_some(), "serverTLSBootstrap requires --kubeconfig");
+    if !Role::Server.file(settings).exists() {
+        let read =
+            |path: &Path| std::fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()));
+        Role::Server.store(settings, &format!("{}\n{}", read(cert)?, read(key)?))?;
+    }
+    Ok((Role::Server.file(settings), Role::Server.file(settings)))
+}
+
+fn own_certificate(settings: &Settings) -> anyhow::Result<(PathBuf, PathBuf)> {
+    let dir = &settings.cert_dir;
+    let (cert, key) = (dir.join("kubelet.crt"), dir.join("kubelet.key"));
+    if cert.exists() && key.exists() {
+        return Ok((cert, key));
+    }
+    std::fs::create_dir_all(dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
+    let now = Timestamp::now();
+    let name = &settings.node_name;
+    let authority = pki::Authority::load(&pki::Authority::create(&format!("{name}-ca"), now)?)?;
+    let mut names = vec![name.clone()];
+    names.extend(settings.node_ips.iter().map(ToString::to_string));
+    let pair = authority.issue(&pki::Leaf::server(name, names), now)?;
+    replace(&cert, &pair.cert_pem)?;
+    std::fs::set_permissions(&cert, std::fs::Permissions::from_mode(0o644))
+        .with_context(|| format!("failed to set permissions of {}", cert.display()))?;
+    replace(&key, &pair.key_pem)?;
+    Ok((cert, key))
+}

@@ -1,0 +1,287 @@
+//! The volumes of CSI drivers: staged once on the node, published for each pod.
+//! https://github.com/container-storage-interface/spec/blob/master/spec.md
+//!
+//! Paths are upstream's, which drivers mount into their own pods. A volume that is attached is in the node's `volumesInUse` from
+//! before it is staged until it is unstaged.
+
+mod expand;
+mod source;
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, Pod, Volume};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use kube::Api;
+use kubelet_common::checkpoint::{self, BOOT, Checkpoint};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasApi, HasEvents, HasLocks, HasNode, HasSettings};
+use kubelet_common::node_cache::NodeCache;
+use kubelet_config::settings::Settings;
+use kubelet_devices::plugins::wire::csi::{
+    NodeGetVolumeStatsRequest, NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest,
+    NodeUnstageVolumeRequest, VolumeUsage,
+};
+use kubelet_devices::plugins::{CsiDriver, HasPlugins, NodeCapability, Plugins, call};
+use podsync::pod as spec;
+use serde::{Deserialize, Serialize};
+
+use crate::directory::was_there;
+use crate::fs_group;
+use crate::mounts::{describe, is_mount};
+use crate::token::HasTokens;
+use crate::volume::{Result, VolumePath};
+
+dependencies! {
+    /// Dependencies of CSI volumes and PVCs.
+    pub trait CsiDeps: HasApi + HasEvents + HasLocks + HasNode + HasPlugins + HasSettings + HasTokens {}
+}
+
+pub use source::Source;
+
+const ASK: Duration = Duration::from_secs(120);
+/// How long one attempt waits for a volume to be attached. The pod is woken when it is.
+const ATTACH: Duration = Duration::from_secs(10);
+
+/// A volume of a pod, kept by its name there.
+#[derive(Serialize, Deserialize)]
+struct VolumeState {
+    driver: String,
+    handle: String,
+    is_attached: bool,
+    staging: Option<PathBuf>,
+    target: PathBuf,
+    read_only: bool,
+    /// Whether the driver has been asked for anything.
+    is_asked: bool,
+    /// The boot in which it was published.
+    published: Option<String>,
+    /// The driver has mounted something at the target, which it need not.
+    #[serde(default)]
+    is_mount: bool,
+}
+
+impl Checkpoint for VolumeState {
+    const FOLDER: &str = "csi";
+}
+
+impl VolumeState {
+    /// As a node's status calls it.
+    fn unique_name(&self) -> String {
+        format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
+    }
+
+    /// Mounts also go under one kernel: with a soft reboot, or a node that is a container.
+    fn is_published(&self) -> bool {
+        self.published.as_ref() == Some(&BOOT) && (!self.is_mount || is_mount(&self.target) == Ok(true))
+    }
+}
+
+fn text(path: Option<&PathBuf>) -> String {
+    path.map(|path| path.to_string_lossy().into_owned()).unwrap_or_default()
+}
+
+/// For the node's `volumesInUse`.
+pub fn in_use(settings: &Settings) -> BTreeSet<String> {
+    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    all.iter().filter(|held| held.is_attached).map(VolumeState::unique_name).collect()
+}
+
+/// Where a volume is that has been published.
+pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
+    let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
+    Some((held.target, held.read_only))
+}
+
+/// How full a published volume is, if its driver tells.
+pub async fn usage(settings: &Settings, plugins: &Plugins, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
+    let held = checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
+    let driver = plugins.csi.get(&held.driver).filter(|it| it.abilities.contains(&NodeCapability::GetVolumeStats))?;
+    let asked = NodeGetVolumeStatsRequest {
+        volume_id: held.handle,
+        volume_path: text(Some(&held.target)),
+        staging_target_path: text(held.staging.as_ref()),
+    };
+    let answer = call(ASK, driver.client.clone().node_get_volume_stats(asked)).await;
+    answer
+        .inspect_err(|why| tracing::debug!(why, volume, "failed to get volume stats from CSI driver"))
+        .ok()
+        .map(|said| said.usage)
+}
+
+pub fn are_held(settings: &Settings, uid: &str) -> bool {
+    !checkpoint::of_pod::<VolumeState>(&settings.pod_dir(uid)).is_empty()
+}
+
+fn driver(plugins: &Plugins, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
+    let found = plugins.csi.get(name);
+    found.ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
+}
+
+/// Sets a volume up, or keeps it up.
+pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Source) -> Result<VolumePath> {
+    let dir = deps.settings().pod_dir(spec::uid(pod));
+    // Until the driver has been asked its rules may change: its CSIDriver may come after the pod.
+    let known = checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|held| held.is_asked);
+    // A driver that is being replaced is not missed by a volume that wants nothing of it.
+    let is_content = source.rules.requires_republish != Some(true) && !expand::is_due(source);
+    if let Some(held) = known.as_ref().filter(|held| is_content && held.is_published()) {
+        return Ok((held.target.clone(), held.read_only));
+    }
+    let driver = driver(deps.plugins(), &source.driver)?;
+    let mut held = known.unwrap_or_else(|| new(deps.settings(), pod, volume, source, &driver));
+    let is_new = !held.is_published();
+    if is_new && held.is_attached {
+        checkpoint::write(&dir, &volume.name, &held)?;
+        await_attachment(deps.node(), &held.unique_name()).await?;
+    }
+    let _turn = deps.locks().take(&held.unique_name()).await;
+    if is_new || source.rules.requires_republish == Some(true) {
+        let publish_context = attachment(deps.settings(), deps.api(), &held).await?;
+        let request = source.publication(deps, pod, &driver, &held, publish_context).await?;
+        if is_new {
+            held.is_asked = true;
+            checkpoint::write(&dir, &volume.name, &held)?;
+            deps.node().report();
+            stage(deps.api(), source, &driver, &held, &request).await?;
+        }
+        publish(&driver, &held, request).await?;
+    }
+    if is_new {
+        fs_group::hand_over(&held.target, source.group(pod, &driver)).await?;
+        (held.published, held.is_mount) = (Some(BOOT.clone()), is_mount(&held.target)?);
+        checkpoint::write(&dir, &volume.name, &held)?;
+    }
+    expand::if_due(deps.api(), deps.events(), pod, source, &driver, &held).await;
+    Ok((held.target, held.read_only))
+}
+
+fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiDriver) -> VolumeState {
+    let (all, uid) = (settings.root_dir.join("plugins/kubernetes.io/csi"), spec::uid(pod));
+    let (staging, target) = if source.is_block {
+        let devices = all.join("volumeDevices");
+        (devices.join("staging").join(&source.name), devices.join("publish").join(&source.name).join(uid))
+    } else {
+        let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(&source.name);
+        (all.join(&source.driver).join(source::hash(&source.handle)).join("globalmount"), own.join("mount"))
+    };
+    let can = |ability| source.claim.is_some() && driver.abilities.contains(&ability);
+    VolumeState {
+        driver: source.driver.clone(),
+        handle: source.handle.clone(),
+        is_attached: source.claim.is_some() && source.rules.attach_required != Some(false),
+        staging: can(NodeCapability::StageUnstageVolume).then_some(staging),
+        target,
+        read_only: source.read_only
+            || volume.persistent_volume_claim.as_ref().is_some_and(|of| of.read_only == Some(true)),
+        is_asked: false,
+        published: None,
+        is_mount: false,
+    }
+}
+
+/// One version of the node must say both: then the controller has seen that the volume is in use before it can take it away.
+async fn await_attachment(node: &NodeCache, name: &str) -> Result<()> {
+    let has = |node: &Node| {
+        let status = node.status.as_ref()?;
+        let is_used = status.volumes_in_use.iter().flatten().any(|used| used == name);
+        Some(is_used && status.volumes_attached.iter().flatten().any(|attached| attached.name == name))
+    };
+    node.report();
+    let attached = tokio::time::timeout(ATTACH, node.until(|node| has(node) == Some(true))).await;
+    attached.map_err(|_| "Volume not attached according to node status".to_owned())
+}
+
+/// What the driver's controller said when it attached the volume.
+async fn attachment(
+    settings: &Settings,
+    api: Option<&kube::Client>,
+    held: &VolumeState,
+) -> Result<HashMap<String, String>> {
+    let Some(client) = api.cloned().filter(|_| held.is_attached) else { return Ok(HashMap::new()) };
+    let name = format!("csi-{}", source::hash(&format!("{}{}{}", held.handle, held.driver, settings.node_name)));
+    let found = Api::<VolumeAttachment>::all(client).get(&name).await.map_err(|error| error.to_string())?;
+    let status = found.status.filter(|status| status.attached && found.metadata.deletion_timestamp.is_none());
+    let status = status.ok_or_else(|| format!("VolumeAttachment {name} is not attached"))?;
+    Ok(status.attachment_metadata.into_iter().flatten().collect())
+}
+
+/// For every pod that comes: a driver takes that as done already.
+async fn stage(
+    api: Option<&kube::Client>,
+    source: &Source,
+    driver: &CsiDriver,
+    held: &VolumeState,
+    of: &NodePublishVolumeRequest,
+) -> Result<()> {
+    let Some(staging) = &held.staging else { return Ok(()) };
+    was_there(staging)?;
+    let asked = NodeStageVolumeRequest {
+        volume_id: held.handle.clone(),
+        publish_context: of.publish_context.clone(),
+        staging_target_path: of.staging_target_path.clone(),
+        volume_capability: of.volume_capability.clone(),
+        secrets: source::secret(api, source.stage_secret.as_ref()).await?,
+        volume_context: source.attributes.clone(),
+    };
+    call(ASK, driver.client.clone().node_stage_volume(asked))
+        .await
+        .map(drop)
+        .map_err(|why| format!("NodeStageVolume: {why}"))
+}
+
+/// The target itself is the driver's to make.
+async fn publish(driver: &CsiDriver, held: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
+    held.target.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(describe(&held.target))?;
+    call(ASK, driver.client.clone().node_publish_volume(request)).await.map(drop)
+}
+
+/// Nothing of the pod runs any more. One volume that cannot be given back does not keep the others.
+pub async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
+    let (dir, mut outcome) = (deps.settings().pod_dir(uid), Ok(()));
+    for (name, held) in checkpoint::of_pod::<VolumeState>(&dir) {
+        let _turn = deps.locks().take(&held.unique_name()).await;
+        let undone = if held.is_asked { undo(deps.settings(), deps.plugins(), &held).await } else { Ok(()) };
+        let undone = undone.and_then(|()| checkpoint::remove::<VolumeState>(&dir, &name));
+        outcome = outcome.and(undone.map_err(|why| format!("UnmountVolume failed for volume {name:?} : {why}")));
+        deps.node().report();
+    }
+    outcome
+}
+
+async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Result<()> {
+    let mut client = driver(plugins, &held.driver)?.client.clone();
+    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    let users =
+        |is_same: &dyn Fn(&VolumeState) -> bool| all.iter().filter(|other| other.is_asked && is_same(other)).count();
+    // A pod may name one claim twice.
+    if users(&|other| other.target == held.target) <= 1 {
+        let asked =
+            NodeUnpublishVolumeRequest { volume_id: held.handle.clone(), target_path: text(Some(&held.target)) };
+        undone(call(ASK, client.node_unpublish_volume(asked)).await)?;
+        clear(&held.target)?;
+    }
+    if let Some(staging) = held.staging.as_ref().filter(|_| users(&|other| other.staging == held.staging) <= 1) {
+        let asked =
+            NodeUnstageVolumeRequest { volume_id: held.handle.clone(), staging_target_path: text(Some(staging)) };
+        undone(call(ASK, client.node_unstage_volume(asked)).await)?;
+        clear(staging)?;
+    }
+    Ok(())
+}
+
+/// Of a volume that it does not know a driver has nothing to undo.
+fn undone<T>(answer: Result<T>) -> Result<()> {
+    answer.map(drop).or_else(|why| if why.starts_with("rpc error: code = NotFound ") { Ok(()) } else { Err(why) })
+}
+
+/// Removes a path that a driver has given back, and its directory, if nothing is in them.
+fn clear(path: &Path) -> Result<()> {
+    if is_mount(path)? {
+        return Err(format!("the CSI driver did not unmount {}", path.display()));
+    }
+    let _ = std::fs::remove_dir(path).or_else(|_| std::fs::remove_file(path));
+    let _ = path.parent().map(std::fs::remove_dir);
+    Ok(())
+}

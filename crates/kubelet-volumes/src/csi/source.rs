@@ -1,0 +1,208 @@
+//! What a driver is told of a volume: from a PersistentVolume or from the pod itself, and by the rules of its CSIDriver.
+
+use std::collections::HashMap;
+
+use api::volumes::claim_of;
+use client::Key;
+use k8s_openapi::api::core::v1::{
+    CSIPersistentVolumeSource, CSIVolumeSource, PersistentVolume, PersistentVolumeClaim, Pod, Secret, SecretReference,
+    ServiceAccountTokenProjection, Volume,
+};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec};
+use kube::Api;
+use kubelet_common::object_cache;
+use kubelet_devices::plugins::wire::csi::volume_capability::access_mode::Mode;
+use kubelet_devices::plugins::wire::csi::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
+use kubelet_devices::plugins::wire::csi::{NodePublishVolumeRequest, VolumeCapability};
+use kubelet_devices::plugins::{CsiDriver, NodeCapability};
+use podsync::pod as spec;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::{CsiDeps, Result, VolumeState, text};
+use crate::fs_group::Group;
+
+const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
+
+#[derive(Default)]
+pub struct Source {
+    /// Of the PersistentVolume, or of the volume in its pod.
+    pub name: String,
+    pub driver: String,
+    pub handle: String,
+    pub attributes: HashMap<String, String>,
+    pub read_only: bool,
+    pub is_block: bool,
+    pub rules: CSIDriverSpec,
+    /// `None`: the volume lives and goes with the pod.
+    pub claim: Option<Box<(PersistentVolumeClaim, PersistentVolume)>>,
+    pub stage_secret: Option<Key>,
+    pub expand_secret: Option<Key>,
+    publish_secret: Option<Key>,
+    fs_type: String,
+    mount_options: Vec<String>,
+    access_modes: Vec<String>,
+}
+
+pub fn hash(text: &str) -> String {
+    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub async fn secret(api: Option<&kube::Client>, key: Option<&Key>) -> Result<HashMap<String, String>> {
+    let Some((key, client)) = key.zip(api.cloned()) else { return Ok(HashMap::new()) };
+    if !object_cache::is_name(&key.name) {
+        return Err(format!("invalid Secret name {:?}", key.name));
+    }
+    let found = Api::<Secret>::namespaced(client, &key.namespace).get(&key.name).await;
+    let data = found.map_err(|error| format!("failed to find the secret {key}: {error}"))?.data.unwrap_or_default();
+    Ok(data.into_iter().map(|(name, value)| (name, String::from_utf8_lossy(&value.0).into_owned())).collect())
+}
+
+/// A driver without a CSIDriver has the defaults.
+async fn rules(api: Option<&kube::Client>, driver: &str, mode: &str) -> Result<CSIDriverSpec> {
+    let client = api.cloned().ok_or("CSI volumes are not supported in standalone mode (no --kubeconfig)")?;
+    let found = Api::<CSIDriver>::all(client).get_opt(driver).await.map_err(|error| error.to_string())?;
+    let rules = found.map(|driver| driver.spec).unwrap_or_default();
+    let modes = rules.volume_lifecycle_modes.clone().unwrap_or_else(|| vec!["Persistent".to_owned()]);
+    if !modes.iter().any(|known| known == mode) {
+        return Err(format!("volume mode {mode:?} not supported by driver {driver} (only supports {modes:?})"));
+    }
+    Ok(rules)
+}
+
+impl Source {
+    pub async fn inline(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, csi: &CSIVolumeSource) -> Result<Self> {
+        Ok(Self {
+            name: volume.name.clone(),
+            driver: csi.driver.clone(),
+            handle: format!("csi-{}", hash(&format!("{}{}", spec::uid(pod), volume.name))),
+            attributes: csi.volume_attributes.clone().into_iter().flatten().collect(),
+            read_only: csi.read_only == Some(true),
+            rules: rules(deps.api(), &csi.driver, "Ephemeral").await?,
+            publish_secret: csi.node_publish_secret_ref.as_ref().map(|of| Key::new(spec::namespace(pod), &of.name)),
+            fs_type: csi.fs_type.clone().unwrap_or_default(),
+            ..Self::default()
+        })
+    }
+
+    pub async fn persistent(
+        deps: &dyn CsiDeps,
+        pod: &Pod,
+        volume: &Volume,
+        (claim, bound): (PersistentVolumeClaim, PersistentVolume),
+        csi: CSIPersistentVolumeSource,
+    ) -> Result<Self> {
+        let key =
+            |of: Option<SecretReference>| of.and_then(|of| Some(Key { namespace: of.namespace?, name: of.name? }));
+        let said = bound.spec.clone().unwrap_or_default();
+        // A pod may name one claim twice; it is published once, and each mount is read-only by itself.
+        let uses = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let mut uses = uses.filter(|other| claim_of(pod, other) == claim_of(pod, volume));
+        let is_only_read =
+            uses.all(|of| of.persistent_volume_claim.as_ref().is_some_and(|of| of.read_only == Some(true)));
+        Ok(Self {
+            name: bound.metadata.name.clone().unwrap_or_default(),
+            rules: rules(deps.api(), &csi.driver, "Persistent").await?,
+            driver: csi.driver,
+            handle: csi.volume_handle,
+            attributes: csi.volume_attributes.into_iter().flatten().collect(),
+            read_only: is_only_read || csi.read_only == Some(true),
+            is_block: said.volume_mode.as_deref() == Some("Block"),
+            claim: Some(Box::new((claim, bound))),
+            stage_secret: key(csi.node_stage_secret_ref),
+            expand_secret: key(csi.node_expand_secret_ref),
+            publish_secret: key(csi.node_publish_secret_ref),
+            fs_type: csi.fs_type.unwrap_or_default(),
+            mount_options: said.mount_options.unwrap_or_default(),
+            access_modes: said.access_modes.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver) -> VolumeCapability {
+        let group = Group::of(pod).filter(|_| driver.abilities.contains(&NodeCapability::VolumeMountGroup));
+        let mount = MountVolume {
+            fs_type: self.fs_type.clone(),
+            mount_flags: self.mount_options.clone(),
+            volume_mount_group: group.map(|group| group.id.to_string()).unwrap_or_default(),
+        };
+        let counts_writers = driver.abilities.contains(&NodeCapability::SingleNodeMultiWriter);
+        let mode = match self.access_modes.first().map(String::as_str) {
+            Some("ReadOnlyMany") => Mode::MultiNodeReaderOnly,
+            Some("ReadWriteMany") => Mode::MultiNodeMultiWriter,
+            Some("ReadWriteOncePod") if counts_writers => Mode::SingleNodeSingleWriter,
+            _ if counts_writers => Mode::SingleNodeMultiWriter,
+            _ => Mode::SingleNodeWriter,
+        };
+        VolumeCapability {
+            access_type: Some(if self.is_block { AccessType::Block(BlockVolume {}) } else { AccessType::Mount(mount) }),
+            access_mode: Some(AccessMode { mode: mode.into() }),
+        }
+    }
+
+    /// The group that the kubelet is to give the files to: https://kubernetes-csi.github.io/docs/support-fsgroup.html
+    pub(super) fn group(&self, pod: &Pod, driver: &CsiDriver) -> Option<Group> {
+        let is_own = self.claim.is_none() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
+        let is_wanted = match self.rules.fs_group_policy.as_deref() {
+            Some("File") => true,
+            Some("None") => false,
+            _ => is_own && !self.fs_type.is_empty(),
+        };
+        let is_ours =
+            !self.read_only && !self.is_block && !driver.abilities.contains(&NodeCapability::VolumeMountGroup);
+        Group::of(pod).filter(|_| is_wanted && is_ours)
+    }
+
+    pub(super) async fn publication(
+        &self,
+        deps: &dyn CsiDeps,
+        pod: &Pod,
+        driver: &CsiDriver,
+        held: &VolumeState,
+        publish_context: HashMap<String, String>,
+    ) -> Result<NodePublishVolumeRequest> {
+        let (mut secrets, mut context) =
+            (secret(deps.api(), self.publish_secret.as_ref()).await?, self.attributes.clone());
+        if self.rules.pod_info_on_mount == Some(true) {
+            context.extend(self.pod_info(pod));
+        }
+        if let Some(tokens) = self.tokens(deps, pod).await? {
+            let are_secret = self.rules.service_account_token_in_secrets == Some(true);
+            (if are_secret { &mut secrets } else { &mut context }).insert(TOKENS.to_owned(), tokens);
+        }
+        Ok(NodePublishVolumeRequest {
+            volume_id: self.handle.clone(),
+            publish_context,
+            staging_target_path: text(held.staging.as_ref()),
+            target_path: text(Some(&held.target)),
+            volume_capability: Some(self.capability(pod, driver)),
+            readonly: self.read_only,
+            secrets,
+            volume_context: context,
+        })
+    }
+
+    fn pod_info(&self, pod: &Pod) -> [(String, String); 5] {
+        let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or_default();
+        let all = [
+            ("pod.name", spec::name(pod)),
+            ("pod.namespace", spec::namespace(pod)),
+            ("pod.uid", spec::uid(pod)),
+            ("serviceAccount.name", account),
+            ("ephemeral", if self.claim.is_none() { "true" } else { "false" }),
+        ];
+        all.map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value.to_owned()))
+    }
+
+    async fn tokens(&self, deps: &dyn CsiDeps, pod: &Pod) -> Result<Option<String>> {
+        let mut tokens = serde_json::Map::new();
+        for asked in self.rules.token_requests.iter().flatten() {
+            let (audience, expiration_seconds) = (Some(asked.audience.clone()), asked.expiration_seconds);
+            // No file has such a path.
+            let wanted =
+                ServiceAccountTokenProjection { audience, expiration_seconds, path: format!("/{}", asked.audience) };
+            let token = deps.tokens().get(pod, &self.name, &wanted).await.map_err(|error| error.to_string())?;
+            tokens.insert(asked.audience.clone(), json!({"token": token.text, "expirationTimestamp": token.expires}));
+        }
+        Ok((!tokens.is_empty()).then(|| json!(tokens).to_string()))
+    }
+}

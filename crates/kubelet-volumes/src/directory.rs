@@ -1,0 +1,179 @@
+//! emptyDir and hostPath: directories rather than projections.
+
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource};
+use kubelet_common::keyed_mutex::KeyedMutex;
+use nix::mount::MsFlags;
+
+use crate::mounts::{describe, is_mount};
+use crate::volume::Result;
+
+/// The pod tries again after that.
+const HOST_PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Makes a directory, and tells whether it was there. One that was is not looked at: somebody may have mounted something on it
+/// that hangs, or has died.
+pub(crate) fn was_there(path: &Path) -> Result<bool> {
+    match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
+        made => made.map(|()| false).map_err(describe(path)),
+    }
+}
+
+/// A directory that strangers cannot get through. What is below has the modes that containers need, whoever they run as: tokens
+/// that all may read, places that all may write, and whatever a pod has made setuid.
+pub fn seclude(path: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(path)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(path.metadata()?.permissions().mode() & !0o007))
+}
+
+/// A directory in memory; already mounted is done.
+pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
+    let size = size_bytes.map(|size| format!("size={size}"));
+    // Kernels before 6.4 do not know how to keep it from the swap.
+    mount("tmpfs", path, Some(format!("noswap,{}", size.as_deref().unwrap_or_default())))
+        .or_else(|_| mount("tmpfs", path, size))
+}
+
+fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
+    std::fs::create_dir_all(path).map_err(describe(path))?;
+    if is_mount(path)? {
+        return Ok(());
+    }
+    let mounted = nix::mount::mount(Some(kind), path, Some(kind), MsFlags::empty(), options.as_deref());
+    mounted.map_err(|e| format!("failed to mount {kind} at {}: {e}", path.display()))
+}
+
+/// What a new emptyDir is made with.
+pub struct EmptyDirOptions {
+    pub fs_group: Option<i64>,
+    /// The size of one in memory, or of each of its huge pages.
+    pub memory_bytes: Option<i64>,
+}
+
+/// Made once in the life of its pod: mode and owner are the containers' to change from then on. `meta` remembers that.
+pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh: &EmptyDirOptions) -> Result<()> {
+    let ready = meta.join("ready");
+    let medium = source.medium.as_deref().unwrap_or_default();
+    // What was in memory is gone with a restart of the node.
+    let standing = || if medium.is_empty() { was_there(path) } else { is_mount(path) };
+    if ready.exists() && standing()? {
+        return Ok(());
+    }
+    match medium {
+        "" => std::fs::create_dir_all(path).map_err(describe(path))?,
+        "Memory" => tmpfs(path, fresh.memory_bytes)?,
+        huge if huge.starts_with("HugePages") => {
+            mount("hugetlbfs", path, fresh.memory_bytes.map(|size| format!("pagesize={size}")))?
+        }
+        other => return Err(format!("unknown storage medium {other:?}")),
+    }
+    give(path, fresh.fs_group)?;
+    std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(describe(meta))
+}
+
+/// Everybody may write, and what they make belongs to the pod's group if it has one.
+pub(crate) fn give(path: &Path, fs_group: Option<i64>) -> Result<()> {
+    let sticky = path.metadata().map_err(describe(path))?.permissions().mode() & 0o1000;
+    let mode = sticky | if fs_group.is_some() { 0o2777 } else { 0o777 };
+    if let Some(gid) = fs_group.and_then(|gid| u32::try_from(gid).ok()) {
+        std::os::unix::fs::chown(path, None, Some(gid)).map_err(describe(path))?;
+    }
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(describe(path))
+}
+
+/// For work on a path of the host, which may be of a server that is away. That holds one thread, however often it is tried.
+pub(crate) async fn apart<T: Send + 'static>(
+    turns: &KeyedMutex,
+    path: &Path,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = async {
+        let turn = turns.take(&path.to_string_lossy()).await;
+        tokio::task::spawn_blocking(move || (work(), turn).0).await.map_err(|error| error.to_string())?
+    };
+    let done = tokio::time::timeout(HOST_PATIENCE, done).await;
+    done.map_err(|_| format!("timed out accessing the filesystem of {}", path.display()))?
+}
+
+pub async fn host_path(turns: &KeyedMutex, source: &HostPathVolumeSource) -> Result<PathBuf> {
+    let own = source.clone();
+    apart(turns, source.path.as_ref(), move || checked(&own)).await
+}
+
+pub(crate) fn checked(source: &HostPathVolumeSource) -> Result<PathBuf> {
+    let path = PathBuf::from(&source.path);
+    let failed = |what: &str| Err(format!("hostPath type check failed: {} is not a {what}", source.path));
+    let found = std::fs::metadata(&path).map(|m| m.file_type()).ok();
+    match source.type_.as_deref().unwrap_or_default() {
+        "" => {}
+        "DirectoryOrCreate" if found.is_none() => {
+            std::fs::create_dir_all(&path).map_err(describe(&path))?;
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).map_err(describe(&path))?;
+        }
+        "FileOrCreate" if found.is_none() => {
+            std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(describe(&path))?;
+        }
+        "DirectoryOrCreate" | "Directory" if !found.is_some_and(|t| t.is_dir()) => return failed("directory"),
+        "FileOrCreate" | "File" if !found.is_some_and(|t| t.is_file()) => return failed("file"),
+        "Socket" if !found.is_some_and(|t| t.is_socket()) => return failed("socket file"),
+        "CharDevice" if !found.is_some_and(|t| t.is_char_device()) => return failed("character device"),
+        "BlockDevice" if !found.is_some_and(|t| t.is_block_device()) => return failed("block device"),
+        "DirectoryOrCreate" | "Directory" | "FileOrCreate" | "File" | "Socket" | "CharDevice" | "BlockDevice" => {}
+        other => return Err(format!("{other:?} is an invalid volume type")),
+    }
+    Ok(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_dir_is_made_once() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (path, meta) = (dir.path().join("volume"), dir.path().join("meta"));
+        let setup = || {
+            let fresh = EmptyDirOptions { fs_group: None, memory_bytes: None };
+            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh).expect("set up");
+            std::fs::metadata(&path).expect("there").permissions().mode() & 0o7777
+        };
+        assert_eq!(setup(), 0o777);
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o700)).expect("its owner");
+        assert_eq!(setup(), 0o700, "what a container made of it stays");
+        std::fs::remove_dir(&path).expect("empty");
+        assert_eq!(setup(), 0o777, "one that is gone is made again");
+    }
+
+    #[tokio::test]
+    async fn what_hangs_holds_one_thread() {
+        let (turns, (_leash, hang)) = (KeyedMutex::default(), std::sync::mpsc::channel::<()>());
+        let first = apart(&turns, "/share".as_ref(), move || Ok(hang.recv().is_ok()));
+        let second = apart(&turns, "/share".as_ref(), || Ok(true));
+        let (first, second) = tokio::join!(biased; first, second);
+        assert!(first == Err("timed out accessing the filesystem of /share".into()) && second == first);
+        assert_eq!(apart(&turns, "/other".as_ref(), || Ok(1)).await, Ok(1));
+    }
+
+    #[test]
+    fn host_path_types() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        std::fs::write(dir.path().join("file"), "").expect("writable");
+        let check = |name: &str, type_: &str, expected: std::result::Result<(), &str>| {
+            let path = dir.path().join(name).to_string_lossy().into_owned();
+            let result = checked(&HostPathVolumeSource { path, type_: Some(type_.into()) });
+            match expected {
+                Ok(()) => assert!(result.expect("valid").exists(), "{name} {type_}"),
+                Err(word) => assert!(result.expect_err("invalid").contains(word), "{name} {type_}"),
+            }
+        };
+        check("file", "File", Ok(()));
+        check("file", "Directory", Err("is not a directory"));
+        check("missing", "File", Err("is not a file"));
+        check("made/dir", "DirectoryOrCreate", Ok(()));
+        check("made/file", "FileOrCreate", Ok(()));
+        check("file", "Socket", Err("is not a socket file"));
+    }
+}

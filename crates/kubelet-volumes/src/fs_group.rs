@@ -1,0 +1,93 @@
+//! `fsGroup`: the files of a volume are given to the pod's group, which may then read and write them.
+//!
+//! Another pod may be writing there. Nothing is reached by its path, only through the open directory that it is in, so no link
+//! leads out of the volume.
+
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::Pod;
+use nix::fcntl::OFlag;
+
+use crate::mounts::describe;
+use crate::volume::Result;
+
+/// Each level takes two descriptors.
+const MAX_DEPTH: usize = 256;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Group {
+    pub id: u32,
+    /// A volume whose top is the group's already is left as it is.
+    pub trusts_top: bool,
+}
+
+impl Group {
+    pub fn of(pod: &Pod) -> Option<Self> {
+        let context = pod.spec.as_ref()?.security_context.as_ref()?;
+        let trusts_top = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
+        Some(Self { id: u32::try_from(context.fs_group?).ok()?, trusts_top })
+    }
+}
+
+pub async fn hand_over(dir: &Path, group: Option<Group>) -> Result<()> {
+    let Some(group) = group else { return Ok(()) };
+    let top = dir.to_owned();
+    let done = tokio::task::spawn_blocking(move || give(&top.canonicalize()?, group, 0)).await;
+    done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
+}
+
+/// A directory comes after what is in it, so the top tells that all is done.
+fn give(path: &Path, group: Group, depth: usize) -> io::Result<()> {
+    let file = File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(path)?;
+    let (found, open) = (file.metadata()?, PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())));
+    let mode = found.mode() & 0o7777 | if found.is_dir() { 0o2770 } else { 0o660 };
+    let is_done = found.gid() == group.id && found.mode() & 0o7777 == mode;
+    if found.is_symlink() || (is_done && depth == 0 && group.trusts_top) {
+        return Ok(());
+    }
+    if found.is_dir() && depth < MAX_DEPTH {
+        for entry in std::fs::read_dir(&open)? {
+            match give(&entry?.path(), group, depth + 1) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                other => other?,
+            }
+        }
+    }
+    // Snapshots are read-only, and a file server may not let root do this: the pod can often run all the same.
+    let change = || {
+        std::os::unix::fs::chown(&open, None, Some(group.id))?;
+        std::fs::set_permissions(&open, Permissions::from_mode(mode))
+    };
+    if !is_done && let Err(error) = change() {
+        tracing::debug!(%error, file = ?path.file_name(), "failed to apply fsGroup to file");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn links_are_not_followed_and_a_trusted_top_ends_it() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (volume, outside) = (dir.path().join("volume"), dir.path().join("outside"));
+        let file = |path: &Path| File::options().create(true).append(true).mode(0o600).open(path).expect("a file");
+        let mode = |path: &Path| path.metadata().expect("there").mode() & 0o7777;
+        std::fs::create_dir_all(volume.join("below")).expect("writable");
+        let id = file(&outside).metadata().expect("there").gid();
+        file(&volume.join("below/first"));
+        std::os::unix::fs::symlink(dir.path(), volume.join("out")).expect("a link");
+        hand_over(&volume, Some(Group { id, trusts_top: true })).await.expect("given");
+        assert_eq!((mode(&volume.join("below/first")), mode(&volume) & 0o2070, mode(&outside)), (0o660, 0o2070, 0o600));
+        file(&volume.join("second"));
+        for (trusts_top, expected) in [(true, 0o600), (false, 0o660)] {
+            hand_over(&volume, Some(Group { id, trusts_top })).await.expect("given");
+            assert_eq!(mode(&volume.join("second")), expected);
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Images as volumes (KEP-4639): their files, to be read. The runtime mounts them into containers; for a containerd that cannot yet,
+//! the kubelet mounts their layers.
+
+use std::path::{Path, PathBuf};
+
+use cri::v1::{ImageSpec, VersionRequest};
+use k8s_openapi::api::core::v1::{ImageVolumeSource, Pod, Volume};
+use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::dependencies;
+use kubelet_common::deps::HasCri;
+use kubelet_runtime::containerd;
+use kubelet_runtime::images::{HasImages, ImageRequest};
+use kubelet_runtime::sandbox::{self, SandboxDeps};
+use nix::mount::MsFlags;
+use nix::sched::CloneFlags;
+use podsync::pod as spec;
+use serde::{Deserialize, Serialize};
+
+use crate::mounts;
+use crate::volume::{self, Result, SetupError};
+
+dependencies! {
+    /// Dependencies of image volumes.
+    pub trait ImageVolumeDeps: SandboxDeps + HasCri + HasImages {}
+}
+
+const PLUGIN: &str = "image";
+/// The kernel cuts the options of a mount off after a page.
+const MAX_OPTIONS_BYTES: usize = 4095;
+
+/// The id of an image that the runtime is to mount.
+#[derive(Deserialize, Serialize)]
+struct Pulled(String);
+
+impl Checkpoint for Pulled {
+    const FOLDER: &str = "images";
+}
+
+/// What to ask the runtime for, if it mounts that volume itself.
+pub fn of_runtime(pod_dir: &Path, volume: &str) -> Option<ImageSpec> {
+    checkpoint::read(pod_dir, volume).map(|Pulled(image)| ImageSpec { image, ..ImageSpec::default() })
+}
+
+/// What the runtime knows a volume's files by.
+fn key(uid: &str, name: &str) -> String {
+    format!("volume-{uid}-{name}")
+}
+
+/// Pulls the image, once, and mounts it below the pod's directory if that is the kubelet's to do.
+pub async fn setup(
+    deps: &dyn ImageVolumeDeps,
+    pod: &Pod,
+    volume: &Volume,
+    source: &ImageVolumeSource,
+    dir: &Path,
+) -> Result<PathBuf, SetupError> {
+    let path = volume::place(dir, PLUGIN, volume);
+    if mounts::is_mount(&path)? {
+        return Ok(path);
+    }
+    if let Some(before) = of_runtime(dir, &volume.name)
+        && deps.images().status(&before.image).await.map_err(|error| error.to_string())?.is_some()
+    {
+        return Ok(path);
+    }
+    let image = source.reference.clone().unwrap_or_default();
+    let wanted = ImageRequest { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
+    let pulled = deps.images().ensure_paced(&wanted, &sandbox::config(deps, pod, 0)).await;
+    let pulled = pulled
+        .map_err(|why| SetupError { message: format!("{}: {}", why.reason, why.message), of_image: Some(why) })?;
+    let runtime =
+        deps.cri().version(VersionRequest { version: "v1".into() }).await.map_err(|error| error.to_string())?;
+    if containerd::mounts_images(&runtime.runtime_name, &runtime.runtime_version) {
+        checkpoint::write(dir, &volume.name, &Pulled(pulled.image_ref))?;
+    } else {
+        mount_layers(deps.cri(), &image, &key(spec::uid(pod), &volume.name), &path).await?;
+    }
+    Ok(path)
+}
+
+async fn mount_layers(cri: &cri::Client, image: &str, key: &str, path: &Path) -> Result<()> {
+    let layers = containerd::layers(cri, image).await?;
+    let snapshotter = containerd::facts(cri).await.map_err(|error| error.to_string())?.snapshotter;
+    let mounts = cri::snapshots::view(cri, &snapshotter, key, &layers).await;
+    std::fs::create_dir_all(path).map_err(mounts::describe(path))?;
+    let path = std::path::absolute(path).map_err(mounts::describe(path))?;
+    for mount in mounts.map_err(|error| error.to_string())? {
+        let (base, shortened) = relative(&mount.options);
+        let (flags, data) = options(&shortened);
+        if data.len() > MAX_OPTIONS_BYTES {
+            return Err(format!("image {image:?} has too many layers to be mounted"));
+        }
+        within(&base, || attach(&mount.source, &mount.r#type, flags, &data, &path))
+            .map_err(|e| format!("failed to mount image {image:?} at {}: {e}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// The directory that all layers are in, and the options with the layers as seen from there.
+fn relative(all: &[String]) -> (PathBuf, Vec<String>) {
+    let layers = || {
+        all.iter().filter_map(|option| option.strip_prefix("lowerdir=")).flat_map(|list| list.split(':')).map(Path::new)
+    };
+    let mut above = layers().take(1).flat_map(|first| first.ancestors().skip(1));
+    let base = above.find(|dir| layers().all(|layer| layer.starts_with(dir))).unwrap_or(Path::new("/"));
+    let short = Vec::from_iter(layers().map(|layer| layer.strip_prefix(base).unwrap_or(layer).to_string_lossy()));
+    let one = |option: &String| {
+        if option.starts_with("lowerdir=") { format!("lowerdir={}", short.join(":")) } else { option.clone() }
+    };
+    (base.to_owned(), all.iter().map(one).collect())
+}
+
+/// In a thread with a working directory of its own.
+fn within(dir: &Path, work: impl FnOnce() -> nix::Result<()> + Send) -> nix::Result<()> {
+    let apart =
+        || nix::sched::unshare(CloneFlags::CLONE_FS).and_then(|()| nix::unistd::chdir(dir)).and_then(|()| work());
+    std::thread::scope(|scope| scope.spawn(apart).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn attach(source: &str, kind: &str, flags: MsFlags, data: &str, path: &Path) -> nix::Result<()> {
+    let bounds = MsFlags::MS_RDONLY;
+    let data = Some(data).filter(|data| !data.is_empty());
+    nix::mount::mount(Some(source), path, Some(kind), flags | bounds, data)?;
+    if !flags.contains(MsFlags::MS_BIND) {
+        return Ok(());
+    }
+    // A directory that is mounted a second time has the bounds of the first until it is told.
+    let again = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | bounds;
+    nix::mount::mount(None::<&str>, path, None::<&str>, again, None::<&str>)
+}
+
+/// Mount options are flags or what the file system itself understands.
+fn options(all: &[String]) -> (MsFlags, String) {
+    let mut flags = MsFlags::empty();
+    let mut data = Vec::new();
+    for option in all {
+        match option.as_str() {
+            "ro" => flags |= MsFlags::MS_RDONLY,
+            "rw" => {}
+            "bind" => flags |= MsFlags::MS_BIND,
+            "rbind" => flags |= MsFlags::MS_BIND | MsFlags::MS_REC,
+            other => data.push(other),
+        }
+    }
+    (flags, data.join(","))
+}
+
+/// The volumes of images in a pod's directory.
+pub fn names(dir: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(dir.join("volumes").join(format!("kubernetes.io~{PLUGIN}")));
+    entries.into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+}
+
+/// Lets the runtime remove the layers that nobody else has.
+pub async fn forget(cri: &cri::Client, uid: &str, names: &[String]) {
+    if names.is_empty() {
+        return;
+    }
+    for name in names {
+        let removed = async {
+            let snapshotter = containerd::facts(cri).await?.snapshotter;
+            cri::snapshots::remove(cri, &snapshotter, &key(uid, name)).await
+        };
+        if let Err(error) = removed.await {
+            tracing::warn!(%error, pod = uid, volume = name, "failed to remove containerd snapshot of image volume");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_and_what_file_systems_understand() {
+        let check = |all: &[&str], flags: MsFlags, data: &str| {
+            let all: Vec<String> = all.iter().map(|option| (*option).to_owned()).collect();
+            assert_eq!(options(&all), (flags, data.to_owned()));
+        };
+        check(&["ro", "rbind"], MsFlags::MS_RDONLY | MsFlags::MS_BIND | MsFlags::MS_REC, "");
+        check(&["index=off", "lowerdir=/a:/b"], MsFlags::empty(), "index=off,lowerdir=/a:/b");
+    }
+
+    #[test]
+    fn layers_are_named_from_where_they_all_are() {
+        let all = ["index=off", "lowerdir=/var/snapshots/12/fs:/var/snapshots/1/fs"].map(String::from);
+        assert_eq!(relative(&all), ("/var/snapshots".into(), vec!["index=off".into(), "lowerdir=12/fs:1/fs".into()]));
+        assert_eq!(relative(&["rbind".into()]), ("/".into(), vec!["rbind".into()]));
+    }
+}

@@ -1,0 +1,24 @@
+//! Kubelet volume manager and volume plugins.
+//!
+//! Of the kubelet crates, it may depend on `kubelet-devices` and the layers below it. See `docs/design/node.md`.
+
+pub mod atomic_writer;
+pub mod csi;
+pub mod directory;
+pub mod disk;
+mod fs_group;
+pub mod image;
+pub mod mounts;
+mod nfs;
+pub mod projection;
+pub mod propagation;
+pub mod pvc;
+pub mod sub_path;
+pub mod token;
+pub mod usage_cache;
+pub mod volume;
+pub mod volume_manager;
+
+#[cfg(test)]
+#[path = "../../kubelet-runtime/src/file_lease.rs"]
+mod file_lease;

@@ -1,0 +1,128 @@
+//! Reads the mount table, and unmounts and removes directory trees.
+
+use std::path::{Path, PathBuf};
+
+use crate::volume::Result;
+
+/// Unmounts and removes a pod's directory. What is mounted below is unmounted first, and if that
+/// fails nothing is deleted: another file system could be behind it.
+pub(crate) fn remove_pod_dir(dir: &Path) -> std::io::Result<()> {
+    unmount_below(dir)?;
+    if !mounts_below(dir)?.is_empty() {
+        return Err(std::io::Error::other("the pod directory still contains mounts"));
+    }
+    remove_tree(dir)
+}
+
+/// For what a pod has written, if it is there. The standard library recurses, and a deep enough tree would end the kubelet.
+pub(crate) fn remove_tree(top: &Path) -> std::io::Result<()> {
+    let ended =
+        std::process::Command::new("rm").args(["-rf", "--"]).arg(top).stderr(std::process::Stdio::null()).status()?;
+    if ended.success() { Ok(()) } else { Err(std::io::Error::other(format!("rm -rf {}: {ended}", top.display()))) }
+}
+
+pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
+    let flags = nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW;
+    for (top, has_more) in outermost(&mounts_below(dir)?) {
+        if has_more {
+            // Those within a subPath are copies of the host's own mounts, which would be unmounted with them.
+            let apart = nix::mount::MsFlags::MS_PRIVATE | nix::mount::MsFlags::MS_REC;
+            nix::mount::mount(None::<&str>, top, None::<&str>, apart, None::<&str>)?;
+        }
+        match nix::mount::umount2(top, flags) {
+            // Below a directory that is bound to itself each mount is listed twice, and both go at once.
+            Err(nix::errno::Errno::EINVAL) if mounts_below(top)?.is_empty() => {}
+            ended => ended?,
+        }
+    }
+    Ok(())
+}
+
+/// The mounts that are within no other, and whether there are others within them.
+fn outermost(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
+    let is_within = |inner: &Path, outer: &Path| inner != outer && inner.starts_with(outer);
+    let all = || mounts.iter().map(PathBuf::as_path);
+    let tops = all().filter(|&mount| !all().any(|other| is_within(mount, other)));
+    tops.map(|top| (top, all().any(|other| is_within(other, top)))).collect()
+}
+
+/// A path as the kernel's table of mounts has it. What is mounted there is not touched: it may hang.
+fn resolved(path: &Path) -> PathBuf {
+    let above = path.parent().and_then(|parent| parent.canonicalize().ok());
+    above.zip(path.file_name()).map_or_else(|| path.to_owned(), |(above, name)| above.join(name))
+}
+
+/// Innermost first. Who cannot read the table must not take that for nothing being mounted.
+pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    Ok(listed_below(&std::fs::read("/proc/self/mountinfo")?, &resolved(dir)))
+}
+
+/// Whether something else than memory is mounted on a directory. That is not the kubelet's, and may hang.
+pub fn is_covered(dir: &Path) -> bool {
+    let (table, dir) = (std::fs::read("/proc/self/mountinfo").unwrap_or_default(), resolved(dir));
+    let mut lines = table.rsplit(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' '));
+    let topmost = lines.find(|fields| fields.clone().nth(4).is_some_and(|point| unescape(point) == dir));
+    let kind = topmost.and_then(|fields| fields.skip_while(|field| *field != b"-").nth(1));
+    kind.is_some_and(|kind| !matches!(kind, b"tmpfs" | b"hugetlbfs"))
+}
+
+/// The table is no text: a pod chooses the names of its subPaths' directories.
+pub(crate) fn listed_below(table: &[u8], dir: &Path) -> Vec<PathBuf> {
+    let points = table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
+    points.map(unescape).filter(|point| point.starts_with(dir)).rev().collect()
+}
+
+/// mountinfo writes blanks and backslashes as `\040`.
+pub(crate) fn unescape(mut bytes: &[u8]) -> PathBuf {
+    let mut out = Vec::with_capacity(bytes.len());
+    while let [first, rest @ ..] = bytes {
+        let digits = rest.get(..3).filter(|_| *first == b'\\').and_then(|digits| str::from_utf8(digits).ok());
+        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 8).ok());
+        out.push(escaped.unwrap_or(*first));
+        bytes = if escaped.is_some() { &rest[3..] } else { rest };
+    }
+    <std::ffi::OsString as std::os::unix::ffi::OsStringExt>::from_vec(out).into()
+}
+
+pub fn is_mount(path: &Path) -> Result<bool> {
+    Ok(mounts_below(path).map_err(describe(path))?.contains(&resolved(path)))
+}
+
+pub(crate) fn describe(path: &Path) -> impl Fn(std::io::Error) -> String {
+    let path = path.display().to_string();
+    move |error| format!("{path}: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_and_no_link_hides_a_mount() {
+        let table = b"1 0 8:1 /\xff /pods/a/x rw\n2 0 8:1 / /pods/a/x/a\\040b rw\n3 0 8:1 / /pods/ab rw\n";
+        assert_eq!(listed_below(table, Path::new("/pods/a")), ["/pods/a/x/a b", "/pods/a/x"].map(PathBuf::from));
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        std::os::unix::fs::symlink("/", dir.path().join("root")).expect("a link");
+        assert_eq!(is_mount(&dir.path().join("root/proc")), Ok(true));
+    }
+
+    #[test]
+    fn no_tree_is_too_deep() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (top, above) = (dir.path().join("top"), dir.path().join("above"));
+        std::fs::create_dir(&top).expect("writable");
+        for _ in 0..2_000 {
+            let wrapped = std::fs::create_dir(&above).and_then(|()| std::fs::rename(&top, above.join("d")));
+            wrapped.and_then(|()| std::fs::rename(&above, &top)).expect("writable");
+        }
+        let removal = std::thread::Builder::new().stack_size(128 << 10).spawn(move || remove_pod_dir(&top));
+        removal.expect("a thread").join().expect("no panic").expect("removed");
+        assert_eq!(dir.path().read_dir().expect("there").count(), 0);
+    }
+
+    #[test]
+    fn mounts_within_a_mount_are_not_unmounted_by_themselves() {
+        let mounts = ["/p/1/disk/more", "/p/1/disk", "/p/10", "/p/1"].map(PathBuf::from);
+        assert_eq!(outermost(&mounts), [(Path::new("/p/10"), false), (Path::new("/p/1"), true)]);
+    }
+}

@@ -1,0 +1,48 @@
+//! `mountPropagation` takes volumes that are on a shared mount, and so do the pods of CSI drivers:
+//! https://kubernetes.io/docs/concepts/storage/volumes/#mount-propagation
+
+use std::io;
+use std::path::Path;
+
+use nix::mount::{MsFlags, mount};
+
+use crate::mounts::{listed_below, unescape};
+
+/// Makes the kubelet's directory a shared mount, unless it is on one, as it is under systemd.
+pub fn share(root: &Path) -> io::Result<()> {
+    let (root, table) = (root.canonicalize()?, std::fs::read("/proc/self/mountinfo")?);
+    if is_shared(&table, &root) {
+        return Ok(());
+    }
+    let below = listed_below(&table, &root);
+    if !below.contains(&root) {
+        if !below.is_empty() {
+            return Err(io::Error::other(
+                "a bind mount on --root-dir would hide mounted pod volumes; drain the node and restart the kubelet",
+            ));
+        }
+        mount(Some(&root), &root, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    }
+    Ok(mount(None::<&str>, &root, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
+}
+
+/// The innermost mount that has the path counts, and of several at one place the last.
+fn is_shared(table: &[u8], path: &Path) -> bool {
+    let mounts = table.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let point = Some(unescape(fields.nth(4)?)).filter(|point| path.starts_with(point))?;
+        Some((point, fields.take_while(|field| *field != b"-").any(|field| field.starts_with(b"shared:"))))
+    });
+    mounts.max_by_key(|(point, _)| point.as_os_str().len()).is_some_and(|(_, is_shared)| is_shared)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_innermost_and_last_mount_counts() {
+        let table = b"1 0 8:1 / / rw shared:1 - ext4 a rw\n2 1 8:2 / /var rw master:1 - ext4 shared:1 rw\n\
+                      3 2 8:2 / /var/a rw - ext4 a rw\n4 3 8:2 / /var/a rw shared:2 - ext4 a rw\n";
+        let shared = ["/opt/k", "/var/k", "/var/a", "/var/ab"].map(|path| super::is_shared(table, path.as_ref()));
+        assert_eq!(shared, [true, false, true, false]);
+    }
+}

@@ -1,0 +1,93 @@
+//! What is slow to measure, or may never answer: a directory of many files, a driver, an NFS server that is away.
+//! It is measured when somebody asks, at most once a minute, and never twice at a time.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
+
+use crate::disk::Disk;
+
+/// Upstream's `volumeStatsAggPeriod`.
+const PERIOD: Duration = Duration::from_secs(60);
+/// From when a measurement begins. Who asks later, and finds it under way, is told the one before.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+struct Measurement {
+    begun: Instant,
+    outcome: Shared<BoxFuture<'static, Option<Disk>>>,
+    before: Option<Disk>,
+}
+
+/// Those of one pod.
+#[derive(Default)]
+pub struct UsageCache(Mutex<HashMap<String, Measurement>>);
+
+impl std::fmt::Debug for UsageCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.lock().keys()).finish()
+    }
+}
+
+impl UsageCache {
+    pub async fn get(
+        &self,
+        what: String,
+        measure: impl Future<Output = Option<Disk>> + Send + 'static,
+    ) -> Option<Disk> {
+        let Measurement { begun, outcome, before } = self.current(what, measure);
+        tokio::time::timeout_at(begun + PATIENCE, outcome).await.unwrap_or(before)
+    }
+
+    fn current(&self, what: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Measurement {
+        let mut all = self.0.lock();
+        let before = match all.get(&what).map(|last| (last, last.outcome.clone().now_or_never())) {
+            Some((last, Some(found))) if last.begun.elapsed() >= PERIOD => found,
+            Some((last, _)) => return last.clone(),
+            None => None,
+        };
+        let outcome = tokio::spawn(measure).map(|ended| ended.ok().flatten()).boxed().shared();
+        all.entry(what).insert_entry(Measurement { begun: Instant::now(), outcome, before }).get().clone()
+    }
+}
+
+/// A few at a time, however many volumes a pod may have.
+pub async fn directory(path: PathBuf) -> Option<Disk> {
+    static TURNS: Semaphore = Semaphore::const_new(4);
+    let _turn = TURNS.acquire().await;
+    apart(move || Disk::of_directory(&path)).await
+}
+
+/// On a thread that nobody waits for, not even the kubelet when it ends.
+pub async fn apart(measure: impl FnOnce() -> Option<Disk> + Send + 'static) -> Option<Disk> {
+    let (tell, told) = oneshot::channel();
+    std::thread::Builder::new().spawn(move || tell.send(measure())).ok()?;
+    told.await.ok().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn what_hangs_is_waited_for_once_and_not_asked_again() {
+        let all = UsageCache::default();
+        let found = |used_bytes| std::future::ready(Some(Disk { used_bytes, ..Disk::default() }));
+        let used = |disk: Option<Disk>| disk.map(|disk| disk.used_bytes);
+        assert_eq!(used(all.get("v".into(), found(1)).await), Some(1));
+        assert_eq!(used(all.get("v".into(), found(2)).await), Some(1));
+        tokio::time::advance(PERIOD).await;
+        assert_eq!(used(all.get("v".into(), found(3)).await), Some(3));
+        tokio::time::advance(PERIOD).await;
+        assert_eq!(used(all.get("v".into(), std::future::pending()).await), Some(3));
+        tokio::time::advance(PERIOD).await;
+        let asked = Instant::now();
+        assert_eq!((used(all.get("v".into(), found(4)).await), asked.elapsed()), (Some(3), Duration::ZERO));
+    }
+}

@@ -1,0 +1,354 @@
+//! A pod's volumes on this node. Setting them up again is how they are brought up to date.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use client::Key;
+use client::recorder::Type;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
+use kubelet_common::dependencies;
+use kubelet_common::deps::{HasCri, HasMachine, HasObjects};
+use kubelet_common::object_cache::{Kind, Reference};
+use kubelet_devices::allocation;
+use kubelet_devices::dra::{self, DraDeps};
+use kubelet_runtime::downward_api::DownwardValues;
+use podsync::pod as spec;
+use podsync::resources::memory_volume_bytes;
+
+use crate::csi::{self, CsiDeps};
+use crate::image::{self, ImageVolumeDeps};
+use crate::mounts::{self, remove_pod_dir, unmount_below};
+use crate::volume::{Result, SetupError, VolumePath, Volumes, list, place};
+use crate::{atomic_writer, directory, nfs, projection, pvc, sub_path};
+
+dependencies! {
+    /// Dependencies of [`remove`].
+    pub trait CleanupDeps: CsiDeps + DraDeps + HasCri {}
+}
+
+dependencies! {
+    /// Dependencies of [`setup`].
+    pub trait VolumeDeps: CsiDeps + ImageVolumeDeps + HasMachine + HasObjects {}
+}
+
+/// One that no container names is not set up, and cannot hold the pod up.
+fn used(pod: &Pod) -> BTreeSet<String> {
+    let (ephemeral, mut names) = (spec::ephemeral_containers(pod), BTreeSet::new());
+    for container in spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&ephemeral) {
+        let files = container.env.iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
+        names.extend(files.map(|file| file.volume_name.clone()));
+        names.extend(container.volume_mounts.iter().flatten().map(|mount| mount.name.clone()));
+        names.extend(container.volume_devices.iter().flatten().map(|device| device.name.clone()));
+    }
+    names
+}
+
+/// Sets up what is new and brings the rest up to date. A projection that was written before stays as it is when it cannot be
+/// brought up to date, and does not hold the pod up. `earlier` is what the last call answered.
+pub async fn setup(
+    deps: &dyn VolumeDeps,
+    pod: &Pod,
+    facts: &DownwardValues,
+    earlier: Option<&Volumes>,
+) -> Result<Volumes, SetupError> {
+    let dir = deps.settings().pod_dir(spec::uid(pod));
+    std::fs::create_dir_all(&dir).map_err(|e| format!("failed to create pod directory {}: {e}", dir.display()))?;
+    let mut volumes = Volumes::default();
+    let (used, mut lacking, mut has_waited) = (used(pod), None, false);
+    for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
+        // A pod may have thousands, and most are set up without a wait.
+        tokio::task::yield_now().await;
+        // Checked once, as upstream: its file system may hang by now.
+        let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
+        let of_host =
+            of_host.filter(|(path, _)| volume.host_path.is_some() || pvc::linked(volume, &dir).as_ref() == Some(path));
+        let published = || csi::standing(volume, &dir);
+        if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
+            volumes.paths.insert(volume.name.clone(), place);
+            continue;
+        }
+        // Drivers and servers may each take minutes to fail. Tokens are renewed all the same: the pod may be running.
+        let is_slow = projection::of(volume).is_none();
+        if is_slow && has_waited {
+            continue;
+        }
+        let made = one(deps, pod, volume, &dir, facts).await;
+        let made = made.map_err(|lack| SetupError { message: failure_message(volume, &lack.message), ..lack });
+        let (place, refresh_at) = match (made, standing(volume, &dir)) {
+            (Ok(made), _) => made,
+            (Err(lack), Some(place)) => {
+                volumes.failures.push(lack.message);
+                (place, None)
+            }
+            (Err(lack), None) => {
+                // The caller tells of the last.
+                lacking
+                    .replace(lack)
+                    .inspect(|other| deps.events().pod(pod, Type::Warning, "FailedMount", &other.message));
+                has_waited |= is_slow;
+                continue;
+            }
+        };
+        volumes.refresh_at = [volumes.refresh_at, refresh_at].into_iter().flatten().min();
+        volumes.paths.insert(volume.name.clone(), place);
+    }
+    lacking.map_or(Ok(volumes), Err)
+}
+
+/// Formats the message of a `FailedMount` event.
+pub fn failure_message(volume: &Volume, why: &str) -> String {
+    format!("MountVolume.SetUp failed for volume {:?} : {why}", volume.name)
+}
+
+/// Sets up or refreshes a PVC or an inline CSI volume.
+pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: &Path) -> Result<VolumePath> {
+    match &volume.csi {
+        Some(inline) => csi::setup(deps, pod, volume, &csi::Source::inline(deps, pod, volume, inline).await?).await,
+        None => Box::pin(pvc::setup(deps, pod, volume, dir)).await,
+    }
+}
+
+/// Where the files of a projection are that were written before. Any other volume that fails may have lost its mount, and a
+/// container would take the empty directory for it.
+fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
+    let path = place(pod_dir, projection::of(volume)?.plugin, volume);
+    atomic_writer::is_published(&path).then_some((path, true))
+}
+
+async fn one(
+    deps: &dyn VolumeDeps,
+    pod: &Pod,
+    volume: &Volume,
+    dir: &Path,
+    facts: &DownwardValues,
+) -> Result<(VolumePath, Option<Timestamp>), SetupError> {
+    let fs_group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
+    if let Some(source) = &volume.empty_dir {
+        let path = place(dir, "empty-dir", volume);
+        let meta = dir.join("plugins/kubernetes.io~empty-dir").join(&volume.name);
+        let memory_bytes = match &source.medium {
+            Some(huge) if huge.starts_with("HugePages") => Some(podsync::resources::page_size(pod, huge)?),
+            _ => memory_volume_bytes(pod, source.size_limit.as_ref(), &deps.machine().allocatable),
+        };
+        directory::empty_dir(source, &path, &meta, &directory::EmptyDirOptions { fs_group, memory_bytes })?;
+        return Ok(((path, false), None));
+    }
+    if let Some(source) = &volume.host_path {
+        return Ok(((directory::host_path(deps.locks(), source).await?, false), None));
+    }
+    if pvc::is_one(volume) || volume.csi.is_some() {
+        return Ok((Box::pin(setup_storage(deps, pod, volume, dir)).await?, None));
+    }
+    if let Some(source) = &volume.nfs {
+        return Ok((Box::pin(nfs::setup(volume, source, &[], dir)).await?, None));
+    }
+    if let Some(source) = &volume.image {
+        return Ok(((image::setup(deps, pod, volume, source, dir).await?, true), None));
+    }
+    let Some(projection) = projection::of(volume) else {
+        return Err("volume type is not supported on this node".to_owned().into());
+    };
+    let path = place(dir, projection.plugin, volume);
+    let payload = projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts).await?;
+    if projection.in_memory {
+        directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
+    }
+    // First, or they would be made in a set of files that is replaced.
+    for point in nested(pod, &volume.name, false).iter().filter(|point| !payload.files.contains_key(*point)) {
+        atomic_writer::make_mount_point(&path, point).map_err(mounts::describe(&path))?;
+    }
+    atomic_writer::write(&path, &payload.files, fs_group)
+        .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
+    // A part that is mounted by itself is of one set anyway.
+    for point in nested(pod, &volume.name, true) {
+        atomic_writer::make_mount_point(&path, &point).map_err(mounts::describe(&path))?;
+    }
+    Ok(((path, true), payload.refresh_at))
+}
+
+/// Where containers mount something else within a whole volume, or within a part of it.
+fn nested(pod: &Pod, volume: &str, in_part: bool) -> Vec<String> {
+    let (mut points, place) = (Vec::new(), |mount: &VolumeMount| Path::new("/").join(&mount.mount_path));
+    for mounts in spec::init_containers(pod).iter().chain(spec::containers(pod)).flat_map(|c| &c.volume_mounts) {
+        for outer in mounts.iter().filter(|mount| mount.name == volume && mount.sub_path.is_some() == in_part) {
+            let within =
+                mounts.iter().filter_map(|inner| Some(place(inner).strip_prefix(place(outer)).ok()?.to_owned()));
+            let part = Path::new(outer.sub_path.as_deref().unwrap_or_default());
+            points.extend(
+                within
+                    .filter(|path| path != Path::new("") && path.iter().all(|part| part != ".."))
+                    .map(|path| part.join(path).display().to_string()),
+            );
+        }
+    }
+    points
+}
+
+/// The API objects whose change makes this pod's volumes stale.
+pub fn references(pod: &Pod) -> Vec<Reference> {
+    let namespace = spec::namespace(pod);
+    let mut all = Vec::new();
+    for volume in list(pod) {
+        let Some(projection) = projection::of(volume) else { continue };
+        for source in &projection.sources {
+            let config_map = source.config_map.as_ref().map(|s| (Kind::ConfigMap, Key::new(namespace, &s.name)));
+            let secret = source.secret.as_ref().map(|s| (Kind::Secret, Key::new(namespace, &s.name)));
+            all.extend(config_map.into_iter().chain(secret));
+        }
+    }
+    all
+}
+
+/// Whether a change of the pod itself makes its volumes stale: files of the downward API follow what can change. And
+/// with an annotation people have a claim looked at now, not within the minute.
+pub fn follow(old: &Pod, new: &Pod) -> bool {
+    let (was, is) = (&old.metadata, &new.metadata);
+    let changed = was.labels != is.labels || was.annotations != is.annotations;
+    let shows_pod = |of: projection::Projection| of.sources.iter().any(|source| source.downward_api.is_some());
+    changed && list(new).iter().any(|volume| pvc::is_one(volume) || projection::of(volume).is_some_and(shows_pod))
+}
+
+/// Gives back what a pod holds of drivers; then removes its directory, and what the runtime keeps for its volumes.
+pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
+    let dir = deps.settings().pod_dir(uid);
+    // These are free for others whatever becomes of the drivers.
+    allocation::release(&dir).map_err(std::io::Error::other)?;
+    // A part of a volume that is still mounted keeps the whole busy.
+    let parts = dir.join(sub_path::FOLDER);
+    tokio::task::spawn_blocking(move || unmount_below(&parts)).await??;
+    // Nor does the disk wait for them, which the pod may have been evicted for.
+    let scratch = dir.join("volumes/kubernetes.io~empty-dir");
+    let freed = tokio::task::spawn_blocking(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
+    if let Some(Err(error)) = freed {
+        tracing::warn!(%error, pod = uid, "failed to remove the pod's emptyDir volumes");
+    }
+    let given_back = (Box::pin(csi::release(deps, uid)).await, Box::pin(dra::release(deps, uid)).await);
+    given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
+    let images = image::names(&dir);
+    // There may be many files, and a server that is slow to let go.
+    tokio::task::spawn_blocking(move || remove_pod_dir(&dir)).await??;
+    image::forget(deps.cri(), uid, &images).await;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::token::{HasTokens, Tokens};
+    use kubelet_common::deps::{HasApi, HasEvents, HasLocks, HasNode, HasSettings};
+    use kubelet_common::events::Events;
+    use kubelet_common::keyed_mutex::KeyedMutex;
+    use kubelet_common::machine::Machine;
+    use kubelet_common::node_cache::NodeCache;
+    use kubelet_common::object_cache::ObjectCache;
+    use kubelet_config::settings::Settings;
+    use kubelet_devices::plugins::{HasPlugins, Plugins};
+    use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
+    use kubelet_runtime::images::{HasImages, Images};
+    use serde_json::json;
+
+    #[test]
+    fn what_was_set_up_stands() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let volume = |source: serde_json::Value| -> Volume { serde_json::from_value(source).expect("a volume") };
+        let files = volume(json!({"name": "files", "configMap": {"name": "c"}}));
+        assert_eq!(standing(&files, dir.path()), None, "never set up");
+        let path = place(dir.path(), "configmap", &files);
+        std::fs::create_dir_all(&path).expect("writable");
+        assert_eq!(standing(&files, dir.path()), None, "a directory, but nothing in it");
+        atomic_writer::write(&path, &atomic_writer::Files::new(), None).expect("written");
+        assert_eq!(standing(&files, dir.path()), Some((path, true)), "without a memory of it");
+    }
+
+    /// Provides what local volumes need. There is no API server or container runtime.
+    struct Fixture {
+        root: tempfile::TempDir,
+        settings: Settings,
+        events: Events,
+        objects: ObjectCache,
+        machine: Machine,
+        locks: KeyedMutex,
+        tokens: Tokens,
+        cri: cri::Client,
+    }
+
+    kubelet_common::provide! {
+        Fixture, self;
+        HasSettings::settings -> &Settings = &self.settings;
+        HasEvents::events -> &Events = &self.events;
+        HasObjects::objects -> &ObjectCache = &self.objects;
+        HasMachine::machine -> &Machine = &self.machine;
+        HasLocks::locks -> &KeyedMutex = &self.locks;
+        HasApi::api -> Option<&kube::Client> = None;
+        HasCri::cri -> &cri::Client = &self.cri;
+        HasCgroups::cgroups -> &Cgroups = unreachable!("only for image volumes");
+        HasImages::images -> &Images = unreachable!("only for image volumes");
+        HasNode::node -> &NodeCache = unreachable!("only for PVCs");
+        HasPlugins::plugins -> &Plugins = unreachable!("only for CSI volumes");
+        HasTokens::tokens -> &Tokens = &self.tokens;
+    }
+
+    impl Fixture {
+        fn new() -> Self {
+            let root = tempfile::tempdir().expect("a temporary directory");
+            let dir = root.path().to_str().expect("UTF-8");
+            let flags = clap::Parser::parse_from(["kubelet", "--fail-swap-on=false", "--root-dir", dir]);
+            Self {
+                settings: Settings::load(&flags).expect("valid flags"),
+                cri: cri::Client::new(&format!("{dir}/absent.sock")).expect("a socket path"),
+                events: Events::new(None),
+                objects: ObjectCache::new(None),
+                tokens: Tokens::new(None),
+                machine: Machine {
+                    ips: Vec::new(),
+                    capacity: [].into(),
+                    enforced: [].into(),
+                    allocatable: [].into(),
+                    memory_bytes: 0,
+                },
+                locks: KeyedMutex::default(),
+                root,
+            }
+        }
+
+        /// Sets up a pod that mounts all of `volumes` except the one named `unused`.
+        async fn setup(&self, volumes: &[serde_json::Value]) -> Result<Volumes> {
+            let names = volumes.iter().filter_map(|volume| volume["name"].as_str()).filter(|name| *name != "unused");
+            let mounts = Vec::from_iter(names.map(|name| json!({"name": name, "mountPath": name})));
+            let spec = json!({"containers": [{"name": "c", "volumeMounts": mounts}], "volumes": volumes});
+            let pod: Pod = serde_json::from_value(json!({"metadata": {"uid": "u"}, "spec": spec})).expect("a pod");
+            Box::pin(setup(self, &pod, &DownwardValues::default(), None)).await.map_err(|error| error.message)
+        }
+    }
+
+    #[tokio::test]
+    async fn volumes_survive_a_second_setup_and_removal_spares_host_paths() {
+        let fixture = Fixture::new();
+        let host = fixture.root.path().join("host");
+        let specs = [
+            json!({"name": "scratch", "emptyDir": {}}),
+            json!({"name": "host", "hostPath": {"path": host, "type": "DirectoryOrCreate"}}),
+            json!({"name": "unused", "configMap": {"name": "absent"}}),
+        ];
+        let volumes = fixture.setup(&specs).await.expect("set up");
+        assert_eq!((volumes.path("host"), volumes.path("unused")), (Some(&*host), None));
+        let files = ["scratch", "host"].map(|name| volumes.path(name).expect("a path").join("data"));
+        files.iter().for_each(|file| std::fs::write(file, "").expect("writable"));
+        fixture.setup(&specs).await.expect("set up again");
+        assert!(files.iter().all(|file| file.exists()));
+        remove(&fixture, "u").await.expect("removed");
+        assert_eq!(files.map(|file| file.exists()), [false, true]);
+        assert!(!fixture.settings.pod_dir("u").exists());
+    }
+
+    #[tokio::test]
+    async fn a_missing_config_map_blocks_only_the_first_setup() {
+        let fixture = Fixture::new();
+        let specs = |optional: bool| [json!({"name": "files", "configMap": {"name": "c", "optional": optional}})];
+        let message = r#"MountVolume.SetUp failed for volume "files" : configmap "c" not found"#;
+        assert_eq!(fixture.setup(&specs(false)).await.expect_err("blocked"), message);
+        assert!(fixture.setup(&specs(true)).await.expect("set up").is_read_only("files"));
+        assert_eq!(fixture.setup(&specs(false)).await.expect("kept").failures, [message]);
+    }
+}
