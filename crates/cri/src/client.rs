@@ -4,10 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request};
 
+use crate::fake::FakeRuntime;
 use crate::v1::image_service_client::ImageServiceClient;
 use crate::v1::runtime_service_client::RuntimeServiceClient;
 use crate::v1::*;
@@ -108,6 +111,7 @@ pub struct Client {
     pub(crate) runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
     observer: Option<Arc<dyn Observer>>,
+    pub(crate) fake: Option<Arc<dyn FakeRuntime>>,
 }
 
 /// A connection to a socket, dialed when it is first used and again after a failure.
@@ -120,13 +124,16 @@ pub fn lazy_channel(path: &Path) -> Channel {
     }))
 }
 
+type Reply<'a, T> = BoxFuture<'a, tonic::Result<tonic::Response<T>>>;
+
 macro_rules! calls {
     ($($(#[$doc:meta])* $field:ident . $name:ident($request:ident) -> $response:ident within $timeout:expr;)*) => {
         $( $(#[$doc])* pub async fn $name(&self, message: $request) -> Result<$response> {
             let mut request = Request::new(message);
             request.set_timeout($timeout);
             let mut service = self.$field.clone();
-            self.call(stringify!($name), $timeout, Box::pin(service.$name(request))).await
+            let sent = self.send(stringify!($name), request, |request| service.$name(request).boxed());
+                self.call(stringify!($name), $timeout, sent).await
         } )*
     };
 }
@@ -145,7 +152,27 @@ impl Client {
             images: ImageServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES),
             channel,
             observer: None,
+            fake: None,
         })
+    }
+
+    /// Returns a client whose CRI calls and event subscriptions go to `runtime`. Snapshot calls fail.
+    pub fn fake(runtime: Arc<dyn FakeRuntime>) -> Client {
+        Client { fake: Some(runtime), ..Client::new("/dev/null").expect("an absolute path") }
+    }
+
+    /// Passes a request to the fake runtime if there is one, and otherwise to `grpc`.
+    fn send<'a, Q: Send + 'static, T: 'static>(
+        &self,
+        name: &'static str,
+        request: Request<Q>,
+        grpc: impl FnOnce(Request<Q>) -> Reply<'a, T>,
+    ) -> Reply<'a, T> {
+        let Some(fake) = &self.fake else { return grpc(request) };
+        Box::pin(
+            fake.call(name, Box::new(request.into_inner()))
+                .map(|reply| Ok(tonic::Response::new(*reply?.downcast().expect("the response type of the call")))),
+        )
     }
 
     #[must_use]
@@ -209,7 +236,8 @@ impl Client {
             Request::new(StopContainerRequest { container_id: container_id.to_owned(), timeout: grace_seconds });
         request.set_timeout(limit);
         let mut service = self.runtime.clone();
-        self.call("stop_container", limit, Box::pin(service.stop_container(request))).await.map(drop)
+        let sent = self.send("stop_container", request, |request| service.stop_container(request).boxed());
+        self.call("stop_container", limit, sent).await.map(drop)
     }
 
     /// Runs a command to its end; a zero `timeout` means none.
@@ -221,7 +249,8 @@ impl Client {
         let limit = exec_limit(timeout);
         request.set_timeout(limit);
         let mut service = self.runtime.clone();
-        self.call("exec_sync", limit, Box::pin(service.exec_sync(request))).await
+        let sent = self.send("exec_sync", request, |request| service.exec_sync(request).boxed());
+        self.call("exec_sync", limit, sent).await
     }
 }
 

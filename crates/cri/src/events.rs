@@ -32,6 +32,9 @@ pub enum Source {
 
 /// Subscribes; the stream ends when the connection does, and the caller subscribes again. A runtime may not answer before its first event.
 pub async fn subscribe(client: &Client, source: Source) -> Result<BoxStream<'static, Event>, tonic::Status> {
+    if let Some(fake) = &client.fake {
+        return fake.subscribe(source);
+    }
     if source == Source::Cri {
         let stream = client.runtime.clone().get_container_events(GetEventsRequest {}).await?;
         return Ok(noteworthy(stream.into_inner(), |event| {

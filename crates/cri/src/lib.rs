@@ -5,6 +5,7 @@
 
 mod client;
 pub mod events;
+pub mod fake;
 pub mod snapshots;
 
 /// The wire types of `runtime.v1`.

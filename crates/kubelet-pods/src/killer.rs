@@ -1,6 +1,6 @@
 //! Stops one container: preStop hook, stop signal, and the kill when its grace period is over.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::recorder::Type;
 use cri::v1::{ContainerState, ContainerStatusRequest};
@@ -11,6 +11,7 @@ use kubelet_config::settings::Settings;
 use kubelet_runtime::disk_reserve;
 use podsync::Kill;
 use podsync::plan::Part;
+use tokio::time::Instant;
 
 use crate::hooks::{self, HookDeps};
 

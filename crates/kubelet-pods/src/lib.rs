@@ -3,6 +3,7 @@
 //! Of the kubelet crates, it may depend on `kubelet-volumes` and the layers below it. See `docs/design/node.md`.
 
 pub mod admission;
+mod clock;
 pub mod container;
 pub mod entry;
 pub mod hooks;
@@ -17,6 +18,8 @@ pub mod probes;
 pub mod references;
 pub mod resizer;
 pub mod runtime_status;
+#[cfg(test)]
+mod simulation;
 pub mod starter;
 pub mod static_pods;
 pub mod status_manager;

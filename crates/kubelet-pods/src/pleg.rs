@@ -20,6 +20,7 @@ use kubelet_devices::cpu_manager;
 use kubelet_volumes::pvc;
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::housekeeping::{self, HousekeepingDeps};
 use crate::log_rotation;
 use crate::manager::Pods;
@@ -43,7 +44,7 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token
     let (turned, last_turn) = watch::channel(Instant::now());
     check_turns(&health, last_turn);
     let streams = watch::Sender::new(0);
-    tokio::select! {
+    clock::select! {
         () = token.cancelled() => {}
         () = follow_events(&deps, &pods, Source::Cri, &streams) => {}
         () = follow_events(&deps, &pods, Source::Containerd, &streams) => {}

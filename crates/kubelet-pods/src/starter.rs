@@ -24,6 +24,7 @@ use kubelet_volumes::volume_manager::{self, VolumeDeps};
 use podsync::{Job, Reason, Start, pod as spec};
 use tokio::sync::mpsc;
 
+use crate::clock;
 use crate::container::config::{self, ContainerDeps};
 use crate::hooks;
 use crate::killer::{self, KillerDeps};
@@ -80,7 +81,7 @@ impl Starter {
     pub async fn run(self) {
         let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
         let before = config::facts(&*self.deps, &known_ips);
-        let volumes = tokio::select! {
+        let volumes = clock::select! {
             volumes = volume_manager::setup(&*self.deps, &self.pod, &before, self.volumes.as_ref()) => volumes,
             () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return,
         };
@@ -262,7 +263,7 @@ impl Launch<'_> {
             image: self.container.image.as_deref().unwrap_or_default(),
             policy: self.container.image_pull_policy.as_deref(),
         };
-        let image = tokio::select! {
+        let image = clock::select! {
             image = deps.images().ensure(&wanted, sandbox) => image?,
             () = self.starter.cancel.cancelled() => return Err(self.cancelled()),
         };
@@ -315,7 +316,7 @@ impl Launch<'_> {
         };
         let (deps, pod) = (&*self.starter.deps, &self.starter.pod);
         let ip = self.ips.first().map(String::as_str);
-        let hook = tokio::select! {
+        let hook = clock::select! {
             hook = hooks::run(deps, pod, self.container, id, ip, handler, std::time::Duration::ZERO) => hook,
             () = self.starter.cancel.cancelled() => return Err(self.cancelled()),
         };

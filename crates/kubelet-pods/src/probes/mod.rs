@@ -18,6 +18,7 @@ use podsync::probe::{Kind, Machine, Timing};
 use podsync::{Outcome, PodRuntime, State, pod as spec};
 use tokio::task::AbortHandle;
 
+use crate::clock;
 use crate::entry::Entry;
 
 dependencies! {
@@ -114,7 +115,7 @@ impl Task {
             if machine.is_over(started) {
                 return;
             }
-            if machine.due(started, self.started_at, Timestamp::now()) {
+            if machine.due(started, self.started_at, clock::now()) {
                 self.once(&mut machine, timing).await;
             } else if !started && self.kind != Kind::Startup {
                 // Look again soon after the startup probe's verdict rather than a period later.
@@ -126,12 +127,12 @@ impl Task {
     /// A container that has just started is probed after its delay; after a kubelet restart the
     /// probes of a full node are spread over their period.
     async fn first_pause(&self, timing: Timing) {
-        let age = Timestamp::now().duration_since(self.started_at);
+        let age = clock::now().duration_since(self.started_at);
         let age = Duration::try_from(age).unwrap_or_default();
         let delay = if self.kind == Kind::Liveness { timing.first_beat() } else { timing.initial_delay };
         let pause = match delay.checked_sub(age) {
             Some(rest) => rest,
-            None if age > timing.period => timing.period.mul_f64(rand::random::<f64>()),
+            None if age > timing.period => timing.period.mul_f64(clock::jitter()),
             None => Duration::ZERO,
         };
         tokio::time::sleep(pause).await;
@@ -143,7 +144,7 @@ impl Task {
     }
 
     async fn once(&self, machine: &mut Machine, timing: Timing) {
-        let (timeout, age) = (timing.timeout, Timestamp::now().duration_since(self.started_at).unsigned_abs());
+        let (timeout, age) = (timing.timeout, clock::now().duration_since(self.started_at).unsigned_abs());
         let mut report = self.probe(timeout).await;
         for _ in 1..ATTEMPTS {
             if report.is_ok() {

@@ -36,7 +36,7 @@ use crate::probes::{self, ProbeDeps};
 use crate::resizer::{self, ResizerDeps};
 use crate::runtime_status::{Observer, ObserverDeps};
 use crate::starter::{Progress, Starter, StarterDeps};
-use crate::{killer, pod_state, status_manager, volume_refresh};
+use crate::{clock, killer, pod_state, status_manager, volume_refresh};
 
 dependencies! {
     /// Dependencies of a pod worker: those of the steps that it runs.
@@ -163,8 +163,8 @@ impl Worker {
     }
 
     async fn wait(&mut self, wake_at: Option<Timestamp>) {
-        let pause = wake_at.map(|at| at.duration_since(Timestamp::now()).unsigned_abs());
-        let late = wake_at.is_some_and(|at| at <= Timestamp::now());
+        let pause = wake_at.map(|at| at.duration_since(clock::now()).unsigned_abs());
+        let late = wake_at.is_some_and(|at| at <= clock::now());
         let timer = async {
             match pause {
                 Some(pause) if !late => tokio::time::sleep(pause).await,
@@ -172,7 +172,7 @@ impl Worker {
                 None => std::future::pending().await,
             }
         };
-        tokio::select! {
+        clock::select! {
             () = self.entry.updated() => return,
             () = self.entry.woken() => {}
             () = timer => {}
@@ -186,7 +186,7 @@ impl Worker {
     }
 
     fn take_note(&mut self, note: Progress) {
-        let now = Timestamp::now();
+        let now = clock::now();
         if !matches!(note, Progress::Launching(_)) {
             self.observer.forget();
         }
@@ -264,7 +264,7 @@ impl Worker {
         for message in failures {
             self.deps.events().pod(&pod, Type::Warning, "FailedMount", message);
         }
-        self.refresh_again = Some(Timestamp::now() + self.refresh_pause);
+        self.refresh_again = Some(clock::now() + self.refresh_pause);
         self.refresh_pause = (self.refresh_pause * 2).min(REFRESH_RETRY_MOST);
     }
 
@@ -273,11 +273,11 @@ impl Worker {
             Ok(runtime) => runtime,
             Err(error) => {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to get pod status from the container runtime");
-                return Next::At(Some(Timestamp::now() + RUNTIME_RETRY));
+                return Next::At(Some(clock::now() + RUNTIME_RETRY));
             }
         };
         self.admit(&runtime).await;
-        let now = Timestamp::now();
+        let now = clock::now();
         let pod = Arc::new(self.entry.pod());
         let news = self.memory.record_instances(&pod, &runtime, now);
         pod_state::keep_instances(self.deps.settings(), &self.entry.uid, if self.released { Vec::new() } else { news });
@@ -382,7 +382,7 @@ impl Worker {
         for (name, reason) in plan.held_back.drain(..) {
             self.tell_back_off(pod, &name, &reason);
         }
-        self.memory.record_kills(plan, runtime, Timestamp::now());
+        self.memory.record_kills(plan, runtime, clock::now());
         self.memory.record_displaced(std::mem::take(&mut plan.displaced), runtime);
         if let Some(id) = plan.lost_sandbox.take() {
             self.tell_lost(pod, id);

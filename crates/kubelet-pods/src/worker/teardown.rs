@@ -1,6 +1,5 @@
 //! Releases the resources of a pod that has stopped, and completes its deletion.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubelet_devices::cpu_manager;
 use kubelet_volumes::volume_manager;
@@ -9,7 +8,7 @@ use podsync::{PodRuntime, pod as spec};
 use super::{FINISH_RETRY, Next, REFRESH_RETRY_MOST, Worker};
 use crate::entry::Desired;
 use crate::housekeeping::remove_remains;
-use crate::{pod_state, status_manager};
+use crate::{clock, pod_state, status_manager};
 
 impl Worker {
     /// Nothing runs any more. Resources go; the pod itself only when its source wants it gone.
@@ -29,10 +28,10 @@ impl Worker {
         if !is_released {
             let pause = self.release_pause;
             self.release_pause = (pause * 2).min(REFRESH_RETRY_MOST);
-            return Next::At(Some(Timestamp::now() + pause));
+            return Next::At(Some(clock::now() + pause));
         }
         let deleted = pod.metadata.deletion_timestamp.is_some() || desired.removed;
-        let again = Next::At(Some(Timestamp::now() + FINISH_RETRY));
+        let again = Next::At(Some(clock::now() + FINISH_RETRY));
         if !deleted {
             return if is_cleared { Next::At(None) } else { again };
         }

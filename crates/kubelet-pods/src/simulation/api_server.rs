@@ -1,0 +1,80 @@
+//! A fake API server that accepts status patches and deletions of pods.
+
+use std::convert::Infallible;
+
+use http::{Method, Request, Response};
+use k8s_openapi::api::core::v1::Pod;
+use kube::client::Body;
+use serde_json::{Value, json};
+
+use super::faults::Fault;
+use super::invariants::{self, condition, phase, statuses};
+use super::world::{Shared, World};
+use crate::clock;
+
+pub fn client(world: Shared) -> kube::Client {
+    kube::Client::new(tower::service_fn(move |request| serve(world.clone(), request)), "ns")
+}
+
+async fn serve(world: Shared, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    let (head, body) = request.into_parts();
+    let body = body.collect_bytes().await.expect("a body");
+    let uid = head.uri.path().strip_prefix("/api/v1/namespaces/ns/pods/").expect("a pod").trim_end_matches("/status");
+    let latency = world.lock().latency(uid, 60);
+    tokio::time::sleep(latency).await;
+    let (code, body) = match handle(&mut world.lock(), &head.method, uid, &body) {
+        // The kubelet does not read the spec of a response, and encoding it is slow.
+        Ok(pod) => (200, serde_json::to_vec(&Pod { spec: None, ..pod })),
+        Err(code) => (code, serde_json::to_vec(&json!({"kind": "Status", "status": "Failure", "code": code}))),
+    };
+    Ok(Response::builder().status(code).body(Body::from(body.expect("JSON"))).expect("a response"))
+}
+
+fn handle(world: &mut World, method: &Method, uid: &str, body: &[u8]) -> Result<Pod, u16> {
+    if clock::now() < world.api_down_until {
+        world.record(Fault::FailedApiRequest, uid);
+        return Err(503);
+    }
+    let old = world.pods.get(uid).cloned().ok_or(404_u16)?;
+    if method == Method::DELETE {
+        world.log(&format!("delete {uid}"));
+        world.check(uid, invariants::may_delete(world, &old));
+        world.remove_pod(uid);
+        return Ok(Pod::clone(&old));
+    }
+    let new = patched(&old, body);
+    world.log(&format!("status {uid} {}", summary(&new)));
+    world.check(uid, invariants::may_report(world, &old, &new));
+    world.faults.extend(condition(&new, "PodResizePending").map(|pending| match pending.reason.as_deref() {
+        Some("Deferred") => Fault::DeferredResize,
+        _ => Fault::InfeasibleResize,
+    }));
+    world.store_pod(new);
+    Ok(Pod::clone(&world.pods[uid]))
+}
+
+/// The kubelet is the only writer and sends its whole status, so the patch replaces the status.
+fn patched(old: &Pod, patch: &[u8]) -> Pod {
+    let mut status = serde_json::from_slice::<Value>(patch).expect("JSON")["status"].take();
+    for list in status.as_object_mut().expect("a status").values_mut().filter_map(Value::as_array_mut) {
+        list.retain(|item| item.get("$patch").is_none());
+    }
+    Pod {
+        metadata: old.metadata.clone(),
+        spec: old.spec.clone(),
+        status: serde_json::from_value(status).expect("a status"),
+    }
+}
+
+fn summary(pod: &Pod) -> String {
+    let mut words = vec![phase(pod).to_owned()];
+    words.extend(pod.status.as_ref().and_then(|status| status.reason.clone()));
+    for status in statuses(pod) {
+        let state = status.state.clone().unwrap_or_default();
+        let state = state.waiting.and_then(|it| it.reason).or(state.terminated.map(|it| it.exit_code.to_string()));
+        words.push(format!("{}#{}={}", status.name, status.restart_count, state.as_deref().unwrap_or("running")));
+    }
+    let conditions = ["Ready", "PodResizePending", "PodResizeInProgress"].into_iter();
+    words.extend(conditions.filter(|name| condition(pod, name).is_some()).map(str::to_owned));
+    words.join(" ")
+}

@@ -1,0 +1,138 @@
+//! Draws pods and faults from the seed.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use rand::Rng as _;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use serde_json::{Value, json};
+
+use super::invariants::has_ended;
+use super::world::{GRACE_SECONDS, INIT, NODE_MILLI_CPU, SIDECAR, World};
+use crate::clock;
+
+macro_rules! faults {
+    ($($name:ident),+ $(,)?) => {
+        /// A fault or a rare consequence of one. Each is recorded when it takes effect, and must occur in a default run.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Fault { $($name),+ }
+
+        impl Fault {
+            pub const ALL: &[Fault] = &[$(Fault::$name),+];
+        }
+    };
+}
+
+faults! {
+    Crash, Completion, FailedProbe, IgnoredSignal, LostSandbox,
+    FailedCall, LostReply, LostEvent, FailedApiRequest,
+    RestartDuringStart, RestartDuringStop, RestartDuringResize,
+    InPlaceResize, RestartingResize, FailedResize, DeferredResize, InfeasibleResize,
+    Deletion, ForcedDeletion,
+}
+
+fn pick<T: Copy>(choices: &[T], rng: &mut StdRng) -> T {
+    *choices.choose(rng).expect("not empty")
+}
+
+/// Half of the pauses are short enough to interrupt the reaction to the previous fault.
+pub fn pause(rng: &mut StdRng) -> Duration {
+    let limit = pick(&[300, 8000], rng);
+    Duration::from_millis(rng.random_range(1..limit))
+}
+
+fn resources(milli_cpu: i64, mebibytes: i64) -> Value {
+    let amounts = json!({"cpu": format!("{milli_cpu}m"), "memory": format!("{mebibytes}Mi")});
+    json!({"requests": amounts, "limits": amounts})
+}
+
+fn container(name: &str, policy: &str, rng: &mut StdRng) -> Value {
+    let mut spec = json!({"name": name, "image": "app:1", "resources": resources(100, 64)});
+    if name == SIDECAR {
+        spec["restartPolicy"] = "Always".into();
+    }
+    if name != INIT && rng.random_bool(0.4) {
+        spec["livenessProbe"] = json!({"exec": {"command": ["probe"]}, "periodSeconds": 10, "failureThreshold": 1});
+    }
+    if name != INIT && policy != "Never" && rng.random_bool(0.3) {
+        spec["resizePolicy"] = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
+    }
+    spec
+}
+
+pub fn create_pod(world: &mut World, rng: &mut StdRng) {
+    let (uid, policy) = (format!("pod{}", world.next_serial()), pick(&["Always", "Always", "OnFailure", "Never"], rng));
+    let names: [&[&str]; 2] = [
+        pick::<&[&str]>(&[&[], &[], &[INIT], &[SIDECAR], &[INIT, SIDECAR]], rng),
+        pick::<&[&str]>(&[&["a"], &["a", "b"]], rng),
+    ];
+    world.log(&format!("* create {uid} {policy} {names:?}"));
+    let [init, main] = names.map(|names| Vec::from_iter(names.iter().map(|name| container(name, policy, rng))));
+    let pod = json!({
+        "metadata": {"name": uid, "namespace": "ns", "uid": uid, "generation": 1},
+        "spec": {
+            "restartPolicy": policy, "terminationGracePeriodSeconds": GRACE_SECONDS,
+            "initContainers": init, "containers": main,
+        },
+        "status": {"phase": "Pending", "qosClass": "Guaranteed"},
+    });
+    let mut pod = serde_json::from_value(pod).expect("a pod");
+    podsync::pod::take_from_api(&mut pod);
+    world.store_pod(pod);
+}
+
+/// Injects one fault, or replaces a pod that has ended.
+pub fn inject(world: &mut World, rng: &mut StdRng) {
+    let active = Vec::from_iter(world.pods.iter().filter(|(_, pod)| !has_ended(pod)).map(|(uid, _)| uid.clone()));
+    let Some(uid) = active.choose(rng).filter(|_| active.len() > 1) else { return create_pod(world, rng) };
+    let running = (0..world.instances.len()).filter(|index| world.instances[*index].is_running()).choose(rng);
+    let until = clock::now() + Duration::from_secs(rng.random_range(2..15));
+    match (rng.random_range(0..30), running) {
+        (0..7, Some(index)) => {
+            let (fault, code) = pick(&[(Fault::Crash, 1), (Fault::Crash, 137), (Fault::Completion, 0)], rng);
+            world.record(fault, "");
+            world.exit(index, code);
+        }
+        (7..9, Some(index)) => world.instances[index].is_unhealthy = true,
+        (9..12, _) => {
+            if let Some(id) = world.ready_sandbox(uid).cloned() {
+                world.record(Fault::LostSandbox, &id);
+                world.stop_sandbox(&id);
+            }
+        }
+        (12..16, _) => world.cri_flaky_until = until,
+        (16..18, _) => world.api_down_until = until,
+        (18, _) => {
+            world.record(Fault::Deletion, uid);
+            delete(world, uid);
+        }
+        (19, _) => {
+            world.record(Fault::ForcedDeletion, uid);
+            world.remove_pod(uid);
+        }
+        _ => resize(world, uid, rng),
+    }
+}
+
+fn resize(world: &mut World, uid: &str, rng: &mut StdRng) {
+    let mut pod = Pod::clone(&world.pods[uid]);
+    let spec = pod.spec.as_mut().expect("a spec");
+    let all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+    let container = all.filter(|container| container.name != INIT).choose(rng).expect("a container");
+    let (cpu, memory) = (pick(&[100, 200, 300, 400, 800, 1100, NODE_MILLI_CPU + 100], rng), pick(&[64, 128], rng));
+    container.resources = serde_json::from_value(resources(cpu, memory)).expect("resources");
+    world.log(&format!("* resize {uid}/{} to {cpu}m {memory}Mi", container.name));
+    *pod.metadata.generation.get_or_insert_default() += 1;
+    world.resized.insert(uid.to_owned());
+    world.store_pod(pod);
+}
+
+/// Requests a graceful deletion.
+pub fn delete(world: &mut World, uid: &str) {
+    let mut pod = Pod::clone(&world.pods[uid]);
+    pod.metadata.deletion_timestamp.get_or_insert(Time(clock::now()));
+    pod.metadata.deletion_grace_period_seconds = Some(GRACE_SECONDS);
+    world.store_pod(pod);
+}

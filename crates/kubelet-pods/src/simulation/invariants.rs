@@ -1,0 +1,203 @@
+//! Rules checked against the true state of the fakes: at each call, after convergence, and after deletion.
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use cri::v1::LinuxContainerResources;
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, ResourceRequirements};
+use podsync::pod::{self as spec, RestartPolicy};
+use podsync::quantity;
+
+use super::world::{GRACE_SECONDS, INIT, Instance, NODE_MILLI_CPU, SIDECAR, World};
+
+pub fn phase(pod: &Pod) -> &str {
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
+}
+
+pub fn has_ended(pod: &Pod) -> bool {
+    matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+/// Returns the condition if it is true.
+pub fn condition<'a>(pod: &'a Pod, name: &str) -> Option<&'a PodCondition> {
+    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == name && it.status == "True")
+}
+
+pub fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status.iter().flat_map(|it| it.init_container_statuses.iter().chain(&it.container_statuses)).flatten()
+}
+
+/// The instances of a container that were ever started, oldest first.
+fn runs<'a>(world: &'a World, uid: &str, name: &str) -> Vec<&'a Instance> {
+    world.instances.iter().filter(|it| it.uid == uid && it.name == name && it.status.started_at > 0).collect()
+}
+
+fn is_main(name: &str) -> bool {
+    name != INIT && name != SIDECAR
+}
+
+fn attempt(instance: &Instance) -> u32 {
+    instance.status.metadata.as_ref().map_or(0, |metadata| metadata.attempt)
+}
+
+/// The limits in millicores and bytes. Requests equal limits in all simulated pods.
+fn limits(resources: Option<&ResourceRequirements>) -> (i64, i64) {
+    let get = |name| quantity::get(resources.and_then(|it| it.limits.as_ref()), name);
+    (get("cpu").map_or(0, quantity::milli), get("memory").map_or(0, quantity::value))
+}
+
+fn enforced(resources: &LinuxContainerResources) -> (i64, i64) {
+    (resources.cpu_quota * 1000 / resources.cpu_period, resources.memory_limit_in_bytes)
+}
+
+pub fn may_run_sandbox(world: &World, uid: &str) -> Result<()> {
+    ensure!(!world.expects_idle, "an idle kubelet created a sandbox");
+    ensure!(world.ready_sandbox(uid).is_none(), "the pod has two ready sandboxes");
+    ensure!(world.running(uid).next().is_none(), "containers still run in the previous sandbox");
+    Ok(())
+}
+
+pub fn may_assign(world: &World, resources: &LinuxContainerResources) -> Result<()> {
+    ensure!(!world.expects_idle, "an idle kubelet created or resized a container");
+    ensure!(enforced(resources).0 <= NODE_MILLI_CPU, "an infeasible resize was applied");
+    Ok(())
+}
+
+pub fn may_start(world: &World, new: &Instance) -> Result<()> {
+    let earlier = runs(world, &new.uid, &new.name);
+    ensure!(!earlier.iter().any(|it| it.is_running()), "the container runs twice at once");
+    ensure!(earlier.iter().all(|it| attempt(it) < attempt(new)), "a restart count was reused");
+    let Some(pod) = world.pods.get(&new.uid) else { return Ok(()) };
+    ensure!(!has_ended(pod), "started in a pod that was reported as ended");
+    for init in spec::init_containers(pod).iter().take_while(|init| init.name != new.name) {
+        let is_done = |it: &&Instance| it.sandbox == new.sandbox && (it.name == SIDECAR || it.has_succeeded());
+        ensure!(runs(world, &new.uid, &init.name).iter().any(is_done), "started before {}", init.name);
+    }
+    if let Some(last) = earlier.last().filter(|_| is_main(&new.name)) {
+        let policy = spec::restart_policy(pod);
+        ensure!(policy != RestartPolicy::Never, "restarted despite restartPolicy Never");
+        let has_completed = last.has_succeeded() && !last.was_signalled && !may_be_replaced(world, pod, last);
+        ensure!(policy == RestartPolicy::Always || !has_completed, "restarted after it completed");
+    }
+    Ok(())
+}
+
+fn is_broken(world: &World, instance: &Instance) -> bool {
+    instance.is_unhealthy || world.ready_sandbox(&instance.uid) != Some(&instance.sandbox)
+}
+
+fn may_be_replaced(world: &World, pod: &Pod, instance: &Instance) -> bool {
+    let restarts_on_resize = spec::container(pod, &instance.name).is_some_and(|it| it.resize_policy.is_some());
+    is_broken(world, instance) || (restarts_on_resize && world.resized.contains(&instance.uid))
+}
+
+pub fn is_stopped_only_to_resize(world: &World, instance: &Instance) -> bool {
+    let stays = world.pods.get(&instance.uid).is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
+    stays && is_main(&instance.name) && !is_broken(world, instance)
+}
+
+pub fn may_stop(world: &World, instance: &Instance, grace_seconds: i64) -> Result<()> {
+    ensure!(!world.expects_idle, "an idle kubelet stopped a container");
+    let Some(pod) = world.pods.get(&instance.uid) else { return Ok(()) };
+    let is_sidecar = instance.name == SIDECAR;
+    let is_last =
+        is_sidecar && spec::restart_policy(pod) != RestartPolicy::Always && world.running(&instance.uid).count() == 1;
+    let is_deleted = pod.metadata.deletion_timestamp.is_some();
+    ensure!(is_deleted || is_last || may_be_replaced(world, pod, instance), "stopped without a reason");
+    ensure!(is_sidecar || grace_seconds == GRACE_SECONDS, "stopped with {grace_seconds} s of grace");
+    Ok(())
+}
+
+/// Removing a container or stopping its sandbox kills it at once.
+pub fn may_discard(instance: &Instance) -> Result<()> {
+    ensure!(!instance.is_running(), "{} was killed without a grace period", instance.status.id);
+    Ok(())
+}
+
+pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
+    let (uid, mut errors) = (spec::uid(new), api::field::ErrorList::default());
+    registry::validation::pod_update::status_update(new, old, &mut errors);
+    ensure!(errors.is_empty(), "the API server would reject the status: {errors}");
+    ensure!(!has_ended(old) || phase(old) == phase(new), "the phase changed from {} to {}", phase(old), phase(new));
+    ensure!(!has_ended(new) || world.running(uid).next().is_none(), "reported as ended while a container runs");
+    let mut pairs = statuses(old).zip(statuses(new));
+    ensure!(pairs.all(|(old, new)| old.restart_count <= new.restart_count), "a restart count decreased");
+    let has_succeeded = |main: &Container| runs(world, uid, &main.name).last().is_some_and(|it| it.has_succeeded());
+    ensure!(phase(new) != "Succeeded" || spec::containers(new).iter().all(has_succeeded), "reported a false success");
+    let is_rejected = statuses(new).next().is_none() && world.instances.iter().all(|it| it.uid != uid);
+    let may_end =
+        is_rejected || new.metadata.deletion_timestamp.is_some() || spec::restart_policy(new) == RestartPolicy::Never;
+    ensure!(phase(new) != "Failed" || may_end, "failed although its containers should restart");
+    Ok(())
+}
+
+pub fn may_delete(world: &World, pod: &Pod) -> Result<()> {
+    ensure!(pod.metadata.deletion_timestamp.is_some(), "deleted without a request");
+    ensure!(has_ended(pod), "deleted in phase {}", phase(pod));
+    is_stopped(world, spec::uid(pod))
+}
+
+fn is_stopped(world: &World, uid: &str) -> Result<()> {
+    ensure!(world.running(uid).next().is_none() && world.ready_sandbox(uid).is_none(), "the pod still runs");
+    Ok(())
+}
+
+/// Checks that spec, runtime and status agree once faults have stopped.
+pub fn converged(world: &mut World) {
+    for (uid, pod) in world.pods.clone() {
+        world.check(&uid, pod_converged(world, &pod));
+    }
+    world.check("node", node_converged(world));
+}
+
+fn node_converged(world: &World) -> Result<()> {
+    ensure!(world.instances.iter().all(|it| it.is_removed || world.pods.contains_key(&it.uid)), "an orphan remains");
+    let used: i64 = world.instances.iter().filter(|it| it.is_running()).map(|it| enforced(&it.resources).0).sum();
+    ensure!(used <= NODE_MILLI_CPU, "running containers request {used}m CPU");
+    Ok(())
+}
+
+fn pod_converged(world: &World, pod: &Pod) -> Result<()> {
+    ensure!(pod.metadata.deletion_timestamp.is_none(), "the deletion never completed");
+    if has_ended(pod) {
+        return is_stopped(world, spec::uid(pod));
+    }
+    ensure!(phase(pod) == "Running", "stuck in phase {}", phase(pod));
+    ensure!(world.running(spec::uid(pod)).any(|it| is_main(&it.name)), "Running without a container");
+    ensure!(condition(pod, "PodResizeInProgress").is_none(), "a resize never completed");
+    if condition(pod, "PodResizePending").is_some() {
+        let others = world.pods.values().filter(|other| spec::uid(other) != spec::uid(pod) && !has_ended(other));
+        let allocated = others.filter_map(|it| quantity::get(it.status.as_ref()?.allocated_resources.as_ref(), "cpu"));
+        let needed = podsync::resources::pod_request_milli(pod, "cpu") + allocated.map(quantity::milli).sum::<i64>();
+        ensure!(needed > NODE_MILLI_CPU, "a resize that fits is still pending");
+    }
+    let mut all = spec::init_containers(pod).iter().chain(spec::containers(pod)).filter(|it| it.name != INIT);
+    all.try_for_each(|it| container_converged(world, pod, it).map_err(|error| anyhow!("{}: {error}", it.name)))
+}
+
+fn container_converged(world: &World, pod: &Pod, container: &Container) -> Result<()> {
+    let last = runs(world, spec::uid(pod), &container.name).pop().context("never started")?;
+    let status = statuses(pod).find(|status| status.name == container.name).context("no status")?;
+    ensure!(status.container_id == Some(format!("containerd://{}", last.status.id)), "the status has an old ID");
+    ensure!(status.restart_count.unsigned_abs() == attempt(last), "the restart count is wrong");
+    ensure!(status.ready == last.is_running(), "the readiness is wrong");
+    if !last.is_running() {
+        let (code, ended) = (last.status.exit_code, status.state.as_ref().and_then(|it| it.terminated.as_ref()));
+        ensure!(is_main(&last.name) && !spec::restart_policy(pod).restarts(code), "never restarted");
+        ensure!(ended.is_some_and(|ended| ended.exit_code == code), "the exit code is wrong");
+        return Ok(());
+    }
+    ensure!(world.ready_sandbox(&last.uid) == Some(&last.sandbox), "runs in a lost sandbox");
+    ensure!(!last.is_unhealthy || container.liveness_probe.is_none(), "survived its liveness probe");
+    let (actual, reported) = (enforced(&last.resources), limits(status.resources.as_ref()));
+    ensure!(actual == reported, "has limits {actual:?}, but the status says {reported:?}");
+    let is_pending = condition(pod, "PodResizePending").is_some();
+    ensure!(is_pending || actual == limits(container.resources.as_ref()), "a resize was lost");
+    Ok(())
+}
+
+/// Checks that nothing remains after all pods have been deleted.
+pub fn cleaned_up(world: &mut World, of_kubelet: &[String]) {
+    let containers = world.instances.iter().filter(|it| !it.is_removed).map(|it| &it.status.id);
+    let left = Vec::from_iter(world.pods.keys().chain(world.sandboxes.keys()).chain(containers).chain(of_kubelet));
+    let outcome = if left.is_empty() { Ok(()) } else { Err(anyhow!("left after deletion: {left:?}")) };
+    world.check("node", outcome);
+}

@@ -1,0 +1,96 @@
+//! Runs the real pod workers and PLEG against a fake container runtime and API server, under seeded faults.
+//!
+//! ```text
+//! COXSWAIN_SEED=17 cargo test -p kubelet-pods simulation::seeds -- --nocapture   # one seed, with its history
+//! COXSWAIN_SEEDS=1000 cargo test -p kubelet-pods simulation::seeds
+//! ```
+//!
+//! Time is paused. A kubelet restart drops the Tokio runtime, so only checkpoint files and the fakes survive it.
+
+mod api_server;
+mod faults;
+mod invariants;
+mod kubelet;
+mod runtime;
+mod world;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+use self::faults::Fault;
+use self::kubelet::Kubelet;
+use self::world::{Shared, World};
+
+const SEEDS: u64 = 40;
+const FAULTS_PER_SEED: usize = 25;
+/// Longer than a relist, a grace period and the back-offs of all containers in sequence.
+const SETTLE: Duration = Duration::from_secs(180);
+/// Includes one relist.
+const IDLE: Duration = Duration::from_secs(35);
+
+/// Injects faults, lets the node converge, restarts the idle kubelet, and deletes all pods.
+fn simulate(seed: u64) -> Shared {
+    // Resize checkpoints are synced, which is slow on a disk.
+    let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a temporary directory");
+    let mut rng = StdRng::seed_from_u64(seed);
+    let world = World::new(seed);
+    faults::create_pod(&mut world.lock(), &mut rng);
+    faults::create_pod(&mut world.lock(), &mut rng);
+    let mut kubelet = Kubelet::start(&world, kubelet::settings(root.path()));
+    for _ in 0..FAULTS_PER_SEED {
+        kubelet.run_for(faults::pause(&mut rng));
+        if rng.random_bool(0.15) {
+            kubelet = kubelet.restart(faults::pause(&mut rng), |world| {
+                if rng.random_bool(0.5) {
+                    faults::inject(world, &mut rng);
+                }
+            });
+        } else {
+            faults::inject(&mut world.lock(), &mut rng);
+        }
+    }
+    kubelet.run_for(SETTLE);
+    invariants::converged(&mut world.lock());
+
+    world.lock().expects_idle = true;
+    kubelet = kubelet.restart(Duration::ZERO, |_| {});
+    kubelet.run_for(IDLE);
+    invariants::converged(&mut world.lock());
+    world.lock().expects_idle = false;
+
+    let remaining = Vec::from_iter(world.lock().pods.keys().cloned());
+    remaining.iter().for_each(|uid| faults::delete(&mut world.lock(), uid));
+    kubelet.run_for(IDLE);
+    invariants::cleaned_up(&mut world.lock(), &kubelet.leftovers());
+    world
+}
+
+#[test]
+fn seeds() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let (single, count) = (number("COXSWAIN_SEED"), number("COXSWAIN_SEEDS").unwrap_or(SEEDS));
+    let (mut happened, mut failures) = (BTreeSet::new(), Vec::new());
+    for seed in single.map_or(0..count, |seed| seed..seed + 1) {
+        let world = simulate(seed);
+        let mut world = world.lock();
+        if single.is_some() {
+            println!("{}", world.history.join("\n"));
+        }
+        failures.extend(world.violation.take().map(|violation| format!("COXSWAIN_SEED={seed}: {violation}")));
+        happened.append(&mut world.faults);
+    }
+    assert!(failures.is_empty(), "replay a seed to see its history:\n{}", failures.join("\n"));
+    if single.is_none() && count >= SEEDS {
+        let missing = Vec::from_iter(Fault::ALL.iter().filter(|fault| !happened.contains(fault)));
+        assert!(missing.is_empty(), "faults that never happened: {missing:?}");
+    }
+}
+
+#[test]
+fn a_seed_replays_the_same_history() {
+    let [first, second] = [1, 1].map(simulate);
+    assert_eq!(first.lock().history, second.lock().history);
+}

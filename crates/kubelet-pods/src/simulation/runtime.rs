@@ -1,0 +1,295 @@
+//! A fake container runtime. Calls take time, and can fail before or after they take effect.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use cri::events::{Event, Source};
+use cri::fake::{FakeRuntime, Message};
+use cri::v1::*;
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use podsync::labels;
+use tokio::time::sleep;
+use tonic::{Result, Status};
+
+use super::faults::Fault;
+use super::invariants;
+use super::world::{INIT, Instance, Shared, World, now_nanos};
+use crate::clock;
+
+/// Calls that are slow enough for other faults to interrupt.
+const SLOW: [&str; 5] =
+    ["run_pod_sandbox", "stop_pod_sandbox", "create_container", "start_container", "update_container_resources"];
+
+pub struct Runtime(pub Shared);
+
+impl FakeRuntime for Runtime {
+    fn call(&self, name: &'static str, request: Message) -> BoxFuture<'static, Result<Message>> {
+        let world = self.0.clone();
+        Box::pin(async move {
+            let _call = InFlight::new(&world, name);
+            transmit(&world, name, Fault::FailedCall).await?;
+            let response = match name {
+                "stop_container" => boxed(stop_container(&world, typed(request)).await?),
+                _ => dispatch(&mut world.lock(), name, request)?,
+            };
+            transmit(&world, name, Fault::LostReply).await?;
+            Ok(response)
+        })
+    }
+
+    fn subscribe(&self, source: Source) -> Result<BoxStream<'static, Event>> {
+        if source == Source::Cri {
+            return Err(Status::unimplemented("as in containerd 1.6"));
+        }
+        let (sender, events) = futures::channel::mpsc::unbounded();
+        self.0.lock().events = Some(sender);
+        Ok(events.boxed())
+    }
+}
+
+/// Lists a call in [`World::in_flight`] until it returns or is cancelled.
+struct InFlight<'a>(&'a Shared, &'static str);
+
+impl<'a> InFlight<'a> {
+    fn new(world: &'a Shared, name: &'static str) -> Self {
+        world.lock().in_flight.push(name);
+        Self(world, name)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let calls = &mut self.0.lock().in_flight;
+        let index = calls.iter().position(|name| *name == self.1).expect("listed");
+        calls.remove(index);
+    }
+}
+
+/// Delays a request or a response, and may lose it while the runtime is flaky.
+async fn transmit(world: &Shared, name: &str, fault: Fault) -> Result<()> {
+    let (max_millis, one_in) = if SLOW.contains(&name) { (150, 4) } else { (5, 16) };
+    let latency = world.lock().latency(name, max_millis);
+    sleep(latency).await;
+    let mut world = world.lock();
+    if clock::now() < world.cri_flaky_until && world.draw("failure", one_in) == 0 {
+        world.record(fault, name);
+        world.faults.extend((name == "update_container_resources").then_some(Fault::FailedResize));
+        return Err(Status::unavailable("injected failure"));
+    }
+    Ok(())
+}
+
+fn typed<T: 'static>(request: Message) -> T {
+    *request.downcast().expect("the request type of the call")
+}
+
+fn boxed(response: impl Send + 'static) -> Message {
+    Box::new(response)
+}
+
+fn dispatch(world: &mut World, name: &str, request: Message) -> Result<Message> {
+    Ok(match name {
+        "status" => boxed(StatusResponse::default()),
+        "runtime_config" => boxed(RuntimeConfigResponse::default()),
+        "container_stats" => boxed(ContainerStatsResponse::default()),
+        "reopen_container_log" => boxed(ReopenContainerLogResponse {}),
+        "image_status" => boxed(ImageStatusResponse { image: Some(Image::default()), ..Default::default() }),
+        "run_pod_sandbox" => boxed(run_sandbox(world, typed(request))?),
+        "stop_pod_sandbox" => {
+            stop_sandbox(world, &typed::<StopPodSandboxRequest>(request).pod_sandbox_id);
+            boxed(StopPodSandboxResponse {})
+        }
+        "remove_pod_sandbox" => boxed(remove_sandbox(world, typed(request))),
+        "list_pod_sandbox" => boxed(list_sandboxes(world, typed(request))),
+        "pod_sandbox_status" => boxed(sandbox_status(world, typed(request))?),
+        "create_container" => boxed(create_container(world, typed(request))?),
+        "start_container" => boxed(start_container(world, typed(request))?),
+        "remove_container" => boxed(remove_container(world, typed(request))?),
+        "list_containers" => boxed(list_containers(world, typed(request))),
+        "container_status" => {
+            let index = find(world, &typed::<ContainerStatusRequest>(request).container_id)?;
+            boxed(ContainerStatusResponse { status: Some(world.instances[index].status.clone()), ..Default::default() })
+        }
+        "update_container_resources" => boxed(update_resources(world, typed(request))?),
+        "exec_sync" => boxed(probe(world, typed(request))?),
+        _ => panic!("the fake runtime does not implement {name}"),
+    })
+}
+
+fn find(world: &World, id: &str) -> Result<usize> {
+    world.instances.iter().position(|it| !it.is_removed && it.status.id == id).ok_or_else(|| Status::not_found(id))
+}
+
+fn selects(selector: &HashMap<String, String>, labels: &HashMap<String, String>) -> bool {
+    selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+}
+
+fn run_sandbox(world: &mut World, request: RunPodSandboxRequest) -> Result<RunPodSandboxResponse> {
+    let PodSandboxConfig { metadata, labels, annotations, .. } = request.config.expect("a configuration");
+    if world.sandboxes.values().any(|other| other.metadata == metadata) {
+        return Err(Status::unknown("the sandbox name is reserved"));
+    }
+    let uid = &labels[labels::POD_UID];
+    let id = format!("{uid}-sandbox-{}", world.next_serial());
+    world.log(&format!("run {id}"));
+    world.check(&id, invariants::may_run_sandbox(world, uid));
+    let sandbox =
+        PodSandbox { id: id.clone(), metadata, labels, annotations, created_at: now_nanos(), ..Default::default() };
+    world.sandboxes.insert(id.clone(), sandbox);
+    Ok(RunPodSandboxResponse { pod_sandbox_id: id })
+}
+
+fn stop_sandbox(world: &mut World, id: &str) {
+    world.log(&format!("stop {id}"));
+    for index in 0..world.instances.len() {
+        if world.instances[index].sandbox == id {
+            world.check(id, invariants::may_discard(&world.instances[index]));
+            world.exit(index, 137);
+        }
+    }
+    world.stop_sandbox(id);
+}
+
+fn remove_sandbox(world: &mut World, request: RemovePodSandboxRequest) -> RemovePodSandboxResponse {
+    let id = request.pod_sandbox_id;
+    stop_sandbox(world, &id);
+    world.log(&format!("remove {id}"));
+    world.instances.iter_mut().filter(|it| it.sandbox == id).for_each(|it| it.is_removed = true);
+    world.sandboxes.remove(&id);
+    RemovePodSandboxResponse {}
+}
+
+fn list_sandboxes(world: &World, request: ListPodSandboxRequest) -> ListPodSandboxResponse {
+    let selector = request.filter.unwrap_or_default().label_selector;
+    ListPodSandboxResponse {
+        items: world.sandboxes.values().filter(|it| selects(&selector, &it.labels)).cloned().collect(),
+    }
+}
+
+fn sandbox_status(world: &World, request: PodSandboxStatusRequest) -> Result<PodSandboxStatusResponse> {
+    let found = world.sandboxes.get(&request.pod_sandbox_id).cloned();
+    let PodSandbox { id, state, labels, .. } = found.ok_or_else(|| Status::not_found(request.pod_sandbox_id))?;
+    let network = Some(PodSandboxNetworkStatus { ip: "192.0.2.2".into(), ..Default::default() });
+    let status = Some(PodSandboxStatus { id, state, labels, network, ..Default::default() });
+    Ok(PodSandboxStatusResponse { status, ..Default::default() })
+}
+
+fn create_container(world: &mut World, request: CreateContainerRequest) -> Result<CreateContainerResponse> {
+    let ContainerConfig { metadata, image, labels, annotations, linux, .. } = request.config.expect("a configuration");
+    let [uid, name] = [labels::POD_UID, labels::CONTAINER_NAME].map(|key| labels[key].clone());
+    if world.ready_sandbox(&uid) != Some(&request.pod_sandbox_id) {
+        return Err(Status::unknown("the sandbox is not running"));
+    }
+    if world.instances.iter().any(|it| !it.is_removed && it.uid == uid && it.status.metadata == metadata) {
+        return Err(Status::unknown("the container name is reserved"));
+    }
+    let id = format!("{uid}-{name}-{}", world.next_serial());
+    let resources = linux.and_then(|linux| linux.resources).expect("resources");
+    world.log(&format!("create {id} with {}m", resources.cpu_quota / 100));
+    world.check(&id, invariants::may_assign(world, &resources));
+    let status = ContainerStatus {
+        id: id.clone(),
+        metadata,
+        image,
+        labels,
+        annotations,
+        created_at: now_nanos(),
+        ..Default::default()
+    };
+    world.instances.push(Instance {
+        uid,
+        name,
+        sandbox: request.pod_sandbox_id,
+        status,
+        resources,
+        ..Default::default()
+    });
+    Ok(CreateContainerResponse { container_id: id })
+}
+
+fn start_container(world: &mut World, request: StartContainerRequest) -> Result<StartContainerResponse> {
+    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    if world.ready_sandbox(&world.instances[index].uid) != Some(&world.instances[index].sandbox) {
+        return Err(Status::unknown("the sandbox is not running"));
+    }
+    world.log(&format!("start {id}"));
+    world.check(id, invariants::may_start(world, &world.instances[index]));
+    let done_at = clock::now() + world.latency("init", 3000);
+    let instance = &mut world.instances[index];
+    instance.status.set_state(ContainerState::ContainerRunning);
+    instance.status.started_at = now_nanos();
+    instance.exits_at = (instance.name == INIT).then_some(done_at);
+    Ok(StartContainerResponse {})
+}
+
+/// As with containerd, a cancelled call has sent the stop signal but does not kill the process.
+async fn stop_container(world: &Shared, request: StopContainerRequest) -> Result<StopContainerResponse> {
+    let index = signal(&mut world.lock(), &request)?;
+    let deadline = clock::now() + Duration::from_secs(request.timeout.unsigned_abs());
+    while world.lock().instances[index].is_running() && clock::now() < deadline {
+        sleep(Duration::from_millis(100)).await;
+    }
+    world.lock().exit(index, 137);
+    Ok(StopContainerResponse {})
+}
+
+fn signal(world: &mut World, request: &StopContainerRequest) -> Result<usize> {
+    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    let instance = world.instances[index].clone();
+    if instance.is_running() {
+        world.log(&format!("signal {id} with {} s of grace", request.timeout));
+        world.check(id, invariants::may_stop(world, &instance, request.timeout));
+        world.faults.extend(invariants::is_stopped_only_to_resize(world, &instance).then_some(Fault::RestartingResize));
+        world.instances[index].was_signalled = true;
+        if world.draw(id, 3) == 0 {
+            world.record(Fault::IgnoredSignal, id);
+        } else {
+            world.instances[index].exits_at = Some(clock::now() + world.latency("exit", 1000));
+        }
+    }
+    Ok(index)
+}
+
+fn remove_container(world: &mut World, request: RemoveContainerRequest) -> Result<RemoveContainerResponse> {
+    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    world.log(&format!("remove {id}"));
+    world.check(id, invariants::may_discard(&world.instances[index]));
+    world.exit(index, 137);
+    world.instances[index].is_removed = true;
+    Ok(RemoveContainerResponse {})
+}
+
+fn list_containers(world: &World, request: ListContainersRequest) -> ListContainersResponse {
+    let selector = request.filter.unwrap_or_default().label_selector;
+    let listed = world.instances.iter().filter(|it| !it.is_removed && selects(&selector, &it.status.labels));
+    let containers = listed.map(|Instance { status, sandbox, .. }| Container {
+        id: status.id.clone(),
+        pod_sandbox_id: sandbox.clone(),
+        state: status.state,
+        labels: status.labels.clone(),
+        ..Default::default()
+    });
+    ListContainersResponse { containers: containers.collect() }
+}
+
+fn update_resources(
+    world: &mut World,
+    request: UpdateContainerResourcesRequest,
+) -> Result<UpdateContainerResourcesResponse> {
+    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    let resources = request.linux.expect("resources");
+    world.record(Fault::InPlaceResize, &format!("{id} to {}m", resources.cpu_quota / 100));
+    world.check(id, invariants::may_assign(world, &resources));
+    world.instances[index].resources = resources;
+    Ok(UpdateContainerResourcesResponse {})
+}
+
+fn probe(world: &mut World, request: ExecSyncRequest) -> Result<ExecSyncResponse> {
+    let is_unhealthy = world.instances[find(world, &request.container_id)?].is_unhealthy;
+    if is_unhealthy {
+        world.record(Fault::FailedProbe, &request.container_id);
+    }
+    Ok(ExecSyncResponse { exit_code: is_unhealthy.into(), ..Default::default() })
+}
