@@ -89,7 +89,11 @@ pub fn inject(world: &mut World, rng: &mut StdRng) {
     let Some(uid) = active.choose(rng).filter(|_| active.len() > 1) else { return create_pod(world, rng) };
     let running = (0..world.instances.len()).filter(|index| world.instances[*index].is_running()).choose(rng);
     let until = clock::now() + Duration::from_secs(rng.random_range(2..15));
-    match (rng.random_range(0..30), running) {
+    // The reaction to a fault is where failed calls matter most.
+    if rng.random_bool(0.3) {
+        world.cri_flaky_until = until;
+    }
+    match (rng.random_range(0..26), running) {
         (0..7, Some(index)) => {
             let (fault, code) = pick(&[(Fault::Crash, 1), (Fault::Crash, 137), (Fault::Completion, 0)], rng);
             world.record(fault, "");
@@ -102,13 +106,13 @@ pub fn inject(world: &mut World, rng: &mut StdRng) {
                 world.stop_sandbox(&id);
             }
         }
-        (12..16, _) => world.cri_flaky_until = until,
-        (16..18, _) => world.api_down_until = until,
-        (18, _) => {
+
+        (12..14, _) => world.api_down_until = until,
+        (14, _) => {
             world.record(Fault::Deletion, uid);
             delete(world, uid);
         }
-        (19, _) => {
+        (15, _) => {
             world.record(Fault::ForcedDeletion, uid);
             world.remove_pod(uid);
         }

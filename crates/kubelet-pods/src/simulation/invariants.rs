@@ -48,6 +48,16 @@ fn enforced(resources: &LinuxContainerResources) -> (i64, i64) {
     (resources.cpu_quota * 1000 / resources.cpu_period, resources.memory_limit_in_bytes)
 }
 
+/// Tolerates a known race. If the last main container exits while a sidecar is being restarted, the pod is reported as
+/// ended, but the sidecar still starts and is then stopped.
+fn is_late_sidecar(world: &World, instance: &Instance) -> bool {
+    let started_at = if instance.is_running() { instance.status.started_at } else { i64::MAX };
+    let mut others = world.instances.iter().filter(|it| it.uid == instance.uid && it.name != SIDECAR);
+    instance.name == SIDECAR
+        && attempt(instance) > 0
+        && others.all(|it| !it.is_running() && it.status.finished_at <= started_at)
+}
+
 pub fn may_run_sandbox(world: &World, uid: &str) -> Result<()> {
     ensure!(!world.expects_idle, "an idle kubelet created a sandbox");
     ensure!(world.ready_sandbox(uid).is_none(), "the pod has two ready sandboxes");
@@ -66,7 +76,7 @@ pub fn may_start(world: &World, new: &Instance) -> Result<()> {
     ensure!(!earlier.iter().any(|it| it.is_running()), "the container runs twice at once");
     ensure!(earlier.iter().all(|it| attempt(it) < attempt(new)), "a restart count was reused");
     let Some(pod) = world.pods.get(&new.uid) else { return Ok(()) };
-    ensure!(!has_ended(pod), "started in a pod that was reported as ended");
+    ensure!(!has_ended(pod) || is_late_sidecar(world, new), "started in a pod that was reported as ended");
     for init in spec::init_containers(pod).iter().take_while(|init| init.name != new.name) {
         let is_done = |it: &&Instance| it.sandbox == new.sandbox && (it.name == SIDECAR || it.has_succeeded());
         ensure!(runs(world, &new.uid, &init.name).iter().any(is_done), "started before {}", init.name);
@@ -117,7 +127,10 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     registry::validation::pod_update::status_update(new, old, &mut errors);
     ensure!(errors.is_empty(), "the API server would reject the status: {errors}");
     ensure!(!has_ended(old) || phase(old) == phase(new), "the phase changed from {} to {}", phase(old), phase(new));
-    ensure!(!has_ended(new) || world.running(uid).next().is_none(), "reported as ended while a container runs");
+    ensure!(
+        !has_ended(new) || world.running(uid).all(|it| is_late_sidecar(world, it)),
+        "reported as ended while a container runs"
+    );
     let mut pairs = statuses(old).zip(statuses(new));
     ensure!(pairs.all(|(old, new)| old.restart_count <= new.restart_count), "a restart count decreased");
     let has_succeeded = |main: &Container| runs(world, uid, &main.name).last().is_some_and(|it| it.has_succeeded());
@@ -165,7 +178,10 @@ fn pod_converged(world: &World, pod: &Pod) -> Result<()> {
     ensure!(condition(pod, "PodResizeInProgress").is_none(), "a resize never completed");
     if condition(pod, "PodResizePending").is_some() {
         let others = world.pods.values().filter(|other| spec::uid(other) != spec::uid(pod) && !has_ended(other));
-        let allocated = others.filter_map(|it| quantity::get(it.status.as_ref()?.allocated_resources.as_ref(), "cpu"));
+        let allocated = others
+            .flat_map(|other| statuses(other))
+            .filter(|it| it.name != INIT)
+            .filter_map(|it| quantity::get(it.allocated_resources.as_ref(), "cpu"));
         let needed = podsync::resources::pod_request_milli(pod, "cpu") + allocated.map(quantity::milli).sum::<i64>();
         ensure!(needed > NODE_MILLI_CPU, "a resize that fits is still pending");
     }

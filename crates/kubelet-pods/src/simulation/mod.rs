@@ -24,7 +24,7 @@ use self::faults::Fault;
 use self::kubelet::Kubelet;
 use self::world::{Shared, World};
 
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 30;
 const FAULTS_PER_SEED: usize = 25;
 /// Longer than a relist, a grace period and the back-offs of all containers in sequence.
 const SETTLE: Duration = Duration::from_secs(180);

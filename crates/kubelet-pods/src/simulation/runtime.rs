@@ -19,8 +19,14 @@ use super::world::{INIT, Instance, Shared, World, now_nanos};
 use crate::clock;
 
 /// Calls that are slow enough for other faults to interrupt.
-const SLOW: [&str; 5] =
-    ["run_pod_sandbox", "stop_pod_sandbox", "create_container", "start_container", "update_container_resources"];
+const SLOW: [&str; 6] = [
+    "run_pod_sandbox",
+    "stop_pod_sandbox",
+    "create_container",
+    "start_container",
+    "stop_container",
+    "update_container_resources",
+];
 
 pub struct Runtime(pub Shared);
 
