@@ -33,7 +33,7 @@ pub mod claim {
         volume: &Volume,
         pod_dir: &Path,
     ) -> Result<(std::path::PathBuf, bool)> {
-        kubelet_volumes::pvc::setup(ctx, pod, volume, pod_dir).await
+        Box::pin(kubelet_volumes::pvc::setup(ctx, pod, volume, pod_dir)).await
     }
 
     pub async fn sweep(ctx: &Context) {
