@@ -56,6 +56,8 @@ pub struct Entry {
     unseen: CancellationToken,
     /// The status that the API server last took, and the version that the object had then.
     pub written: Mutex<Option<(PodStatus, u64)>>,
+    /// Held during a status write, so that a newer status cannot overtake an older one.
+    pub(crate) status_write: tokio::sync::Mutex<()>,
     /// Where its volumes are, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
     pub measured: UsageCache,
@@ -88,6 +90,7 @@ impl Entry {
             view: Mutex::new(view),
             unseen: CancellationToken::new(),
             written: Mutex::default(),
+            status_write: tokio::sync::Mutex::default(),
             volumes: Mutex::default(),
             measured: UsageCache::default(),
             log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),

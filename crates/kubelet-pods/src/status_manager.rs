@@ -46,6 +46,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
 
 /// An object that is gone, or another one by that name, is nothing left to write to.
 pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus) -> kube::Result<()> {
+    let _in_order = entry.status_write.lock().await;
     let (Some(client), Some(pod)) = (api, shown(entry)) else { return Ok(()) };
     let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(&pod));
     let patch = Patch::Strategic(patch(&pod, status));

@@ -1,7 +1,6 @@
 //! A fake API server that accepts status patches and deletions of pods.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use http::{Method, Request, Response};
 use k8s_openapi::api::core::v1::Pod;
@@ -14,16 +13,7 @@ use super::world::{Shared, World};
 use crate::clock;
 
 pub fn client(world: Shared) -> kube::Client {
-    // Requests are served in order, which hides a known race: the final status write of a deleted pod does not wait for
-    // an earlier write that is still in flight.
-    let queue = Arc::new(tokio::sync::Mutex::new(()));
-    let service = tower::service_fn(move |request| {
-        let (world, queue) = (world.clone(), queue.clone());
-        async move {
-            let _in_order = queue.lock().await;
-            serve(world, request).await
-        }
-    });
+    let service = tower::service_fn(move |request| serve(world.clone(), request));
     kube::Client::new(service, "ns")
 }
 
