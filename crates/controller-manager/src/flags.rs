@@ -10,6 +10,7 @@ use controllers::balancer::Range;
 use controllers::node_ipam::Pool;
 use daemon::LogArgs;
 use daemon::flags::BooleanArg as _;
+use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
@@ -29,7 +30,6 @@ const SETTLED: &[(&str, &[&str])] = &[
     ("enable-dynamic-provisioning", &["true"]),
     ("enable-hostpath-provisioner", &["false"]),
     ("enable-leader-migration", &["false"]),
-    ("feature-gates", &["", "RotateKubeletServerCertificate=true", "GenericWorkload=true"]),
     ("flex-volume-plugin-dir", &[]),
     ("leader-elect-resource-lock", &["leases"]),
     ("min-resync-period", &[]),
@@ -40,10 +40,21 @@ const SETTLED: &[(&str, &[&str])] = &[
     ("route-reconciliation-period", &[]),
 ];
 
+fn feature_gates() -> clap::Arg {
+    const ALWAYS_ON: &str = "RotateKubeletServerCertificate";
+    let check = |text: &str| {
+        let gates = Gates::parse(&format!("{ALWAYS_ON}=true,{text}"), &[ALWAYS_ON, "GenericWorkload"])?;
+        if gates.is_on(ALWAYS_ON) { Ok(gates) } else { Err(format!("{ALWAYS_ON} cannot be disabled")) }
+    };
+    let help = "Feature gates. GenericWorkload and RotateKubeletServerCertificate=true are accepted and have no effect";
+    clap::Arg::new("feature-gates").long("feature-gates").value_name("GATES").value_parser(check).help(help)
+}
+
 /// Runs the built-in Kubernetes controllers, which move the cluster's current state towards the desired state
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::VERSION, args_override_self = true)]
 #[command(args = daemon::flags::settled(&[SETTLED, client::secure_port::SETTLED].concat()))]
+#[command(arg = feature_gates())]
 pub struct Args {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]
@@ -314,6 +325,13 @@ mod tests {
     fn check(list: &str, expected: bool) {
         let flags = flags(&["--controllers", list]).expect("valid");
         assert_eq!(flags.enables("job-controller", "job"), expected, "{list}");
+    }
+
+    #[test]
+    fn feature_gates_can_be_combined() {
+        let accepts = |gates| Args::try_parse_from(["kcm", "--kubeconfig=k", "--feature-gates", gates]).is_ok();
+        assert!(accepts("") && accepts("GenericWorkload=False,RotateKubeletServerCertificate=true"));
+        assert!(!accepts("RotateKubeletServerCertificate=false") && !accepts("Other=true"));
     }
 
     #[test]

@@ -18,7 +18,8 @@ impl BooleanArg for Arg {
     }
 }
 
-fn optional_value(flag: Arg) -> Arg {
+/// Accepts `--flag`, which means true, and `--flag=VALUE`. The caller parses the value.
+pub fn optional_value(flag: Arg) -> Arg {
     flag.action(ArgAction::Set).num_args(0..=1).require_equals(true).default_missing_value("true")
 }
 

@@ -12,7 +12,7 @@ const FRACTION_DIGITS: usize = 18;
 /// A text that is not an acceptable duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The text is malformed, or longer than Go's limit of about 292 years.
+    /// The text is malformed or overflows.
     #[error("invalid duration {0:?}: expected a value such as 500ms, 90s or 1h30m")]
     Invalid(String),
     /// The duration is negative where that is not allowed.
@@ -20,8 +20,12 @@ pub enum Error {
     Negative(String),
 }
 
-/// Parses a duration with an optional sign. Returns `None` if it is malformed or out of range.
+/// Parses a duration with an optional sign. Returns `None` if it is malformed or beyond Go's limit of 292 years.
 pub fn nanoseconds(text: &str) -> Option<i64> {
+    unbounded(text)?.try_into().ok()
+}
+
+fn unbounded(text: &str) -> Option<i128> {
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if matches!(rest, "" | "0") {
         return (rest == "0").then_some(0);
@@ -34,7 +38,7 @@ pub fn nanoseconds(text: &str) -> Option<i64> {
         sum = sum.checked_add(term(number, unit)?)?;
         rest = after;
     }
-    i64::try_from(if text.starts_with('-') { -sum } else { sum }).ok()
+    Some(if text.starts_with('-') { -sum } else { sum })
 }
 
 fn term(number: &str, unit: &str) -> Option<i128> {
@@ -56,7 +60,7 @@ fn term(number: &str, unit: &str) -> Option<i128> {
     Some(value(whole)? * scale + value(fraction)? * scale / 10_i128.pow(fraction.len() as u32))
 }
 
-/// Parses a duration that is not negative. Use it as the `value_parser` of a flag.
+/// Parses a duration that is not negative; it may exceed Go's limit. Use it as the `value_parser` of a flag.
 pub fn parse(text: &str) -> Result<Duration, Error> {
     unsigned(signed(text)?, text)
 }
@@ -67,7 +71,7 @@ pub fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(from: D) -> Res
 }
 
 fn signed(text: &str) -> Result<SignedDuration, Error> {
-    nanoseconds(text).map(SignedDuration::from_nanos).ok_or_else(|| Error::Invalid(text.to_owned()))
+    unbounded(text).and_then(SignedDuration::try_from_nanos_i128).ok_or_else(|| Error::Invalid(text.to_owned()))
 }
 
 fn unsigned(duration: SignedDuration, text: &str) -> Result<Duration, Error> {
@@ -125,14 +129,16 @@ mod tests {
 
     #[test]
     fn refuses_other_syntax_and_overflow() {
-        for text in ["", "-", "5", "s", ".s", "1..2s", "1d", "1h 2m", "1h-2m", "PT1S", "1e3s", "2562048h"] {
+        for text in ["", "-", "5", "s", ".s", "1..2s", "1d", "1h 2m", "1h-2m", "PT1S", "1e3s", "9999999999999999h"] {
             assert_eq!(parse(text), Err(Error::Invalid(text.into())));
         }
+        assert_eq!(nanoseconds("2562048h"), None);
         assert_eq!(parse("-1s"), Err(Error::Negative("-1s".into())));
     }
 
     #[test]
     fn released_spellings_keep_working() {
+        assert_eq!(parse("8760000h"), Ok(Duration::from_secs(8_760_000 * 3600)));
         for text in ["PT90S", "1m 30s", "30s1m"] {
             assert_eq!(compat::parse(text), Ok(Duration::from_secs(90)));
         }

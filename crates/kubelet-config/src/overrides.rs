@@ -270,7 +270,7 @@ impl clap::Args for Overrides {
             let arg =
                 Arg::new(flag).long(flag).value_name("VALUE").help(help).help_heading("KubeletConfiguration overrides");
             match shape {
-                Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
+                Switch => daemon::flags::optional_value(arg),
                 List | Pairs(_) => arg.action(ArgAction::Append).value_delimiter(','),
                 Text | Number => arg.allow_negative_numbers(true),
             }

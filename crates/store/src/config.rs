@@ -70,7 +70,7 @@ pub enum Command {
         /// Snapshot file saved with `etcdctl snapshot save` from kube-store or etcd
         snapshot: PathBuf,
         /// Ignore snapshot integrity hash value (required if copied from data directory)
-        #[arg(long)]
+        #[arg(long, default_value_t = false, boolean())]
         skip_hash_check: bool,
         /// Increase the restored revision by this amount, so that clients do not see the revision go backwards
         #[arg(long, default_value_t = 0, requires = "mark_compacted", value_parser = clap::value_parser!(i64).range(0..1 << 60))]

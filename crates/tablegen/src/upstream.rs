@@ -35,6 +35,7 @@ impl Upstream {
     ///
     /// Fails if one is missing from the Go or `.proto` files, because the tables would silently lose that field.
     pub fn properties(&self) -> Result<Vec<Property<'_>>> {
+        self.check_prerelease_packages()?;
         let mut properties = Vec::new();
         for (definition, object) in &self.openapi.definitions {
             if !is_served(package_of(definition)) || self.is_list(definition) {
@@ -53,6 +54,19 @@ impl Upstream {
             }
         }
         Ok(properties)
+    }
+
+    /// Fails if a group no longer has the alpha or beta version that we serve, whose rows would silently be dropped.
+    fn check_prerelease_packages(&self) -> Result<()> {
+        let names = || self.openapi.definitions.keys();
+        for &package in PRERELEASE_PACKAGES {
+            let sibling = names().find(|name| package_of(package_of(name)) == package_of(package));
+            if let Some(sibling) = sibling.filter(|_| names().all(|name| package_of(name) != package)) {
+                let message = format!("{package} no longer exists; update crates/tablegen/src/exceptions.rs");
+                return Err(self.openapi.error(sibling, &message));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -86,3 +86,10 @@ fn bad_input_names_file_and_line_and_writes_nothing() {
         assert_eq!(fs::read_dir(out.path()).expect("readable").count(), 0);
     }
 }
+
+#[test]
+fn a_served_version_that_was_promoted_is_an_error() {
+    let promoted = upstream(|text| text.replace("toys.v1beta1", "scheduling.v1beta1"));
+    let error = tablegen::write(promoted.path(), directory().path()).expect_err("a stale exception").to_string();
+    assert!(error.contains("api.scheduling.v1alpha2 no longer exists"), "{error}");
+}

@@ -16,7 +16,7 @@ pub struct Gvr {
 
 /// What is asked for, as far as rules look at it.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct RuleAttributes<'a> {
     pub operation: &'a str,
     /// In the version of the request, then in the others that its objects have.
     pub resources: &'a [Gvr],
@@ -25,7 +25,7 @@ pub struct Asked<'a> {
     pub name: &'a str,
 }
 
-impl Asked<'_> {
+impl RuleAttributes<'_> {
     fn namespaced(&self) -> bool {
         let itself = self.resources.iter().any(|of| of.group.is_empty() && of.resource == "namespaces");
         !self.namespace.is_empty() && !itself
@@ -65,7 +65,7 @@ impl Criteria {
     }
 
     /// In which of the resource's versions the rules are about what is asked.
-    pub fn version(&self, asked: &Asked<'_>) -> Option<usize> {
+    pub fn version(&self, asked: &RuleAttributes<'_>) -> Option<usize> {
         if self.first(&self.excluded, asked).is_some() {
             return None;
         }
@@ -76,7 +76,7 @@ impl Criteria {
     }
 
     /// The version of the request wins; among the others the first rule that fits.
-    fn first(&self, rules: &[NamedRuleWithOperations], asked: &Asked<'_>) -> Option<usize> {
+    fn first(&self, rules: &[NamedRuleWithOperations], asked: &RuleAttributes<'_>) -> Option<usize> {
         let (own, others) = asked.resources.split_first()?;
         if rules.iter().any(|rule| covers(rule, asked, own)) {
             return Some(0);
@@ -98,7 +98,7 @@ fn nameless(rule: RuleWithOperations) -> NamedRuleWithOperations {
     NamedRuleWithOperations { api_groups, api_versions, operations, resources, scope, resource_names: None }
 }
 
-fn covers(rule: &NamedRuleWithOperations, asked: &Asked<'_>, resource: &Gvr) -> bool {
+fn covers(rule: &NamedRuleWithOperations, asked: &RuleAttributes<'_>, resource: &Gvr) -> bool {
     let has = |list: &Option<Vec<String>>, wanted: &str| list.iter().flatten().any(|one| one == "*" || one == wanted);
     let scope = match rule.scope.as_deref() {
         Some("Namespaced") => asked.namespaced(),
@@ -136,7 +136,7 @@ mod tests {
         let parts: Vec<&str> = request.split(' ').collect();
         let resources: Vec<Gvr> = std::iter::once(&parts[1]).chain(others).map(|text| gvr(text)).collect();
         let (subresource, namespace) = (parts[2].trim_matches('-'), parts[3].trim_matches('-'));
-        let asked = Asked { operation: parts[0], resources: &resources, subresource, namespace, name: "x" };
+        let asked = RuleAttributes { operation: parts[0], resources: &resources, subresource, namespace, name: "x" };
         assert_eq!(Criteria::of_policy(&matching).version(&asked), expected, "{matching:?} {request}");
     }
 

@@ -19,7 +19,7 @@ use schema::{FieldValidation, Node, Schemas};
 use serde_json::{Map, Value, json};
 
 use super::DynamicContext;
-use super::matching::{Asked, Criteria, Gvr};
+use super::matching::{Criteria, Gvr, RuleAttributes};
 use crate::operation::Operation;
 
 const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
@@ -83,8 +83,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub fn asked(&self) -> Asked<'_> {
-        Asked {
+    pub fn asked(&self) -> RuleAttributes<'_> {
+        RuleAttributes {
             operation: self.operation.name(),
             resources: &self.resources,
             subresource: &self.request.info.subresource,

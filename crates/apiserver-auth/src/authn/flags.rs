@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::Authenticator;
 use super::service_account::Tokens;
-use super::structured::{Beside, Structured};
+use super::structured::{FlagSettings, Structured};
 use super::webhook::Webhook;
 
 #[derive(Clone, Debug, Args)]
@@ -79,7 +79,7 @@ impl Flags {
         metrics: &daemon::metrics::Metrics,
     ) -> anyhow::Result<Authenticator> {
         let (algorithms, own) = (self.oidc_signing_algs.clone(), tokens.issuers().to_vec());
-        let flags = Beside { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own };
+        let flags = FlagSettings { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own };
         let structured = match &self.authentication_config {
             Some(path) => Reloadable::file(path, metrics, Structured::reader(flags))?,
             None => Reloadable::fixed(Structured::of_flags(&flags)?),

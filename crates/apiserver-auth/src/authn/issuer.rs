@@ -28,7 +28,7 @@ const ALGORITHMS: [&str; 8] = ["RS256", "RS384", "RS512", "ES256", "ES384", "PS2
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Given {
+pub struct JwtAuthenticator {
     issuer: Place,
     #[serde(default)]
     claim_validation_rules: Vec<mapping::Rule>,
@@ -81,7 +81,7 @@ pub fn named_by(token: &str) -> Option<String> {
 
 impl Issuer {
     /// Without `algorithms`, all are taken. `own` are the issuers of service account tokens.
-    pub fn new(given: Given, algorithms: &[String], own: &[String]) -> anyhow::Result<Self> {
+    pub fn new(given: JwtAuthenticator, algorithms: &[String], own: &[String]) -> anyhow::Result<Self> {
         let Place { url, discovery_url, certificate_authority, audiences, audience_match_policy } = given.issuer;
         let discovery =
             discovery_url.unwrap_or_else(|| format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')));

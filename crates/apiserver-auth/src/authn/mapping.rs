@@ -23,16 +23,16 @@ pub struct Rule {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Claims {
-    username: Given,
-    groups: Option<Given>,
-    uid: Option<Given>,
+    username: ClaimOrExpression,
+    groups: Option<ClaimOrExpression>,
+    uid: Option<ClaimOrExpression>,
     #[serde(default)]
     extra: Vec<Extra>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct ClaimOrExpression {
     claim: Option<String>,
     prefix: Option<String>,
     expression: Option<String>,
@@ -100,9 +100,9 @@ fn selects(expression: &str, claim: &str) -> bool {
 
 impl Source {
     /// Without a prefix, an issuer could name anybody; that must be said.
-    fn new(given: Given, needs_prefix: bool, wanted: Wanted) -> anyhow::Result<Self> {
+    fn new(given: ClaimOrExpression, needs_prefix: bool, wanted: Wanted) -> anyhow::Result<Self> {
         match given {
-            Given { claim: Some(name), prefix, expression: None } => {
+            ClaimOrExpression { claim: Some(name), prefix, expression: None } => {
                 ensure!(
                     prefix.is_some() == needs_prefix,
                     "when claim is set, prefix is required for username and groups (it may be \"\") and forbidden for \
@@ -110,7 +110,7 @@ impl Source {
                 );
                 Ok(Self::Claim { name, prefix: prefix.unwrap_or_default() })
             }
-            Given { claim: None, prefix: None, expression: Some(text) } => {
+            ClaimOrExpression { claim: None, prefix: None, expression: Some(text) } => {
                 Ok(Self::Computed(compile(&text, CLAIMS, wanted)?))
             }
             _ => bail!("exactly one of claim and expression is required"),

@@ -19,7 +19,7 @@ struct File {
     #[serde(rename = "kind")]
     _kind: IgnoredAny,
     #[serde(default)]
-    jwt: Vec<issuer::Given>,
+    jwt: Vec<issuer::JwtAuthenticator>,
     anonymous: Option<Anonymous>,
 }
 
@@ -48,7 +48,7 @@ impl Configuration for Structured {
 }
 
 /// What the flags say. A file may have the parts that they leave out.
-pub struct Beside {
+pub struct FlagSettings {
     /// `--oidc-*`, as an entry of `jwt`.
     pub oidc: Option<Value>,
     pub algorithms: Vec<String>,
@@ -59,7 +59,7 @@ pub struct Beside {
 
 impl Structured {
     /// What anybody may ask for stays as it was first read: a file that has lost that part would open the server.
-    pub fn reader(flags: Beside) -> impl Fn(&Path) -> anyhow::Result<Self> {
+    pub fn reader(flags: FlagSettings) -> impl Fn(&Path) -> anyhow::Result<Self> {
         let first = OnceLock::new();
         move |path| {
             let all = Self::read(path, &flags)?;
@@ -69,7 +69,7 @@ impl Structured {
         }
     }
 
-    fn read(path: &Path, flags: &Beside) -> anyhow::Result<Self> {
+    fn read(path: &Path, flags: &FlagSettings) -> anyhow::Result<Self> {
         let file: File = daemon::config::load_any(path, VERSIONS, "AuthenticationConfiguration")?;
         ensure!(flags.oidc.is_none() || file.jwt.is_empty(), "jwt: cannot be combined with the --oidc-* flags");
         let mut all = Self::of_flags(flags)?;
@@ -90,7 +90,7 @@ impl Structured {
         Ok(all)
     }
 
-    pub fn of_flags(Beside { oidc, algorithms, anonymous, own }: &Beside) -> anyhow::Result<Self> {
+    pub fn of_flags(FlagSettings { oidc, algorithms, anonymous, own }: &FlagSettings) -> anyhow::Result<Self> {
         let issuer = oidc.clone().map(|given| {
             Issuer::new(serde_json::from_value(given)?, algorithms, own).context("invalid --oidc-* flags")
         });

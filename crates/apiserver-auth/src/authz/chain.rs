@@ -56,15 +56,15 @@ struct File {
     _api_version: IgnoredAny,
     #[serde(rename = "kind")]
     _kind: IgnoredAny,
-    authorizers: Vec<Given>,
+    authorizers: Vec<AuthorizerConfig>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct AuthorizerConfig {
     r#type: String,
     name: String,
-    webhook: Option<webhook::Given>,
+    webhook: Option<webhook::WebhookConfig>,
 }
 
 impl Flags {
@@ -103,7 +103,7 @@ impl Flags {
 
 fn read(path: &Path) -> anyhow::Result<Chain> {
     let file: File = daemon::config::load_any(path, VERSIONS, "AuthorizationConfiguration")?;
-    let link = |Given { r#type, name, webhook }| match (r#type.as_str(), webhook) {
+    let link = |AuthorizerConfig { r#type, name, webhook }| match (r#type.as_str(), webhook) {
         ("Node", None) => Ok(Link::Node),
         ("RBAC", None) => Ok(Link::Rbac),
         ("Webhook", Some(given)) => Ok(Link::Webhook(Box::new(Webhook::new(given).context(name)?))),

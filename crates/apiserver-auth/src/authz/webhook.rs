@@ -20,7 +20,7 @@ const UNAUTHORIZED_TTL: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Given {
+pub struct WebhookConfig {
     #[serde(default, rename = "authorizedTTL", deserialize_with = "gosyntax::duration::deserialize")]
     authorized_ttl: Option<Duration>,
     #[serde(default, rename = "unauthorizedTTL", deserialize_with = "gosyntax::duration::deserialize")]
@@ -76,7 +76,7 @@ impl Webhook {
         Self { remote, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
     }
 
-    pub fn new(given: Given) -> anyhow::Result<Self> {
+    pub fn new(given: WebhookConfig) -> anyhow::Result<Self> {
         let timeout = given.timeout.filter(|timeout| !timeout.is_zero() && *timeout <= MAX_TIMEOUT);
         let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
         let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;

@@ -29,22 +29,22 @@ tokio::task_local! {
 enum State {
     Reading,
     /// The next frame is to be asked for within this time.
-    Handed(Duration),
+    PendingFrame(Duration),
     /// And the clock runs. Mostly it is asked for at once, and none is started.
     Overdue,
 }
 
 /// A frame on its way; to be dropped when the next one is asked for.
-pub struct Handed(());
+pub struct PendingFrame(());
 
-impl Handed {
+impl PendingFrame {
     pub fn within(patience: Duration) -> Self {
-        tell(State::Handed(patience));
+        tell(State::PendingFrame(patience));
         Self(())
     }
 }
 
-impl Drop for Handed {
+impl Drop for PendingFrame {
     fn drop(&mut self) {
         tell(State::Reading);
     }
@@ -60,19 +60,19 @@ pub fn cut(frame: &mut Bytes) -> Option<Bytes> {
 ///
 /// What HTTP/2 has been handed last it keeps, with no task left to end it. So the last byte of a long frame comes apart: it
 /// is asked for at once, but taken only when the others have left.
-pub struct Due<T> {
+pub struct DeadlineBody<T> {
     body: Sent,
     last_byte: Option<Rope>,
-    _held: (Handed, T),
+    _held: (PendingFrame, T),
 }
 
-impl<T> Due<T> {
+impl<T> DeadlineBody<T> {
     pub fn within(patience: Duration, body: Sent, held: T) -> Self {
-        Self { body, last_byte: None, _held: (Handed::within(patience), held) }
+        Self { body, last_byte: None, _held: (PendingFrame::within(patience), held) }
     }
 }
 
-impl<T: Unpin> Body for Due<T> {
+impl<T: Unpin> Body for DeadlineBody<T> {
     type Data = Rope;
     type Error = BoxError;
 
@@ -106,7 +106,7 @@ pub async fn bounded(task: impl Future) {
         }
         match STATE.get().get() {
             State::Reading => clock = None,
-            State::Handed(patience) => {
+            State::PendingFrame(patience) => {
                 clock = Some(Box::pin(tokio::time::sleep_until(Instant::now() + patience)));
                 tell(State::Overdue);
             }
@@ -138,7 +138,7 @@ mod tests {
         let (begun, seconds) = (Instant::now(), Duration::from_secs);
         bounded(async {
             for reading in [9, 9, 9, 100] {
-                let handed = Handed::within(seconds(10));
+                let handed = PendingFrame::within(seconds(10));
                 sleep(seconds(reading)).await;
                 drop(handed);
                 sleep(seconds(20)).await;

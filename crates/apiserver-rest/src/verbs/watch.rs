@@ -9,7 +9,7 @@ use api::ApiError;
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::{BoxError, Reply};
 use apiserver_model::http::revocable::Revocable;
-use apiserver_model::http::stall::{self, Handed};
+use apiserver_model::http::stall::{self, PendingFrame};
 use apiserver_model::metrics;
 use apiserver_model::object::EventType;
 use apiserver_storage::cache::{Entry, Event, Selection, Start, Watcher};
@@ -210,13 +210,13 @@ impl Session {
 
     /// `whole`: each frame is a message, and cannot come in pieces.
     fn stream(self, whole: bool) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
-        futures::stream::unfold((self, None), move |(mut session, last): (Self, Option<Handed>)| async move {
+        futures::stream::unfold((self, None), move |(mut session, last): (Self, Option<PendingFrame>)| async move {
             drop(last);
             let mut frame = session.frame().await?;
             if !whole && let Some(rest) = stall::cut(&mut frame) {
                 session.ready.push_front(rest);
             }
-            let handed = Handed::within(session.request_timeout);
+            let handed = PendingFrame::within(session.request_timeout);
             Some((Ok(frame), (session, Some(handed))))
         })
     }

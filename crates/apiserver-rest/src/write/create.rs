@@ -109,7 +109,7 @@ fn prepare(api: &dyn WriteContext, kind: &Kind, writer: &Writer<'_>, object: &mu
     stamp(object, writer, kind);
     let ctx = super::context(object, writer, Rules::Main, "");
     kind.strategy.prepare_create(object, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
-    super::drop_gated(api, kind, object, None);
+    super::drop_gated(api.generic_workload(), kind, object, None);
     meta::set_type(object, &kind.row);
     type_checking::settle(&api.catalog(), kind, object);
     Ok(ctx)

@@ -66,8 +66,8 @@ impl<P: Deref<Target: WriteContext> + Send + Sync> WriteContext for P {
 }
 
 /// Drops the fields whose gates are off.
-pub fn drop_gated(api: &dyn WriteContext, kind: &Kind, new: &mut Value, old: Option<&Value>) {
-    if !api.generic_workload() && kind.custom.is_none() {
+pub fn drop_gated(generic_workload: bool, kind: &Kind, new: &mut Value, old: Option<&Value>) {
+    if !generic_workload && kind.custom.is_none() {
         registry::kinds::pod_group::drop_membership(new, old);
     }
 }

@@ -255,7 +255,7 @@ async fn prepare(
         (part.check)(&old.value, new)?;
     }
     apply_strategy(target, new, &old.value, ctx)?;
-    super::drop_gated(api, kind, new, Some(&old.value));
+    super::drop_gated(api.generic_workload(), kind, new, Some(&old.value));
     if target.owns == Owns::Settled
         && let Some(same) = Box::pin(super::if_in_vain(api, kind, new, &old.value)).await?
     {

@@ -53,7 +53,9 @@ pub mod serve {
 }
 
 pub mod stall {
-    pub use apiserver_model::http::stall::{Due, Executor, Handed, SHORT, bounded, cut};
+    pub use apiserver_model::http::stall::{
+        DeadlineBody as Due, Executor, PendingFrame as Handed, SHORT, bounded, cut,
+    };
 }
 
 pub mod tls {

@@ -441,7 +441,7 @@ pub mod write {
     }
 
     pub fn drop_gated(api: &Api, kind: &Kind, new: &mut Value, old: Option<&Value>) {
-        apiserver_rest::write::drop_gated(api, kind, new, old)
+        apiserver_rest::write::drop_gated(api.config.generic_workload, kind, new, old)
     }
 }
 

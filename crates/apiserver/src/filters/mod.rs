@@ -1,5 +1,4 @@
-//! The way of every request: name it, admit it, authenticate, impersonate, authorize, dispatch; then write the answer
-//! in one place.
+//! The filters that every request passes. `filter_chain` lists them in order.
 
 mod cache_freshness;
 
@@ -17,7 +16,7 @@ use apiserver_model::http::info::RequestInfo;
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::{Reply, Sent, respond};
 use apiserver_model::http::rope::Rope;
-use apiserver_model::http::stall::{self, Due};
+use apiserver_model::http::stall::{self, DeadlineBody};
 use apiserver_model::user;
 use apiserver_request::audit::{AuditContext, Receipt};
 use apiserver_request::connections::Caller;
@@ -63,7 +62,7 @@ fn without_body(response: Response<Sent>) -> Response<Sent> {
 /// A long answer keeps its seat while it is sent, and is broken off when its time is up.
 fn in_time(body: Sent, seat: Option<Seat>, left: Duration) -> Sent {
     let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::SHORT as u64);
-    if is_short { body } else { Due::within(left, body, seat).boxed_unsync() }
+    if is_short { body } else { DeadlineBody::within(left, body, seat).boxed_unsync() }
 }
 
 /// Keeps something alive for as long as a body is sent.

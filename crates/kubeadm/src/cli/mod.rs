@@ -262,18 +262,12 @@ impl Cli {
 /// A switch may be given a value, and the last of two alike counts.
 fn as_in_go(command: clap::Command) -> clap::Command {
     let valued = |arg: clap::Arg| match arg.get_action() {
-        clap::ArgAction::SetTrue => {
-            let arg = arg
-                .action(clap::ArgAction::Set)
-                .value_parser(clap::builder::BoolishValueParser::new())
-                .value_name("BOOL");
-            arg.num_args(0..=1)
-                .require_equals(true)
-                .default_value("false")
-                .default_missing_value("true")
-                .hide_default_value(true)
-                .hide_possible_values(true)
-        }
+        clap::ArgAction::SetTrue => daemon::flags::optional_value(arg)
+            .value_parser(clap::builder::BoolishValueParser::new())
+            .value_name("BOOL")
+            .default_value("false")
+            .hide_default_value(true)
+            .hide_possible_values(true),
         _ => arg,
     };
     command.args_override_self(true).mut_args(valued).mut_subcommands(as_in_go)
@@ -345,6 +339,7 @@ mod tests {
             "certs keep -v 2 --logging-format json",
             "kubeconfig user --client-name a --org b --org c",
             "upgrade apply v1.36.1 -y --certificate-renewal=false",
+            "upgrade apply v1.36.1 --certificate-renewal=False",
             "config images pull --kubernetes-version stable-1",
         ] {
             Cli::read(["kubeadm"].into_iter().chain(line.split(' '))).unwrap_or_else(|error| panic!("{line}: {error}"));

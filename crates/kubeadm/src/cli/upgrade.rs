@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use daemon::flags::BooleanArg as _;
 
 use crate::config::{self, Host, Purpose};
 use crate::paths::{CURRENT, LEFT, PREVIOUS};
@@ -31,7 +32,7 @@ pub enum Upgrade {
         #[arg(long, value_delimiter = ',')]
         skip_phases: Vec<String>,
         /// Ignored: certificates are renewed automatically before they expire
-        #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        #[arg(long, hide = true, boolean())]
         certificate_renewal: Option<bool>,
         /// Ignored: upgrade never prompts for confirmation
         #[arg(long, short, hide = true)]

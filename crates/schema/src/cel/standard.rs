@@ -155,11 +155,7 @@ fn to_duration(value: Value) -> ResolveResult {
 fn to_bool(value: &Value) -> ResolveResult {
     match value {
         Value::Bool(_) => Ok(value.clone()),
-        Value::String(text) => match text.as_str() {
-            "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(Value::Bool(true)),
-            "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(Value::Bool(false)),
-            _ => Err(unconvertible("bool")),
-        },
+        Value::String(text) => gosyntax::boolean(text).map(Value::Bool).ok_or_else(|| unconvertible("bool")),
         _ => Err(ExecutionError::NoSuchOverload),
     }
 }

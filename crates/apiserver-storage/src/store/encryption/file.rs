@@ -26,12 +26,12 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct Resources {
     resources: Vec<String>,
-    providers: Vec<Given>,
+    providers: Vec<ProviderConfig>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Given {
+enum ProviderConfig {
     Identity {},
     Aesgcm(Keys),
     Aescbc(Keys),
@@ -110,11 +110,11 @@ fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> 
     let mut providers = Vec::new();
     for (nth, provider) in given.providers.into_iter().enumerate() {
         let made = match provider {
-            Given::Identity {} => Ok(vec![(String::new(), Provider::Identity)]),
-            Given::Aesgcm(keys) => local("aesgcm", keys, Cipher::gcm),
-            Given::Aescbc(keys) => local("aescbc", keys, Cipher::cbc),
-            Given::Secretbox(keys) => local("secretbox", keys, Cipher::secretbox),
-            Given::Kms(plugin) => kms(&plugin).map(|one| vec![one]),
+            ProviderConfig::Identity {} => Ok(vec![(String::new(), Provider::Identity)]),
+            ProviderConfig::Aesgcm(keys) => local("aesgcm", keys, Cipher::gcm),
+            ProviderConfig::Aescbc(keys) => local("aescbc", keys, Cipher::cbc),
+            ProviderConfig::Secretbox(keys) => local("secretbox", keys, Cipher::secretbox),
+            ProviderConfig::Kms(plugin) => kms(&plugin).map(|one| vec![one]),
         };
         providers.extend(made.with_context(|| format!("providers[{nth}]"))?);
     }
