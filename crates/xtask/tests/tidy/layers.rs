@@ -73,10 +73,12 @@ fn check(src: &Path) {
         }
     }
     assert!(lines <= MAX_CRATE_LINES, "{src:?} has {lines} lines");
+    let root = fs::read_to_string(src.join("lib.rs")).expect("a library");
+    let is_module = |name: &str| name != "compat" && root.contains(&format!("mod {name};"));
     graph.remove("compat");
     for (module, used) in &graph {
         // A name from lib.rs is a compat path, or a re-export that could hide a cycle.
-        let indirect = Vec::from_iter(used.iter().filter(|name| !graph.contains_key(*name)));
+        let indirect = Vec::from_iter(used.iter().filter(|name| !is_module(name)));
         assert!(indirect.is_empty(), "{src:?}: {module} must import {indirect:?} from the defining module");
     }
     assert_eq!(cyclic(graph), Graph::new(), "{src:?} has an import cycle");
