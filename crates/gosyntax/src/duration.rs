@@ -149,7 +149,7 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         let parts = ["1", "07", "99999999999", ".", ".25", "h", "m", "s", "µs", "ns", "é"];
         let mut valid = 0;
-        for _ in 0..20_000 {
+        for _ in 0..60_000 {
             let text: String = (0..rng.random_range(0..6)).map(|_| parts[rng.random_range(0..parts.len())]).collect();
             let Some(value) = nanoseconds(&text) else { continue };
             let added = rng.random_range(0..1_000_000_000_i64);
