@@ -219,7 +219,7 @@ pub fn delete<'a>(
     })
 }
 
-/// What is posted to a subresource counts as new content of its namespace. `kubectl drain` knows this refusal, and waits.
+/// Admits a POST to a subresource. A terminating namespace rejects it, and `kubectl drain` retries on that error.
 pub async fn posted(
     api: &dyn AdmissionContext,
     kind: &Kind,
@@ -249,7 +249,7 @@ pub async fn open_namespace(
     namespace_lifecycle::open_at(&attributes, object).await
 }
 
-/// What a kubelet may ask a token for.
+/// Admits a TokenRequest, restricting the tokens that a kubelet may request.
 pub async fn token(
     api: &dyn AdmissionContext,
     kind: &Kind,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::http::info::RequestInfo;
 use crate::user::User;
 
-/// What is asked of the authorizer.
+/// The request attributes that an authorizer evaluates.
 #[derive(Clone, Debug, Default)]
 pub struct Attributes {
     pub verb: String,
@@ -19,9 +19,9 @@ pub struct Attributes {
     pub namespace: String,
     pub name: String,
     pub path: String,
-    /// What the selected objects have in their fields.
+    /// The field values that the field selector requires.
     pub fields: Vec<(String, String)>,
-    /// Of fields and of labels, as in a SubjectAccessReview: null, or with `rawSelector` or `requirements`.
+    /// The field and label selectors, as in a SubjectAccessReview: null, or with `rawSelector` or `requirements`.
     pub selectors: [Value; 2],
 }
 

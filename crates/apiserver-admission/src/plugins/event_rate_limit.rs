@@ -10,7 +10,7 @@ use crate::config::event_limits::Type;
 use crate::operation::Operation;
 use crate::plugin::{AdmissionPlugin, Attributes};
 
-/// Of a key; a client chooses them.
+/// Maximum length of each part of a rate limit key, because clients choose those values.
 const MAX_PART: usize = 253;
 
 /// Limits the rate of Event writes.

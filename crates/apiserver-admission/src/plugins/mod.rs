@@ -30,7 +30,7 @@ pub(crate) mod topology_labels;
 
 use serde_json::Value;
 
-/// Of a list that may not be there.
+/// Iterates over a JSON array. A missing array has no items.
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }

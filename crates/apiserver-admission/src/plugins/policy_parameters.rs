@@ -1,4 +1,4 @@
-//! Who gives a policy parameters must be able to read them: its messages could tell them to anybody.
+//! Requires read access to an admission policy's parameters, because the policy's messages could disclose them.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};

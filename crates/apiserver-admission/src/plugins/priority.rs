@@ -100,7 +100,7 @@ fn is_default(class: &Value) -> bool {
     class["globalDefault"] == Value::Bool(true)
 }
 
-/// Of several global defaults the lowest counts.
+/// Returns the global default PriorityClass with the lowest value.
 fn default_class(a: &Attributes<'_>) -> Option<Value> {
     let classes = a.listers.cached("priorityclasses").all().into_iter().filter(|c| c.mentions("globalDefault"));
     classes.map(|c| c.outline()).filter(is_default).min_by_key(|c| c["value"].as_i64().unwrap_or(0))

@@ -43,7 +43,7 @@ pub struct Documents {
 /// The OpenAPI v2 document in both of its encodings.
 #[derive(Default)]
 pub struct OpenApiV2 {
-    /// What other API servers add.
+    /// The OpenAPI documents of aggregated API servers.
     others: Vec<Arc<openapi::Foreign>>,
     json: OnceLock<Document>,
     protobuf: OnceLock<Document>,
