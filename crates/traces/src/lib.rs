@@ -1,0 +1,1 @@
+//! OpenTelemetry tracing for the API server and the kubelet.
