@@ -3,7 +3,7 @@
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 
 use anyhow::ensure;
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
+use clap::builder::{PossibleValue, PossibleValuesParser, StringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgAction};
 
 /// Declares boolean flags with Go's syntax: `#[arg(long, default_value_t = false, boolean())]`.
@@ -29,19 +29,76 @@ fn spellings(booleans: &[&'static str]) -> PossibleValuesParser {
     PossibleValuesParser::new(booleans.iter().map(|&name| PossibleValue::new(name).aliases(aliases(name))))
 }
 
-/// Flags of upstream's that choose something which is settled here, each with the values that ask for what is so anyway. Other
-/// values are refused. Without any, the flag tunes something that does not exist here, and takes all.
+fn compatibility_flag(name: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name("VALUE").help_heading("Upstream compatibility flags").overrides_with(name)
+}
+
+/// Declares upstream flags without effect, each with the values that match this daemon's behavior. Other values are
+/// refused. A flag that lists no values, or both booleans, accepts any value and logs one warning.
 pub fn settled(table: &[(&'static str, &'static [&'static str])]) -> Vec<Arg> {
     let flag = |&(name, values): &(&'static str, &'static [&'static str])| {
-        let flag = Arg::new(name).long(name).value_name("VALUE").help_heading("Upstream compatibility flags");
-        let flag = flag.help("Accepted for compatibility with upstream, with the listed values only; has no effect");
+        let warn = move |value: String| {
+            crate::telemetry::warn_once(format!("flag --{name} has no effect"));
+            value
+        };
+        let ignored = || compatibility_flag(name).help("Has no effect; logs a warning");
+        let fixed = || compatibility_flag(name).help("Only the listed values are supported");
         match values {
-            [] => flag.help("Accepted for compatibility with upstream; has no effect"),
-            ["true" | "false", ..] => optional_value(flag).value_parser(spellings(values)),
-            _ => flag.value_parser(values.to_vec()),
+            [] => ignored().allow_negative_numbers(true).value_parser(StringValueParser::new().map(warn)),
+            ["true" | "false", _] => optional_value(ignored()).value_parser(spellings(values).map(warn)),
+            ["true" | "false", ..] => optional_value(fixed()).value_parser(spellings(values)),
+            _ => fixed().value_parser(values.to_vec()),
         }
     };
     table.iter().map(flag).collect()
+}
+
+/// Declares upstream flags for missing features, each with its harmless values and the reason for refusing others.
+/// The empty string is always harmless.
+pub fn refused(table: &[(&'static str, &'static [&'static str], &'static str)]) -> Vec<Arg> {
+    let flag = |&(name, harmless, reason): &(&'static str, &'static [&'static str], &'static str)| {
+        let is_boolean = matches!(harmless, ["true" | "false", ..]);
+        let check = move |value: &str| {
+            let same = |other: &&str| {
+                if is_boolean {
+                    gosyntax::boolean(other) == gosyntax::boolean(value)
+                } else {
+                    let duration = |text| gosyntax::duration::compat::parse(text).ok();
+                    *other == value || duration(other).is_some_and(|other| Some(other) == duration(value))
+                }
+            };
+            if value.is_empty() || harmless.iter().any(same) { Ok(value.to_owned()) } else { Err(reason) }
+        };
+        let help = match harmless {
+            [] => format!("Not supported: {reason}"),
+            _ => format!("Only {} is supported: {reason}", harmless.join(" or ")),
+        };
+        let flag = compatibility_flag(name).help(help).value_parser(check);
+        if is_boolean { optional_value(flag) } else { flag }
+    };
+    table.iter().map(flag).collect()
+}
+
+/// The logging, metrics and version flags that upstream's daemons share.
+pub fn common() -> Vec<Arg> {
+    const RELABEL: &str = "metrics cannot be filtered; use relabeling in the scraper";
+    let mut flags = settled(&[
+        ("log-flush-frequency", &[]),
+        ("log-json-info-buffer-size", &[]),
+        ("log-text-info-buffer-size", &[]),
+        ("show-hidden-metrics-for-version", &[]),
+        ("vmodule", &[]),
+    ]);
+    flags.extend(refused(&[
+        ("allow-metric-labels", &[], RELABEL),
+        ("allow-metric-labels-manifest", &[], RELABEL),
+        ("disabled-metrics", &[], RELABEL),
+        ("emulated-version", &["1.36", "kube=1.36"], "older versions cannot be emulated"),
+        ("log-json-split-stream", &["false"], "all logs go to stderr"),
+        ("log-text-split-stream", &["false"], "all logs go to stderr"),
+        ("min-compatibility-version", &["1.35", "kube=1.35"], "the compatibility version is fixed"),
+    ]));
+    flags
 }
 
 /// The address of that family that packets for `host:port` would come from, or else those for far away; none is sent.
@@ -86,6 +143,18 @@ mod tests {
             ("--profiling=1", None),
         ] {
             assert_eq!(Flags::try_parse_from(["daemon", flag]).ok().map(|flags| flags.on), expected, "{flag}");
+        }
+    }
+
+    #[test]
+    fn refused_flags_accept_harmless_values_and_give_the_reason_otherwise() {
+        let table = refused(&[("switch", &["false"], "no switch"), ("period", &["1m0s"], "fixed period")]);
+        let command = clap::Command::new("daemon").args(table).args(common());
+        let parse = |line: &str| command.clone().no_binary_name(true).try_get_matches_from(line.split(' '));
+        parse("--switch=0 --period=60s --period= --vmodule=a=1 --vmodule b=2").expect("harmless values");
+        for (line, reason) in [("--switch", "no switch"), ("--period=2m", "fixed period"), ("--period=x", "--period")] {
+            let error = parse(line).expect_err(line).to_string();
+            assert!(error.contains(reason), "{error}");
         }
     }
 }

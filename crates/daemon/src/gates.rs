@@ -1,7 +1,66 @@
-//! `--feature-gates`: what is alpha upstream, and off until it is asked for.
+//! Parses `--feature-gates`.
 //! https://kubernetes.io/docs/reference/command-line-tools-reference/feature-gates/
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::telemetry::warn_once;
+
+const TABLE: &str = include_str!("../data/feature-gates.txt");
+
+/// A section of the gate table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Support {
+    On,
+    Off,
+    Optional,
+    Ignored,
+    Missing,
+}
+
+fn table() -> impl Iterator<Item = (&'static str, Support)> {
+    let mut section = Support::On;
+    TABLE.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).filter_map(move |word| {
+        section = match word {
+            "[on]" => Support::On,
+            "[off]" => Support::Off,
+            "[optional]" => Support::Optional,
+            "[ignored]" => Support::Ignored,
+            "[missing]" => Support::Missing,
+            name => return Some((name, section)),
+        };
+        None
+    })
+}
+
+fn support(name: &str) -> Option<Support> {
+    table().find(|(gate, _)| *gate == name).map(|(_, support)| support)
+}
+
+/// Splits `Name=true,Other=false`. The last value of a gate wins.
+fn pairs(text: &str) -> Result<BTreeMap<&str, bool>, String> {
+    let mut values = BTreeMap::new();
+    for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').ok_or_else(|| format!("missing bool value for {pair}"))?;
+        let value =
+            gosyntax::boolean(value.trim()).ok_or_else(|| format!("invalid value of {pair}: use true or false"))?;
+        values.insert(name.trim(), value);
+    }
+    Ok(values)
+}
+
+/// Checks the value of a gate that this daemon cannot switch. Returns the warning to log, if any.
+fn check(name: &str, value: bool, allow_unknown: bool) -> Result<Option<String>, String> {
+    let refuse = |reason| Err(format!("cannot set feature gate {name} to {value}: {reason}"));
+    match (support(name), value) {
+        (Some(Support::On), false) => refuse("the feature is always enabled"),
+        (Some(Support::Off | Support::Missing), true) => refuse("the feature is not implemented"),
+        (Some(Support::Ignored), _) => Ok(Some(format!("feature gate {name} has no effect"))),
+        (Some(_), _) => Ok(None),
+        (None, _) if name == "AllBeta" => refuse("beta features cannot be switched together"),
+        (None, _) if allow_unknown => Ok(Some(format!("ignoring unrecognized feature gate {name}"))),
+        (None, _) => Err(format!("unrecognized feature gate: {name}")),
+    }
+}
 
 /// The gates that are on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,16 +71,32 @@ impl Gates {
     pub fn parse(text: &str, known: &[&'static str]) -> Result<Self, String> {
         let supported = || if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let mut on = BTreeSet::new();
-        for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').ok_or_else(|| format!("missing bool value for {pair}"))?;
-            let gate = known.iter().find(|gate| **gate == name.trim());
+        for (name, value) in pairs(text)? {
+            let gate = known.iter().find(|gate| **gate == name);
             let gate =
                 gate.ok_or_else(|| format!("unrecognized feature gate: {name}; supported gates: {}", supported()))?;
-            match gosyntax::boolean(value.trim()) {
-                Some(true) => on.insert(*gate),
-                Some(false) => on.remove(gate),
-                None => return Err(format!("invalid value of {pair}: use true or false")),
-            };
+            on.extend(value.then_some(*gate));
+        }
+        Ok(Self(on))
+    }
+
+    /// Reads the gates of a Kubernetes daemon. `switchable` gates take either value and start at upstream's default.
+    /// Other gates are checked against `data/feature-gates.txt`.
+    pub fn kubernetes(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
+        Self::checked(text, switchable, false)
+    }
+
+    /// Like [`Gates::kubernetes`], but only warns about unknown gates, such as those that upstream has removed.
+    pub fn kubernetes_lenient(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
+        Self::checked(text, switchable, true)
+    }
+
+    fn checked(text: &str, switchable: &[&'static str], allow_unknown: bool) -> Result<Self, String> {
+        let mut values = pairs(text)?;
+        let is_on = |gate: &&str| values.remove(*gate).unwrap_or_else(|| support(gate) == Some(Support::On));
+        let on = switchable.iter().copied().filter(is_on).collect();
+        for (name, value) in values {
+            check(name, value, allow_unknown)?.into_iter().for_each(warn_once);
         }
         Ok(Self(on))
     }
@@ -43,5 +118,37 @@ mod tests {
         assert_eq!(on("C=true"), Err("unrecognized feature gate: C; supported gates: A, B".into()));
         assert_eq!(on("A=True,B=0"), Ok((true, false)));
         assert_eq!(on("A"), Err("missing bool value for A".into()));
+    }
+
+    #[test]
+    fn upstream_gates_are_accepted_ignored_or_refused_by_name() {
+        let error = |text| Gates::kubernetes(text, &[]).err();
+        assert_eq!(error("SidecarContainers=true,KMSv1=false,GangScheduling=true,EventedPLEG=true"), None);
+        assert_eq!(error("WatchList=false,WatchList=true"), None);
+        for (text, expected) in [
+            ("KMSv1=true", "cannot set feature gate KMSv1 to true: the feature is not implemented"),
+            ("WatchList=0", "cannot set feature gate WatchList to false: the feature is always enabled"),
+            ("Removed=true", "unrecognized feature gate: Removed"),
+        ] {
+            assert_eq!(error(text).as_deref(), Some(expected));
+        }
+        assert_eq!(check("EventedPLEG", true, false), Ok(Some("feature gate EventedPLEG has no effect".into())));
+        assert!(Gates::kubernetes_lenient("Removed=true", &[]).is_ok());
+        assert!(Gates::kubernetes_lenient("KMSv1=true", &[]).is_err());
+    }
+
+    #[test]
+    fn switchable_gates_start_at_the_upstream_default() {
+        let on = |text| Gates::kubernetes(text, &["WatchList", "KMSv1"]).map(|gates| Vec::from_iter(gates.0));
+        assert_eq!(on(""), Ok(vec!["WatchList"]));
+        assert_eq!(on("WatchList=false,KMSv1=true"), Ok(vec!["KMSv1"]));
+    }
+
+    #[test]
+    fn each_gate_is_listed_once() {
+        let mut seen = BTreeSet::new();
+        for (name, _) in table() {
+            assert!(name.chars().all(char::is_alphanumeric) && seen.insert(name), "{name}");
+        }
     }
 }

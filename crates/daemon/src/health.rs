@@ -68,6 +68,7 @@ pub struct Health {
 struct Inner {
     live: RwLock<BTreeMap<String, Check>>,
     ready: RwLock<BTreeMap<String, Check>>,
+    startup: RwLock<BTreeMap<String, (std::time::Instant, Duration, Check)>>,
     pages: RwLock<BTreeMap<String, Page>>,
     preparation: RwLock<Option<Preparation>>,
     resource: RwLock<Option<Resource>>,
@@ -113,6 +114,11 @@ impl Health {
     /// Counts for `/readyz`. One named `poststarthook/...` also counts for `/healthz`, by which older tools await a start.
     pub fn ready(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.ready.write().insert(name.to_owned(), Arc::new(check));
+    }
+
+    /// Adds a start-up check to all three endpoints. `/livez` reports it as passed until `grace` has elapsed.
+    pub fn startup(&self, name: &str, grace: Duration, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
+        self.inner.startup.write().insert(name.to_owned(), (std::time::Instant::now(), grace, Arc::new(check)));
     }
 
     /// What has to be waited for before a request can be answered.
@@ -181,6 +187,11 @@ impl Health {
     fn checks(&self, endpoint: &str) -> Vec<(String, Check)> {
         let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
         checks.extend(self.inner.live.read().clone());
+        for (name, (added, grace, check)) in self.inner.startup.read().iter() {
+            let in_grace = endpoint == "livez" && added.elapsed() < *grace;
+            let check: Check = if in_grace { Arc::new(|| Ok(())) } else { check.clone() };
+            checks.push((name.clone(), check));
+        }
         let counts = |name: &str| endpoint == "readyz" || endpoint == "healthz" && name.starts_with("poststarthook/");
         checks.extend(self.inner.ready.read().clone().into_iter().filter(|(name, _)| counts(name)));
         checks

@@ -1,8 +1,8 @@
 //! What every daemon shares: flags, configuration files, tracing, the health and metrics server, signals, readiness
 //! notification and certificates that are reloaded when their files change.
 //!
-//! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process, and the
-//! filter of core dumps.
+//! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process, its
+//! start-up warnings, and the filter of core dumps.
 
 pub mod config;
 pub mod core_dump;
@@ -24,6 +24,7 @@ pub mod tls;
 pub mod tls_policy;
 pub mod trust;
 pub mod watch_file;
+pub mod z_pages;
 
 pub use telemetry::LogArgs;
 pub use tokio_util::sync::CancellationToken;

@@ -1,6 +1,7 @@
 //! Structured logs, on stderr unless asked otherwise.
 
 use clap::{Args, ValueEnum};
+use parking_lot::Mutex;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
@@ -75,5 +76,27 @@ pub fn init_to(args: &LogArgs, level: &str, output: Output) {
     };
     if installed.is_err() {
         tracing::debug!("a tracing subscriber is already installed");
+    }
+    let mut warnings = WARNINGS.lock();
+    if !std::mem::replace(&mut warnings.is_logging, true) {
+        warnings.issued.iter().for_each(|message| tracing::warn!("{message}"));
+    }
+}
+
+struct Warnings {
+    issued: Vec<String>,
+    is_logging: bool,
+}
+
+static WARNINGS: Mutex<Warnings> = Mutex::new(Warnings { issued: Vec::new(), is_logging: false });
+
+/// Logs a warning about a flag or configuration field once. Warnings issued before [`init`] are logged by it.
+pub fn warn_once(message: String) {
+    let mut warnings = WARNINGS.lock();
+    if !warnings.issued.contains(&message) {
+        if warnings.is_logging {
+            tracing::warn!("{message}");
+        }
+        warnings.issued.push(message);
     }
 }

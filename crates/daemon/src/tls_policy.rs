@@ -73,6 +73,17 @@ impl Policy {
         }
     }
 
+    /// Allows only these key exchange groups, given by IANA number. An empty list allows all.
+    pub fn with_curves(mut self, curves: &[i32]) -> anyhow::Result<Self> {
+        if curves.is_empty() {
+            return Ok(self);
+        }
+        let groups = &mut Arc::make_mut(&mut self.provider).kx_groups;
+        groups.retain(|group| curves.contains(&u16::from(group.name()).into()));
+        anyhow::ensure!(!groups.is_empty(), "list at least one of 23 (P-256), 24 (P-384) and 29 (X25519)");
+        Ok(self)
+    }
+
     /// An empty version sets no bound. The suites are those of TLS 1.2; all of them if none is named. Those of TLS 1.3
     /// are always spoken, as in Go.
     pub fn new<'a>(min: &str, max: &str, suites: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
@@ -109,11 +120,17 @@ pub struct Args {
     /// Comma-separated TLS 1.2 cipher suites to allow, using Go's names. Insecure suites are never enabled
     #[arg(long, value_delimiter = ',')]
     tls_cipher_suites: Vec<String>,
+    /// Comma-separated key exchange groups to allow: 23 (P-256), 24 (P-384), 29 (X25519). Others are never enabled
+    #[arg(long, value_delimiter = ',')]
+    tls_curve_preferences: Vec<i32>,
 }
 
 impl Args {
     pub fn policy(&self) -> anyhow::Result<Policy> {
-        Policy::kubernetes(&self.tls_min_version, &self.tls_cipher_suites).context("invalid --tls-cipher-suites")
+        Policy::kubernetes(&self.tls_min_version, &self.tls_cipher_suites)
+            .context("invalid --tls-cipher-suites")?
+            .with_curves(&self.tls_curve_preferences)
+            .context("invalid --tls-curve-preferences")
     }
 }
 
@@ -188,5 +205,12 @@ mod tests {
         let old = refused("", "", &["TLS_RSA_WITH_AES_128_CBC_SHA"]).to_string();
         assert!(old.starts_with("unexpected TLS cipher suite \"TLS_RSA_WITH_AES_128_CBC_SHA\""), "{old}");
         assert!(old.contains("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"), "{old}");
+    }
+
+    #[test]
+    fn only_listed_curves_are_offered() {
+        let policy = Policy::default().with_curves(&[4588, 24]).expect("P-384 is supported");
+        assert_eq!(Vec::from_iter(policy.provider.kx_groups.iter().map(|group| u16::from(group.name()))), [24]);
+        assert!(Policy::default().with_curves(&[4588]).is_err());
     }
 }
