@@ -7,22 +7,23 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use daemon::flags::BooleanArg as _;
+use daemon::gates::Gates;
 use ipnet::IpNet;
 use proxyrules::Mode;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::command_line::Overrides;
 use crate::conntrack::Conntrack;
 
 const API_VERSION: &str = "kubeproxy.config.k8s.io/v1alpha1";
 const KIND: &str = "KubeProxyConfiguration";
 
 /// Fields of upstream's configuration that change nothing here; named so that a file written for upstream loads.
-const IGNORED: [&str; 11] = [
+const IGNORED: [&str; 10] = [
     "bindAddressHardFail",
     "configSyncPeriod",
     "enableProfiling",
-    "featureGates",
     "ipvs",
     "logging",
     "portRange",
@@ -45,7 +46,8 @@ pub struct Flags {
     /// URL of the API server; overrides the server in the kubeconfig
     #[arg(long)]
     pub master: Option<http::Uri>,
-    /// Accepted for compatibility with upstream. Must be empty, because kube-proxy has no feature gates
+    /// Feature gates as comma-separated NAME=true|false pairs. AllowServiceExternalIPs=false ignores the externalIPs of
+    /// Services
     #[arg(long, default_value = "")]
     pub feature_gates: String,
     /// OOM score adjustment of the kube-proxy process, from -1000 to 1000 [default: inherited]
@@ -111,6 +113,7 @@ struct File {
     conntrack: Conntrack,
     detect_local_mode: String,
     detect_local: DetectLocal,
+    feature_gates: Option<BTreeMap<String, bool>>,
     healthz_bind_address: Option<String>,
     hostname_override: String,
     iptables: Section,
@@ -180,12 +183,16 @@ pub struct Config {
 
 impl Config {
     pub fn load(flags: &Flags) -> anyhow::Result<Self> {
-        daemon::gates::Gates::parse(&flags.feature_gates, &[])
-            .map_err(|error| anyhow::anyhow!("--feature-gates: {error}"))?;
+        Self::load_with(flags, &Overrides::default()).map(|(config, _)| config)
+    }
+
+    /// Like [`Config::load`], with the rest of the command line and the feature gates.
+    pub fn load_with(flags: &Flags, overrides: &Overrides) -> anyhow::Result<(Self, Gates)> {
         let file = match &flags.config {
             Some(path) => read(path)?,
             None => File::default(),
         };
+        let gates = gates(&file, &flags.feature_gates)?;
         let mode = mode(flags.proxy_mode.as_deref().unwrap_or(&file.mode))?;
         ensure!(file.nftables.localhost_node_ports.is_none(), "nftables: unknown field \"localhostNodePorts\"");
         let section = if mode == Mode::Nftables { &file.nftables } else { &file.iptables };
@@ -194,13 +201,14 @@ impl Config {
         let sync_period = |flag: &Option<String>, field: &str, name: &'static str, default| {
             duration(flag.as_deref().unwrap_or(field), default).with_context(|| format!("{}.{name}", mode.as_str()))
         };
-        let address = |flag: &Option<String>, field: &Option<String>, port| {
-            bind_address(flag.as_ref().or(field.as_ref().filter(|said| !said.is_empty())).map(String::as_str), port)
+        let address = |flag: &Option<String>, field: &Option<String>, ip: [u8; 4], port: u16| {
+            let given = flag.as_ref().or(field.as_ref().filter(|said| !said.is_empty())).map(String::as_str);
+            if port == 0 { Ok(None) } else { bind_address(given, (ip, port).into()) }
         };
         ensure!(flags.master.iter().all(|url| url.scheme().is_some()), "--master must be a URL starting with https://");
-        let bit = section.masquerade_bit.unwrap_or(14);
+        let bit = overrides.iptables_masquerade_bit.or(section.masquerade_bit).unwrap_or(14);
         ensure!(bit < 32, "{}.masqueradeBit must be within [0, 31]", mode.as_str());
-        Ok(Self {
+        let config = Self {
             mode,
             kubeconfig,
             master: flags.master.clone(),
@@ -209,18 +217,46 @@ impl Config {
             bind_address: bind_ip(flags.bind_address.as_ref().unwrap_or(&file.bind_address))?,
             conntrack: Conntrack {
                 max_per_core: flags.conntrack_max_per_core.or(file.conntrack.max_per_core),
-                ..file.conntrack
+                min: overrides.conntrack_min.or(file.conntrack.min),
+                tcp_established_timeout: overrides
+                    .conntrack_tcp_timeout_established
+                    .or(file.conntrack.tcp_established_timeout),
+                tcp_close_wait_timeout: overrides
+                    .conntrack_tcp_timeout_close_wait
+                    .or(file.conntrack.tcp_close_wait_timeout),
+                tcp_be_liberal: overrides.conntrack_tcp_be_liberal.unwrap_or(file.conntrack.tcp_be_liberal),
+                udp_timeout: overrides.conntrack_udp_timeout.or(file.conntrack.udp_timeout),
+                udp_stream_timeout: overrides.conntrack_udp_timeout_stream.or(file.conntrack.udp_stream_timeout),
             },
             cluster_cidrs: cidrs(flags.cluster_cidr.as_deref().unwrap_or(&file.cluster_cidr))?,
             detect_local: detect_local(
                 flags.detect_local_mode.as_ref().unwrap_or(&file.detect_local_mode),
-                file.detect_local,
+                DetectLocal {
+                    bridge_interface: overrides
+                        .pod_bridge_interface
+                        .clone()
+                        .unwrap_or(file.detect_local.bridge_interface),
+                    interface_name_prefix: overrides
+                        .pod_interface_name_prefix
+                        .clone()
+                        .unwrap_or(file.detect_local.interface_name_prefix),
+                },
             )?,
             node_port_addresses: node_port_addresses(&flags.nodeport_addresses, file.node_port_addresses, mode)?,
-            healthz_address: address(&flags.healthz_bind_address, &file.healthz_bind_address, "0.0.0.0:10256")
-                .context("healthzBindAddress")?,
-            metrics_address: address(&flags.metrics_bind_address, &file.metrics_bind_address, "127.0.0.1:10249")
-                .context("metricsBindAddress")?,
+            healthz_address: address(
+                &flags.healthz_bind_address,
+                &file.healthz_bind_address,
+                [0; 4],
+                overrides.healthz_port.unwrap_or(10256),
+            )
+            .context("healthzBindAddress")?,
+            metrics_address: address(
+                &flags.metrics_bind_address,
+                &file.metrics_bind_address,
+                [127, 0, 0, 1],
+                overrides.metrics_port.unwrap_or(10249),
+            )
+            .context("metricsBindAddress")?,
             masquerade_bit: bit,
             masquerade_all: flags.masquerade_all.unwrap_or(section.masquerade_all),
             localhost_node_ports: flags.iptables_localhost_nodeports.or(section.localhost_node_ports).unwrap_or(true),
@@ -236,8 +272,26 @@ impl Config {
                 "syncPeriod",
                 Duration::from_secs(30),
             )?,
-        })
+        };
+        Ok((config, gates))
     }
+}
+
+/// The feature gate that, when disabled, makes kube-proxy ignore the `externalIPs` of Services.
+pub const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
+
+fn gates(file: &File, flag: &str) -> anyhow::Result<Gates> {
+    let mut external_ips = true;
+    for (name, &value) in file.feature_gates.iter().flatten() {
+        if name == EXTERNAL_IPS {
+            external_ips = value;
+        } else if let Err(error) = Gates::kubernetes(&format!("{name}={value}"), &[]) {
+            // No other gate concerns kube-proxy.
+            tracing::warn!(%error, "ignoring a feature gate in the configuration file");
+        }
+    }
+    Gates::kubernetes(&format!("{EXTERNAL_IPS}={external_ips},{flag}"), &[EXTERNAL_IPS])
+        .map_err(|error| anyhow::anyhow!("--feature-gates: {error}"))
 }
 
 fn read(path: &std::path::Path) -> anyhow::Result<File> {
@@ -340,8 +394,7 @@ fn node_port_addresses(
 }
 
 /// `ip:port`, or an IP alone, which gets the default port; empty is off.
-fn bind_address(given: Option<&str>, default: &str) -> anyhow::Result<Option<SocketAddr>> {
-    let default: SocketAddr = default.parse().expect("a constant address");
+fn bind_address(given: Option<&str>, default: SocketAddr) -> anyhow::Result<Option<SocketAddr>> {
     match given {
         None => Ok(Some(default)),
         Some("") => Ok(None),
@@ -438,5 +491,14 @@ mod tests {
         let args = ["--kubeconfig=/k", "--master=https://api:6443", "--feature-gates=", "--oom-score-adj", "-998"];
         let config = load(None, &args).expect("valid");
         assert_eq!((config.master, config.oom_score_adj), ("https://api:6443".parse().ok(), Some(-998)));
+    }
+
+    #[test]
+    fn external_ips_can_be_disabled_by_file_or_flag() {
+        let allowed =
+            |yaml, flag| gates(&daemon::config::yaml(yaml).expect("valid"), flag).expect("valid").is_on(EXTERNAL_IPS);
+        assert!(allowed("featureGates: {Removed: true}", ""));
+        assert!(!allowed("featureGates: {AllowServiceExternalIPs: false}", ""));
+        assert!(!allowed("featureGates: {AllowServiceExternalIPs: true}", "AllowServiceExternalIPs=false"));
     }
 }

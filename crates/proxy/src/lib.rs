@@ -5,6 +5,7 @@
 //! left in place when it stops, and when the API server cannot be reached.
 
 pub mod cleanup;
+pub mod command_line;
 pub mod config;
 mod conntrack;
 pub mod health;

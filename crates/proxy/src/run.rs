@@ -14,6 +14,7 @@ use proxyrules::{Family, Mode, ServiceKey, bounds};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::command_line::CommandLine;
 use crate::config::Config;
 use crate::health::{self, ProxyHealth};
 use crate::http;
@@ -29,10 +30,16 @@ type Proxiers = Arc<[Arc<Proxier>]>;
 
 /// Runs until the token is cancelled.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
+    run_with(config, true, token).await
+}
+
+/// Like [`run`]. Without `external_ips`, the `externalIPs` of Services get no rules.
+pub async fn run_with(config: Config, external_ips: bool, token: CancellationToken) -> anyhow::Result<()> {
     let abilities = abilities(config.mode).await?;
     let client = connect(&config)?;
     config.conntrack.apply().await;
     let side = daemon::health::Health::new();
+    daemon::z_pages::register(&side, "kube-proxy", <CommandLine as clap::CommandFactory>::command);
     client::metrics::register(side.metrics());
     let metrics = side.metrics().register(Metrics::register);
     let proxy_health = Arc::new(ProxyHealth::new(config.sync_period * 2));
@@ -46,7 +53,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         facts = wait => facts.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
     };
     let proxiers = proxiers(&config, &first, abilities, &proxy_health, &metrics)?;
-    let services = watch_services(&client, proxiers.clone(), &token);
+    let services = watch_services(&client, proxiers.clone(), external_ips, &token);
     let slices = watch_slices(&client, proxiers.clone(), &token);
     tokio::select! {
         () = token.cancelled() => return Ok(()),
@@ -152,10 +159,23 @@ fn watch_node(
     receiver
 }
 
-fn watch_services(client: &kube::Client, proxiers: Proxiers, token: &CancellationToken) -> Informer<Service> {
+fn watch_services(
+    client: &kube::Client,
+    proxiers: Proxiers,
+    external_ips: bool,
+    token: &CancellationToken,
+) -> Informer<Service> {
     let selector = watcher::Config::default().labels(SELECTOR);
+    let trim: fn(&mut Service) = if external_ips {
+        |service| service.metadata.managed_fields = None
+    } else {
+        |service| {
+            service.metadata.managed_fields = None;
+            service.spec.iter_mut().for_each(|spec| spec.external_ips = None);
+        }
+    };
     Informer::builder(Api::<Service>::all(client.clone()), selector)
-        .trim(|service| service.metadata.managed_fields = None)
+        .trim(trim)
         .on_change(move |change| {
             let key = Key::of(change.object().as_ref());
             let key = ServiceKey::new(key.namespace, key.name);
