@@ -76,7 +76,7 @@ pub enum Command {
         #[arg(long, default_value_t = 0, requires = "mark_compacted", value_parser = clap::value_parser!(i64).range(0..1 << 60))]
         bump_revision: i64,
         /// Mark the bumped revision as compacted, which forces watchers to relist
-        #[arg(long, requires = "bump_revision")]
+        #[arg(long, default_value_t = false, boolean(), requires_if("true", "bump_revision"))]
         mark_compacted: bool,
     },
 }

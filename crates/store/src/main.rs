@@ -31,7 +31,8 @@ fn main() -> anyhow::Result<()> {
     if !unknown.is_empty() {
         tracing::warn!(target: "store::config", variables = unknown.join(" "), "unrecognized environment variables");
     }
-    if let Some(Command::Restore { snapshot, skip_hash_check, bump_revision, .. }) = command {
+    if let Some(Command::Restore { snapshot, skip_hash_check, bump_revision, mark_compacted }) = command {
+        anyhow::ensure!(mark_compacted || bump_revision == 0, "--bump-revision requires --mark-compacted");
         return store::restore(&config, &snapshot, skip_hash_check, bump_revision);
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

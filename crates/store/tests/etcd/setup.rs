@@ -201,7 +201,7 @@ async fn a_snapshot_restores_into_a_new_cluster() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kube-store"));
     command.arg("--data-dir").arg(other.path("data")).arg("restore").arg(&file).arg("--bump-revision=1000");
     assert!(!command.output().expect("runs").status.success(), "not without --mark-compacted");
-    assert!(command.arg("--mark-compacted").output().expect("runs").status.success());
+    assert!(command.arg("--mark-compacted=true").output().expect("runs").status.success());
     other.restart();
     let mut client = other.client().await;
     let got = client.get("42", None).await.expect("readable");
