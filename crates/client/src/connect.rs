@@ -4,7 +4,7 @@
 use std::convert::identity;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use http::{HeaderValue, header};
 use hyper::body::Incoming;
 use kube::client::Body;
@@ -17,7 +17,12 @@ use crate::pool::{Narrow, Pool};
 
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
 pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
-    connect_to(kubeconfig::read(kubeconfig)?, user_agent)
+    connect_at(kubeconfig, "", user_agent)
+}
+
+/// Like [`connect`]. Unless it is empty, `master` replaces the server URL of the kubeconfig.
+pub fn connect_at(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::Result<kube::Client> {
+    connect_to(with_master(kubeconfig::read(kubeconfig)?, master)?, user_agent)
         .with_context(|| format!("failed to create an API client from kubeconfig {}", kubeconfig.display()))
 }
 
@@ -35,8 +40,32 @@ pub fn connect_accounts(
     namespace: &'static str,
     own: kube::Client,
 ) -> anyhow::Result<Accounts> {
+    connect_accounts_at(kubeconfig, "", user_agent, namespace, own)
+}
+
+/// Like [`connect_accounts`], with the `master` of [`connect_at`].
+pub fn connect_accounts_at(
+    kubeconfig: &Path,
+    master: &str,
+    user_agent: &str,
+    namespace: &'static str,
+    own: kube::Client,
+) -> anyhow::Result<Accounts> {
+    let config = with_master(kubeconfig::read(kubeconfig)?, master)?;
     let nobody = |all| Kubeconfig { identity: None, ..all };
-    Ok(Accounts { transport: Transport::new(kubeconfig::read(kubeconfig)?, nobody, user_agent)?, own, namespace })
+    Ok(Accounts { transport: Transport::new(config, nobody, user_agent)?, own, namespace })
+}
+
+fn with_master(config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfig> {
+    if master.is_empty() {
+        return Ok(config);
+    }
+    ensure!(config.others.is_empty(), "--master cannot be used with a kubeconfig that lists multiple API servers");
+    let url = if master.contains("://") { master.to_owned() } else { format!("https://{master}") };
+    let server: http::Uri = url.parse().with_context(|| format!("--master: invalid URL {master:?}"))?;
+    // Plain HTTP would expose the bearer tokens.
+    ensure!(server.scheme_str() == Some("https"), "--master: {master:?} must use https");
+    Ok(Kubeconfig { server, ..config })
 }
 
 /// Connects to what a configuration names, which need not be an API server.
@@ -91,4 +120,24 @@ where
         })
         .service(service);
     kube::client::ClientBuilder::new(service, namespace).build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn master_replaces_the_server() {
+        let config = Kubeconfig::of(http::Uri::from_static("https://a"), None, None).expect("valid");
+        for (master, expected) in [
+            ("", Some("https://a/")),
+            ("https://b:1", Some("https://b:1/")),
+            ("b:1", Some("https://b:1/")),
+            ("http://b", None),
+            ("not a URL", None),
+        ] {
+            let server = with_master(config.clone(), master).ok().map(|config| config.server.to_string());
+            assert_eq!(server.as_deref(), expected, "{master}");
+        }
+    }
 }

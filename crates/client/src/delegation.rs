@@ -48,6 +48,11 @@ impl Args {
     }
 }
 
+/// Asks the API server whether the owner of a bearer token may `get` a path. Returns 200, 401 or 403.
+pub async fn review_token(client: kube::Client, token: String, path: String) -> kube::Result<StatusCode> {
+    review(&Api::all(client.clone()), &Api::all(client), Credential::Token(token), path).await
+}
+
 fn named(subject: pki::Facts) -> Option<UserInfo> {
     if subject.common_name.is_empty() {
         return None;

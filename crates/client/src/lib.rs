@@ -3,7 +3,7 @@
 
 pub mod accounts;
 pub mod connect;
-mod delegation;
+pub mod delegation;
 mod dial;
 pub mod informer;
 pub mod kubeconfig;

@@ -1,7 +1,9 @@
 //! The HTTPS port of scheduler and controller manager: health and metrics.
 
+use std::io::Write as _;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -15,19 +17,30 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 /// For [`daemon::flags::settled`]. No front proxy is believed, no review is kept, and nothing is looked up in the cluster.
 pub const SETTLED: &[(&str, &[&str])] = &[
-    ("authentication-skip-lookup", &["true"]),
+    ("authentication-skip-lookup", &["true", "false"]),
     ("authentication-token-webhook-cache-ttl", &[]),
     ("authentication-tolerate-lookup-failure", &["true", "false"]),
     ("authorization-webhook-cache-authorized-ttl", &[]),
     ("authorization-webhook-cache-unauthorized-ttl", &[]),
-    ("contention-profiling", &["false"]),
-    ("profiling", &["false"]),
+    ("contention-profiling", &["true", "false"]),
+    ("kube-api-content-type", &[]),
+    // SO_REUSEADDR is always set.
+    ("permit-address-sharing", &["true", "false"]),
+    ("profiling", &["true", "false"]),
     ("requestheader-allowed-names", &[]),
     ("requestheader-client-ca-file", &[]),
     ("requestheader-extra-headers-prefix", &[]),
     ("requestheader-group-headers", &[]),
     ("requestheader-uid-headers", &[]),
     ("requestheader-username-headers", &[]),
+];
+
+/// For [`daemon::flags::refused`].
+pub const REFUSED: &[(&str, &[&str], &str)] = &[
+    ("disable-http2-serving", &["false"], "the secure port always offers HTTP/2"),
+    ("http2-max-streams-per-connection", &["0"], "the stream limits of the secure port are fixed"),
+    ("permit-port-sharing", &["false"], "the secure port cannot be shared between processes"),
+    ("tls-sni-cert-key", &[], "the secure port has one certificate; use --tls-cert-file"),
 ];
 
 #[derive(Debug, clap::Args)]
@@ -42,6 +55,10 @@ pub struct Args {
     /// Private key file matching --tls-cert-file
     #[arg(long, requires = "tls_cert_file")]
     tls_private_key_file: Option<PathBuf>,
+    /// Directory with the daemon's NAME.crt and NAME.key, used without --tls-cert-file. If neither file exists, a
+    /// self-signed pair is written there
+    #[arg(long)]
+    cert_dir: Option<String>,
     /// CA bundle used to verify client certificates on the secure port
     #[arg(long)]
     client_ca_file: Option<PathBuf>,
@@ -70,8 +87,14 @@ impl Args {
         self.delegation.guard(health, name)?;
         health.open(self.authorization_always_allow_paths.clone());
         crate::metrics::register(health.metrics());
-        let certificate: Arc<dyn ResolvesServerCert> = match (&self.tls_cert_file, &self.tls_private_key_file) {
-            (Some(cert), Some(key)) => ReloadingCert::load(cert, key)?,
+        let dir = self.cert_dir.as_deref().filter(|dir| !dir.is_empty());
+        let certificate: Arc<dyn ResolvesServerCert> = match (&self.tls_cert_file, &self.tls_private_key_file, dir) {
+            (Some(cert), Some(key), _) => ReloadingCert::load(cert, key)?,
+            (_, _, Some(dir)) => {
+                let files = ensure_files(Path::new(dir), name, self.bind_address);
+                let [cert, key] = files.with_context(|| format!("--cert-dir: cannot create a certificate in {dir}"))?;
+                ReloadingCert::load(&cert, &key)?
+            }
             _ => {
                 Arc::new(self_signed(name, self.bind_address).context("failed to generate a self-signed certificate")?)
             }
@@ -84,14 +107,34 @@ impl Args {
     }
 }
 
+/// Returns the paths of the certificate and key in `dir`, and generates them if both are missing.
+fn ensure_files(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<[PathBuf; 2]> {
+    let paths = ["crt", "key"].map(|extension| dir.join(format!("{name}.{extension}")));
+    if !paths.iter().any(|path| path.exists()) {
+        std::fs::create_dir_all(dir)?;
+        for ((path, pem), mode) in paths.iter().zip(generate(name, address)?).zip([0o644, 0o600]) {
+            let mut file = std::fs::File::options().write(true).create_new(true).mode(mode).open(path)?;
+            file.write_all(pem.as_bytes())?;
+            file.sync_all()?;
+        }
+    }
+    Ok(paths)
+}
+
+/// Returns a certificate followed by its new CA, and its key, in PEM.
+fn generate(name: &str, address: IpAddr) -> anyhow::Result<[String; 2]> {
+    let now = jiff::Timestamp::now();
+    let ca = pki::Authority::create(&format!("{name}-ca"), now)?;
+    let names = vec!["localhost".into(), "127.0.0.1".into(), "::1".into(), address.to_string()];
+    let pair = pki::Authority::load(&ca)?.issue(&pki::Leaf::server(name, names), now)?;
+    Ok([format!("{}{}", pair.cert_pem, ca.cert_pem), pair.key_pem])
+}
+
 /// Good enough for probes, which do not verify; kept in memory only.
 fn self_signed(name: &str, address: IpAddr) -> anyhow::Result<SingleCertAndKey> {
-    let now = jiff::Timestamp::now();
-    let authority = pki::Authority::load(&pki::Authority::create(&format!("{name}-ca"), now)?)?;
-    let names = vec!["localhost".into(), "127.0.0.1".into(), "::1".into(), address.to_string()];
-    let pair = authority.issue(&pki::Leaf::server(name, names), now)?;
-    let chain = CertificateDer::pem_slice_iter(pair.cert_pem.as_bytes()).collect::<Result<Vec<_>, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(pair.key_pem.as_bytes())?;
+    let [cert, key] = generate(name, address)?;
+    let chain = CertificateDer::pem_slice_iter(cert.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())?;
     Ok(CertifiedKey::from_der(chain, key, &tls::provider())?.into())
 }
 
@@ -100,5 +143,17 @@ mod tests {
     #[test]
     fn a_certificate_of_its_own() {
         super::self_signed("test", [127, 0, 0, 1].into()).expect("its key fits");
+    }
+
+    #[test]
+    fn cert_dir_keeps_its_private_key() {
+        use std::os::unix::fs::MetadataExt as _;
+        let dir = std::env::temp_dir().join(format!("cert-dir-{}", std::process::id()));
+        let [first, second] = [(); 2].map(|()| {
+            let [_, key] = super::ensure_files(&dir, "test", [127, 0, 0, 1].into()).expect("written");
+            (std::fs::read(&key).expect("a key"), key.metadata().expect("a key").mode() & 0o777)
+        });
+        std::fs::remove_dir_all(dir).expect("removed");
+        assert!(first == second && first.1 == 0o600);
     }
 }
