@@ -57,6 +57,13 @@ where
         .iter()
         .filter(|revision| revision.data.as_ref().is_some_and(|stored| same(&stored.0, &data, &wanted)))
         .max_by_key(|revision| revision.revision);
+    // A default added by a newer release must not restart a StatefulSet's pods.
+    let equal = equal.or_else(|| {
+        let last = history.iter().find(|revision| O::KIND == "StatefulSet" && revision.revision == newest)?;
+        let mut stored = template_of(last)?;
+        registry::defaults::template::template(&mut stored);
+        template::same(&stored, template).then_some(last)
+    });
     if let Some(found) = equal {
         let mut revision = (**found).clone();
         let op = (revision.revision < newest).then(|| {

@@ -1,4 +1,4 @@
-//! Woken by StatefulSets, their pods, revisions and claims.
+//! Woken by StatefulSets, their pods, revisions and PVCs, and StorageClasses that allow expansion.
 
 use std::sync::Arc;
 
@@ -40,6 +40,12 @@ pub fn build(setup: &mut Setup) -> Built {
         let keys = named.match_indices('-').map(|(at, _)| Key::new(claim.namespace(), &named[at + 1..]));
         keys.filter(|key| sets.get(key).is_some()).for_each(|key| waker.add(key));
     });
+    let (sets, waker) = (setup.caches.stateful_sets.clone(), work.clone());
+    setup.informers.storage_classes.on_change(move |change| {
+        if change.object().allow_volume_expansion == Some(true) {
+            waker.add_each(&sets.list());
+        }
+    });
     let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
     built(work, setup.flags.concurrent_statefulset_syncs, shell)
 }
@@ -60,6 +66,10 @@ impl Controller for Shell {
             name_taken: &|name| self.caches.controller_revisions.get(&in_namespace(name)).is_some(),
             claims: &if has_templates { self.caches.claims.list_in(&key.namespace) } else { Vec::new() },
         };
-        stateful_set::plan(&observed, now)
+        let can_expand = |name: &str| {
+            let class = self.caches.storage_classes.get(&Key::new("", name));
+            class.is_some_and(|class| class.allow_volume_expansion == Some(true))
+        };
+        stateful_set::plan_with_classes(&observed, &can_expand, now)
     }
 }

@@ -16,6 +16,7 @@ use crate::plan::{Op, Plan, normal, reference, warning};
 use crate::revision::{self, HASH_LABEL};
 use crate::{pods, selector};
 
+mod expansion;
 pub mod identity;
 mod retention;
 #[cfg(test)]
@@ -50,7 +51,13 @@ struct View<'a> {
     now: jiff::Timestamp,
 }
 
+/// Like [`plan_with_classes`] in a cluster without StorageClasses.
 pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+    plan_with_classes(observed, &|_| false, now)
+}
+
+/// Plans the next step of a StatefulSet. `can_expand` reports whether a StorageClass allows volume expansion.
+pub fn plan_with_classes(observed: &Observed, can_expand: &dyn Fn(&str) -> bool, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (set, Some(spec)) = (observed.set, &observed.set.spec) else { return plan };
     if selector::is_empty(&spec.selector) {
@@ -73,6 +80,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     plan.ops.extend(revision::clean_up(&history.mine, &live, limit).into_iter().map(Op::aside));
     if !set.deleting() {
         view.step(&mut plan);
+        view.expand_claims(can_expand, &mut plan);
     }
     plan
 }
@@ -176,6 +184,11 @@ impl<'a> View<'a> {
                 Some(pod) => match self.health(pod) {
                     Health::Finished => {
                         plan.push(self.deletion(pod).or_denied());
+                        false
+                    }
+                    Health::NotReady if self.is_left_by_abandoned_rollout(ordinal, pod) => {
+                        // The resourceVersion precondition keeps a pod that has become ready since it was cached.
+                        plan.push(Op { verb: Op::delete_unchanged(pod.as_ref()).verb, ..self.deletion(pod) });
                         false
                     }
                     Health::Terminating | Health::NotReady => {

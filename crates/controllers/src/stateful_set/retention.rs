@@ -34,7 +34,8 @@ impl View<'_> {
         let is_due = may_shrink || ours.iter().any(|owner| owner.kind == "Pod");
         let condemned = self.condemned.get(&ordinal).filter(|_| is_due);
         let wanted = self.owner(condemned.map(|pod| pod.as_ref())).filter(|_| may_own);
-        if ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid)) {
+        let is_same_owner = ours.iter().map(|owner| &owner.uid).eq(wanted.iter().map(|owner| &owner.uid));
+        if is_same_owner && ours.iter().all(|owner| owner.controller == Some(true)) {
             return None;
         }
         owners.extend(wanted);
@@ -89,7 +90,8 @@ impl View<'_> {
     pub(super) fn awaits_old_claims(&self, ordinal: i32, plan: &mut Plan) -> bool {
         let pod = identity::pod_name(self.set.name(), ordinal);
         let is_going = |claim: &PersistentVolumeClaim| {
-            claim.deleting() || claim.controller().is_some_and(|owner| owner.kind == "Pod" && owner.name == pod)
+            let mut owners = claim.meta().owner_references.iter().flatten();
+            claim.deleting() || owners.any(|owner| owner.kind == "Pod" && owner.name == pod)
         };
         let names = self.spec.volume_claim_templates.iter().flatten().map(|of| format!("{}-{pod}", of.name()));
         let going = names.filter_map(|name| self.claims.get(&*name)).find(|claim| is_going(claim));

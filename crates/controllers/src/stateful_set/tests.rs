@@ -34,7 +34,7 @@ fn run(spec: Value, pods: &[Given], claims: &[Arc<PersistentVolumeClaim>]) -> Pl
         .collect();
     let observed =
         Observed { set: &set, pods: &pods, revisions: &[Arc::new(revision)], name_taken: &|_| false, claims };
-    plan(&observed, at(1000))
+    plan_with_classes(&observed, &|class| class == "elastic", at(1000))
 }
 
 #[test]
@@ -268,4 +268,111 @@ fn neither_the_status_nor_a_failed_pod_holds_up_a_parallel_set() {
     let plan = run(json!({"replicas": 2, "podManagementPolicy": "Parallel"}), &[(0, "Failed", false, "new")], &[]);
     assert_eq!(writes(&plan), ["delete pods/db-0", "create pods/db-1"]);
     assert!(plan.ops.iter().all(|op| op.is_create() || op.denied_is_ok), "{plan:?}");
+}
+
+#[test]
+fn undoing_a_rollout_replaces_the_unready_pod() {
+    let spec = |strategy: Value| json!({"replicas": 2, "updateStrategy": strategy});
+    let partition = |at: i32| spec(json!({"rollingUpdate": {"partition": at}}));
+    let stuck = [(0, "Running", true, "new"), (1, "Pending", false, "bad")];
+    check(partition(0), &stuck, &["delete pods/db-1"]);
+    check(partition(1), &stuck, &["delete pods/db-1"]);
+    check(partition(2), &stuck, &[]);
+    check(spec(json!({"type": "OnDelete"})), &stuck, &[]);
+    check(json!({"replicas": 2, "podManagementPolicy": "Parallel"}), &stuck, &["delete pods/db-1"]);
+    // A pod is deleted only when it can be recreated.
+    check(partition(0), &[(0, "Running", false, "new"), stuck[1]], &[]);
+    check(partition(0), &[(0, "Running", false, "bad"), stuck[1]], &["delete pods/db-0"]);
+}
+
+#[test]
+fn unready_pods_of_the_current_and_update_revisions_stay() {
+    let template = |version: &str| json!({"metadata": {"labels": {"app": "db", "version": version}}});
+    let spec = json!({"selector": {"matchLabels": {"app": "db"}}, "template": template("3"), "replicas": 2});
+    let mut set: StatefulSet = object(json!({"metadata": {"name": "db", "uid": "u"}, "spec": spec}));
+    let ensure = |version| revision::ensure(&set, &object(template(version)), &[], None, &|_| false);
+    let revisions = ["1", "2", "3"].map(|version| Arc::new(ensure(version).expect("no collision").revision));
+    let [current, abandoned, update] = revisions.each_ref().map(|revision| revision.name());
+    set.status.get_or_insert_default().current_revision = Some(current.to_owned());
+    let pod = |name: &str, revision: &str, ready: bool| {
+        let mut pod = crate::testing::pod(name, "u", json!({"app": "db", HASH_LABEL: revision}), "Running", ready);
+        Arc::make_mut(&mut pod).metadata.resource_version = Some("7".into());
+        pod
+    };
+    for (first, second_is_ready, is_replaced) in
+        [(current, true, false), (update, true, false), (abandoned, true, true), (abandoned, false, false)]
+    {
+        let pods = [pod("db-0", first, false), pod("db-1", update, second_is_ready)];
+        let observed = Observed { set: &set, pods: &pods, revisions: &revisions, name_taken: &|_| false, claims: &[] };
+        let preconditions = plan(&observed, at(1000)).ops.into_iter().filter_map(|op| match op.verb {
+            crate::plan::Verb::Delete { resource_version, .. } => Some(resource_version),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(preconditions), Vec::from_iter(is_replaced.then(|| Some("7".to_owned()))), "{first}");
+    }
+}
+
+fn claim_update(plan: &Plan) -> Option<&Value> {
+    plan.ops.iter().find_map(|op| match &op.verb {
+        crate::plan::Verb::Update { object, .. } if op.target.name == "d-db-0" => Some(object),
+        _ => None,
+    })
+}
+
+#[test]
+fn the_controller_flag_of_a_pvc_owner_is_restored() {
+    let spec = |replicas: i32| {
+        json!({"replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
+        "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete", "whenScaled": "Delete"}})
+    };
+    for flag in [Some(false), None] {
+        let owned_by = |kind: &str, name: &str, uid: &str| {
+            let owner = json!({"apiVersion": "v1", "kind": kind, "name": name, "uid": uid, "controller": flag});
+            [Arc::new(object(json!({"metadata": {"name": "d-db-0", "ownerReferences": [owner]}})))]
+        };
+        for (replicas, kind, name, uid) in [(1, "StatefulSet", "db", "u"), (0, "Pod", "db-0", "uid-db-0")] {
+            let plan = run(spec(replicas), &[(0, "Running", true, "new")], &owned_by(kind, name, uid));
+            let owners = &claim_update(&plan).expect("an update")["metadata"]["ownerReferences"];
+            assert!(owners[0]["uid"] == uid && owners[0]["controller"] == true && owners[1].is_null(), "{owners}");
+        }
+        let plan = run(spec(1), &[], &owned_by("Pod", "db-0", "gone"));
+        assert!(writes(&plan).is_empty(), "a new pod must not use a PVC that is about to be collected");
+    }
+}
+
+#[test]
+fn pvcs_grow_to_the_size_of_their_template() {
+    let storage = |size: &str| json!({"requests": {"storage": size}});
+    let spec = json!({"volumeClaimTemplates": [{"metadata": {"name": "d"}, "spec": {"resources": storage("2Gi")}}]});
+    let claim = json!({"metadata": {"name": "d-db-0", "ownerReferences": []}, "status": {"phase": "Bound"},
+        "spec": {"storageClassName": "elastic", "resources": storage("1Gi")}});
+    // A full disk may be the reason that the pod is not ready.
+    let sync = |claim: &Value| run(spec.clone(), &[(0, "Running", false, "new")], &[Arc::new(object(claim.clone()))]);
+    let mut expanded = claim_update(&sync(&claim)).expect("an update").clone();
+    assert_eq!(expanded["spec"]["resources"], storage("2Gi"));
+    expanded["spec"]["resources"] = storage("1500Mi");
+    assert_eq!(claim_update(&sync(&expanded)), None, "a request that the user lowered again stays");
+
+    let other = json!([{"apiVersion": "v1", "kind": "X", "name": "x", "uid": "x", "controller": true}]);
+    for (field, value, warns) in [
+        ("/spec/storageClassName", json!("fixed"), true),
+        ("/spec/resources", storage("2048Mi"), false),
+        ("/spec/resources", storage("3Gi"), false),
+        ("/status/phase", json!("Pending"), false),
+        ("/metadata/ownerReferences", other, false),
+    ] {
+        let mut claim = claim.clone();
+        *claim.pointer_mut(field).expect("a field") = value;
+        let plan = sync(&claim);
+        let warned = plan.events.iter().any(|event| event.reason == "FailedExpand");
+        assert_eq!((claim_update(&plan), warned), (None, warns), "{claim}");
+    }
+}
+
+#[test]
+fn a_new_default_does_not_create_a_revision() {
+    let (set, mut template) = (StatefulSet::default(), object(json!({"spec": {"containers": [{"name": "c"}]}})));
+    let old = revision::ensure(&set, &template, &[], None, &|_| false).expect("no collision").revision;
+    registry::defaults::template::template(&mut template);
+    assert!(revision::ensure(&set, &template, &[Arc::new(old)], None, &|_| false).expect("found").op.is_none());
 }

@@ -81,6 +81,20 @@ impl View<'_> {
         }
     }
 
+    /// Whether the unready pod that blocks an ordered set should be replaced, because its template was undone or
+    /// superseded. Upstream waits for it indefinitely. Parallel sets replace such pods in [`Self::roll`].
+    pub(super) fn is_left_by_abandoned_rollout(&self, ordinal: i32, pod: &Pod) -> bool {
+        let (current, update) = (self.current.name(), self.update.name());
+        let is_abandoned = pod.label(HASH_LABEL).is_some_and(|revision| revision != current && revision != update);
+        // A new revision that may itself be broken must not spread to a pod that could recover.
+        let is_failing = |other: &&Arc<Pod>| self.is_updated(other) && self.health(other) != Health::Available;
+        is_abandoned
+            && self.ordered()
+            && self.rolls()
+            && ordinal >= self.first_updated()
+            && (current == update || !self.replicas.values().any(is_failing))
+    }
+
     fn is_updated(&self, pod: &Arc<Pod>) -> bool {
         pod.label(HASH_LABEL) == Some(self.update.name())
     }

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::{keep_other_half, persistent_volume_claim};
+use crate::amounts::Amounts;
 use crate::defaults::{fill, fill_text, template, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -114,7 +115,7 @@ fn masked(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
     }
 }
 
-/// The new claim templates, in which what is only written in another way is written as before.
+/// The new claim templates with the allowed changes undone: another notation and, unlike upstream, a larger size.
 fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec<PersistentVolumeClaim>> {
     let mut claims = new.volume_claim_templates.clone()?;
     for (now, was) in claims.iter_mut().zip(old.volume_claim_templates.iter().flatten()) {
@@ -123,6 +124,12 @@ fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec
         let (Some(now), Some(was)) = (&mut now.resources, &was.resources) else { continue };
         resources::respell_list(&mut now.requests, &was.requests);
         resources::respell_list(&mut now.limits, &was.limits);
+        let [size, old_size] = [&now.requests, &was.requests].map(|list| Amounts::of(list.as_ref()).get("storage"));
+        if size > old_size
+            && let Some(before) = was.requests.as_ref().and_then(|list| list.get("storage"))
+        {
+            now.requests.get_or_insert_default().insert("storage".to_owned(), before.clone());
+        }
     }
     Some(claims)
 }

@@ -54,6 +54,9 @@ pub fn a_stateful_set_keeps_its_data(c: &Cluster) -> anyhow::Result<()> {
     c.k("patch pvc data-ledger-0 -p {\"spec\":{\"resources\":{\"requests\":{\"storage\":\"2Mi\"}}}}")?;
     c.await_json("pvc data-ledger-0", "{.status.capacity.storage}", "2Mi")?;
 
+    c.apply(&LEDGER.replace("1Mi", "3Mi"))?;
+    c.await_json("pvc -l app=ledger", "{.items[*].status.capacity.storage}", "3Mi 3Mi")?;
+
     // A claim stays as long as it is used, and its volume goes with it.
     c.k("delete pvc data-ledger-0 --wait=false")?;
     contains(&c.k("get pvc data-ledger-0")?, &["Terminating"])?;

@@ -48,6 +48,14 @@ spec:
     })?;
     c.k("delete pod db-0")?;
     eventually(PATIENCE, || c.k("wait pod/db-0 --for=condition=Ready --timeout=60s"))?;
+
+    // Undoing a bad rollout replaces the pod that never started, and only that pod.
+    let healthy = c.k("get pod db-0 -o=jsonpath={.metadata.uid}")?;
+    c.k(r#"patch statefulset db -p {"spec":{"template":{"spec":{"nodeSelector":{"absent":"label"}}}}}"#)?;
+    c.await_json("pod db-1", "{.spec.nodeSelector.absent}", "label")?;
+    c.k("rollout undo statefulset/db")?;
+    c.await_json("statefulset db", "{.status.readyReplicas}/{.status.updatedReplicas}", "2/2")?;
+    ensure!(c.k("get pod db-0 -o=jsonpath={.metadata.uid}")? == healthy, "the healthy pod was replaced");
     c.k("delete statefulset,service db")?;
     c.await_json("pods -l app=db", "{.items}", "[]")
 }
