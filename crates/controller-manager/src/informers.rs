@@ -172,7 +172,9 @@ impl<K: Object> Startable for Feed<K> {
     fn start(self: Box<Self>, client: &Client, token: &CancellationToken) {
         let Self { cache, handlers, api, config, trim } = *self;
         let builder = Informer::builder(api(client), config).trim(move |object: &mut K| {
-            <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields = None;
+            let managers = &mut <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields;
+            let of_service = managers.take().filter(|_| <K as k8s_openapi::Resource>::KIND == "Service");
+            *managers = of_service.and_then(controllers::balancer::external::ingress_manager);
             trim(object);
         });
         let told = cache.clone();

@@ -1,6 +1,8 @@
 //! Services of type LoadBalancer: each gets an address out of a pool, and one node answers for it on the network, as
 //! MetalLB's layer 2 has it.
 
+pub mod external;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -112,6 +114,10 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         }
         return plan;
     }
+    if external::is_assigned(service, observed.pool) {
+        reserved.remove(service.uid());
+        return plan;
+    }
     match addresses(observed, reserved) {
         Ok(addresses) if addresses == shown => {}
         Ok(addresses) => {
@@ -151,6 +157,8 @@ fn show(service: &Service, addresses: &[IpAddr]) -> Op {
     };
     let balancer = shown.status.get_or_insert_default().load_balancer.get_or_insert_default();
     balancer.ingress = (!addresses.is_empty()).then(|| addresses.iter().map(ingress).collect());
+    // The cache holds only part of the list. Without the field, the API server keeps all of it.
+    shown.metadata.managed_fields = None;
     Op::update_status(&shown)
 }
 
