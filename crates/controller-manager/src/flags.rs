@@ -20,33 +20,59 @@ use crate::signer::Signer;
 
 /// No cloud is told the cluster's name, there are no FlexVolumes, and nothing is polled or synced again by the clock.
 const SETTLED: &[(&str, &[&str])] = &[
+    ("allow-untagged-cloud", &["true", "false"]),
     ("attach-detach-reconcile-sync-period", &[]),
-    ("cidr-allocator-type", &["RangeAllocator"]),
-    ("cloud-provider", &["", "external"]),
+    ("cloud-config", &[]),
     ("cluster-name", &[]),
-    ("concurrent-service-syncs", &["1"]),
-    ("configure-cloud-routes", &["false"]),
+    ("concurrent-service-syncs", &[]),
+    ("concurrent-validating-admission-policy-status-syncs", &[]),
+    ("configure-cloud-routes", &["true", "false"]),
+    ("controller-start-interval", &[]),
     ("disable-attach-detach-reconcile-sync", &["true", "false"]),
-    ("enable-dynamic-provisioning", &["true"]),
-    ("enable-hostpath-provisioner", &["false"]),
-    ("enable-leader-migration", &["false"]),
+    ("external-cloud-volume-plugin", &[]),
     ("flex-volume-plugin-dir", &[]),
     ("leader-elect-resource-lock", &["leases"]),
     ("min-resync-period", &[]),
-    ("mirroring-max-endpoints-per-subset", &["1000"]),
     ("namespace-sync-period", &[]),
     ("node-monitor-period", &[]),
+    ("node-sync-period", &[]),
     ("pvclaimbinder-sync-period", &[]),
     ("route-reconciliation-period", &[]),
 ];
 
+const NO_CLOUD: &str = "there are no built-in cloud providers; run a cloud controller manager";
+const NO_MIGRATION: &str = "leader migration is not implemented";
+const NO_RECYCLER: &str = "the Recycle reclaim policy is not implemented";
+const REFUSED: &[(&str, &[&str], &str)] = &[
+    ("cidr-allocator-type", &["RangeAllocator"], NO_CLOUD),
+    ("cloud-provider", &["external"], NO_CLOUD),
+    ("enable-dynamic-provisioning", &["true"], "provisioning cannot be disabled; delete the StorageClasses instead"),
+    ("enable-hostpath-provisioner", &["false"], "use the coxswain.io/local provisioner instead"),
+    ("enable-leader-migration", &["false"], NO_MIGRATION),
+    ("leader-migration-config", &[], NO_MIGRATION),
+    ("legacy-service-account-token-clean-up-period", &["8760h0m0s"], "legacy token Secrets are never cleaned up"),
+    ("mirroring-max-endpoints-per-subset", &["1000"], "the mirroring limit is fixed"),
+    ("pv-recycler-increment-timeout-nfs", &["30"], NO_RECYCLER),
+    ("pv-recycler-minimum-timeout-hostpath", &["60"], NO_RECYCLER),
+    ("pv-recycler-minimum-timeout-nfs", &["300"], NO_RECYCLER),
+    ("pv-recycler-pod-template-filepath-hostpath", &[], NO_RECYCLER),
+    ("pv-recycler-pod-template-filepath-nfs", &[], NO_RECYCLER),
+    ("pv-recycler-timeout-increment-hostpath", &["30"], NO_RECYCLER),
+];
+
+/// The [`ABSENT`] controllers that upstream would run. The others need a cloud provider or a feature gate that is off,
+/// or run in the API server.
+const UNIMPLEMENTED: [&str; 5] = [
+    "legacy-service-account-token-cleaner",
+    "legacy-serviceaccount-token-cleaner-controller",
+    "selinux-warning-controller",
+    "ttl",
+    "ttl-controller",
+];
+
 fn feature_gates() -> clap::Arg {
-    const ALWAYS_ON: &str = "RotateKubeletServerCertificate";
-    let check = |text: &str| {
-        let gates = Gates::parse(&format!("{ALWAYS_ON}=true,{text}"), &[ALWAYS_ON, "GenericWorkload"])?;
-        if gates.is_on(ALWAYS_ON) { Ok(gates) } else { Err(format!("{ALWAYS_ON} cannot be disabled")) }
-    };
-    let help = "Feature gates. GenericWorkload and RotateKubeletServerCertificate=true are accepted and have no effect";
+    let check = |text: &str| Gates::kubernetes(text, &[]);
+    let help = "Comma-separated feature gates. They are validated, but none changes the behavior of this daemon";
     clap::Arg::new("feature-gates").long("feature-gates").value_name("GATES").value_parser(check).help(help)
 }
 
@@ -54,11 +80,19 @@ fn feature_gates() -> clap::Arg {
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::VERSION, args_override_self = true)]
 #[command(args = daemon::flags::settled(&[SETTLED, client::secure_port::SETTLED].concat()))]
+#[command(args = daemon::flags::refused(&[REFUSED, client::secure_port::REFUSED].concat()))]
+#[command(args = daemon::flags::common())]
 #[command(arg = feature_gates())]
 pub struct Args {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]
     pub kubeconfig: PathBuf,
+    /// URL of the API server. Overrides the server in the kubeconfig
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub master: String,
+    /// How long to wait for controllers to stop before exiting with an error; 0 sets no limit
+    #[arg(long, value_parser = duration, default_value = "0s")]
+    pub controller_shutdown_timeout: Duration,
     /// Acquire the leader election Lease before running controllers. Required for high availability
     #[arg(long, default_value_t = true, boolean())]
     pub leader_elect: bool,
@@ -166,10 +200,25 @@ pub struct Args {
     /// Maximum number of endpoints per EndpointSlice
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub max_endpoints_per_slice: u16,
+    /// How long pod changes are collected before an Endpoints object is updated
+    #[arg(long, value_parser = duration, default_value = "0s")]
+    pub endpoint_updates_batch_period: Duration,
+    /// How long pod and EndpointSlice changes are collected before a Service's EndpointSlices are updated
+    #[arg(long, value_parser = duration, default_value = "0s")]
+    pub endpointslice_updates_batch_period: Duration,
+    /// How long changes to mirrored EndpointSlices are collected before they are reconciled
+    #[arg(long, value_parser = duration, default_value = "0s")]
+    pub mirroring_endpointslice_updates_batch_period: Duration,
     /// Do not force-detach volumes when unmounting times out. Mounted volumes are then detached only from nodes with
     /// the node.kubernetes.io/out-of-service taint
     #[arg(long, default_value_t = false, boolean())]
     pub disable_force_detach_on_timeout: bool,
+    /// Number of concurrent workers that create and delete ResourceClaims
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
+    pub concurrent_resourceclaim_syncs: u16,
+    /// Number of concurrent workers that evict pods using tainted devices
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
+    pub concurrent_device_taint_eviction_syncs: u16,
     /// Number of DaemonSets synced concurrently
     #[arg(long, default_value_t = 2)]
     pub concurrent_daemonset_syncs: usize,
@@ -186,7 +235,7 @@ pub struct Args {
     #[arg(long, default_value_t = 64)]
     pub concurrent_replicaset_syncs: usize,
     /// Number of ReplicationControllers synced concurrently
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, alias = "concurrent_rc_syncs")]
     pub concurrent_rc_syncs: usize,
     /// Number of StatefulSets synced concurrently
     #[arg(long, default_value_t = 5)]
@@ -255,6 +304,11 @@ impl Flags {
         let named =
             args.controllers.iter().filter(|name| name.strip_prefix('-').is_none_or(|off| !ABSENT.contains(&off)));
         for name in named.map(|name| name.trim_start_matches('-')).filter(|name| *name != "*") {
+            ensure!(!UNIMPLEMENTED.contains(&name), "--controllers: the controller \"{name}\" is not implemented");
+            if ABSENT.contains(&name) {
+                daemon::telemetry::warn_once(format!("--controllers: \"{name}\" has no effect"));
+                continue;
+            }
             let named = known.iter().any(|(full, alias)| name == *full || name == *alias);
             ensure!(named, "--controllers: \"{name}\" is not in the list of known controllers");
         }
@@ -300,10 +354,14 @@ fn pools(args: &Args) -> anyhow::Result<Vec<Pool>> {
     if args.cluster_cidr.is_empty() {
         bail!("--cluster-cidr must be set with --allocate-node-cidrs");
     }
+    // Zero is upstream's value for an unset mask size.
+    let mask_or = |of_family: Option<u8>, default: u8| {
+        of_family.into_iter().chain(args.node_cidr_mask_size).find(|size| *size != 0).unwrap_or(default)
+    };
     let pool = |cluster: &IpNet| {
         let mask = match cluster {
-            IpNet::V4(_) => args.node_cidr_mask_size_ipv4.or(args.node_cidr_mask_size).unwrap_or(24),
-            IpNet::V6(_) => args.node_cidr_mask_size_ipv6.or(args.node_cidr_mask_size).unwrap_or(64),
+            IpNet::V4(_) => mask_or(args.node_cidr_mask_size_ipv4, 24),
+            IpNet::V6(_) => mask_or(args.node_cidr_mask_size_ipv6, 64),
         };
         Pool::new(*cluster, mask).with_context(|| format!("--cluster-cidr {cluster}"))
     };
@@ -342,6 +400,7 @@ mod tests {
         check("nodeipam", false);
         check("job", true);
         check("*,-ttl", true);
+        check("job,route,-svm,validatingadmissionpolicy-status-controller", true);
         assert!(flags(&["--controllers", "ttl"]).is_err());
         assert!(flags(&["--controllers", "nonsense"]).is_err());
         let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(ONLY_BY_NAME[0], "");
@@ -371,5 +430,27 @@ mod tests {
         let first = flags(&[]).expect("valid").or_trusting(&[b"abc"]);
         let pem = "-----BEGIN CERTIFICATE-----\nYWJj\n-----END CERTIFICATE-----\n";
         assert_eq!(first.or_trusting(&[b"other"]).root_ca.as_deref(), Some(pem));
+    }
+
+    #[test]
+    fn every_upstream_flag_is_known() {
+        let mut command = <Args as clap::CommandFactory>::command();
+        command.build();
+        let names = include_str!("../testdata/upstream-flags.txt").lines().skip(1).flat_map(str::split_whitespace);
+        let unknown =
+            Vec::from_iter(names.filter(|name| command.get_arguments().all(|arg| arg.get_long() != Some(name))));
+        assert!(unknown.is_empty(), "{unknown:?}");
+    }
+
+    #[test]
+    fn upstream_defaults_are_accepted_and_missing_features_refused() {
+        let defaults = "--profiling --configure-cloud-routes --authentication-skip-lookup=false --cloud-provider= \
+            --concurrent_rc_syncs=5 --legacy-service-account-token-clean-up-period=8760h --node-cidr-mask-size=0 \
+            --allocate-node-cidrs --cluster-cidr=10.0.0.0/16 --feature-gates=JobManagedBy=true";
+        assert_eq!(flags(&Vec::from_iter(defaults.split(' '))).expect("valid").pools[0].node_prefix, 24);
+        for (name, _, reason) in REFUSED.iter().chain(client::secure_port::REFUSED) {
+            let error = flags(&[&format!("--{name}=7")]).expect_err(name).to_string();
+            assert!(error.contains(name) && error.contains(reason), "{error}");
+        }
     }
 }

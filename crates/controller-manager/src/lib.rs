@@ -29,6 +29,8 @@ mod work;
 
 use std::sync::Arc;
 
+use clap::CommandFactory as _;
+use client::connect::{connect_accounts_at, connect_at};
 use client::leader::{self, Election};
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -42,13 +44,26 @@ const ACCOUNTS: &str = "kube-system";
 
 /// Runs until the token is cancelled. Who loses the lease begins anew, with nothing that it knew, when it has it again.
 pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
+    let limit = args.controller_shutdown_timeout;
+    let overdue = async {
+        token.cancelled().await;
+        tokio::time::sleep(limit).await;
+    };
+    tokio::select! {
+        result = Box::pin(run_controllers(args, token.clone())) => result,
+        () = overdue, if !limit.is_zero() => anyhow::bail!("controllers did not stop within {limit:?}"),
+    }
+}
+
+async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let flags = Flags::check(args, &manager::names())?;
     let trusted = client::kubeconfig::read(&flags.kubeconfig)?.ca;
     let flags = Arc::new(flags.or_trusting(&trusted));
-    let client = client::connect(&flags.kubeconfig, NAME)?;
-    let as_accounts = || client::connect_accounts(&flags.kubeconfig, NAME, ACCOUNTS, client.clone());
+    let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
+    let as_accounts = || connect_accounts_at(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
+    daemon::z_pages::register(&health, NAME, Args::command);
     let manager = Manager::new(client.clone(), flags.clone(), &health)
         .with_accounts(accounts.map(|all| move |name: &str| all.client(name)));
     flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use client::{Change, Key};
-use controllers::metrics::{ALL, Buckets, Sample};
+use controllers::metrics::{ALL, Buckets, CRON_SKEW, Sample};
 use daemon::metrics::escaped;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -57,6 +57,12 @@ impl Samples {
                 None if metric.name.ends_with("_total") => Kept::Counter(Family::default()),
                 None => Kept::Sum(Family::default()),
             };
+            // This stable metric has no labels, so upstream exports it before the first sample.
+            if let Kept::Histogram(family) = &kept
+                && metric.name == CRON_SKEW.name
+            {
+                drop(family.get_or_create(&Labels::new()));
+            }
             metrics.register(|registry| match kept.clone() {
                 Kept::Sum(family) => registry.register(metric.name, metric.help, family),
                 Kept::Counter(family) => registry.register(metric.name.trim_end_matches("_total"), metric.help, family),
@@ -131,7 +137,7 @@ impl Samples {
 
 #[cfg(test)]
 mod tests {
-    use controllers::metrics::{CRON_SKEW, SLICE_CHANGES};
+    use controllers::metrics::SLICE_CHANGES;
 
     use super::*;
 
@@ -139,6 +145,7 @@ mod tests {
     fn samples_are_shown_under_their_names() {
         let registry = daemon::metrics::Metrics::default();
         let samples = Samples::register(&registry);
+        assert!(registry.encode().contains("cronjob_controller_job_creation_skew_duration_seconds_count"));
         let change = SLICE_CHANGES.of(1).with("operation", "create");
         [change.clone(), change, CRON_SKEW.of(3)].iter().for_each(|sample| samples.take(sample));
         let shown = registry.encode();

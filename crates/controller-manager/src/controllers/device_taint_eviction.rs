@@ -44,7 +44,11 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.pods.on_change(move |change| {
         claims_of(change.object()).for_each(|claim| waker.add(Key::new(change.object().namespace(), claim)));
     });
-    built(work, 4, Shell { caches: setup.caches.clone(), pools })
+    built(
+        work,
+        setup.flags.concurrent_device_taint_eviction_syncs.into(),
+        Shell { caches: setup.caches.clone(), pools },
+    )
 }
 
 impl Controller for Shell {

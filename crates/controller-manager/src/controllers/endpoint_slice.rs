@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::endpoint_slice::{self, CONTROLLER, MANAGED_BY, Observed, SERVICE_NAME};
@@ -28,8 +29,9 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice");
     work.on_self(&mut setup.informers.services);
-    on_slices(setup, &work, CONTROLLER);
-    on_pods(setup, &work);
+    let batch_period = setup.flags.endpointslice_updates_batch_period;
+    on_slices(setup, &work, CONTROLLER, batch_period);
+    on_pods(setup, &work, batch_period);
     let (waker, services) = (work.clone(), setup.caches.services.clone());
     let indexes = setup.indexes.clone();
     setup.informers.nodes.on_change(move |change| {
@@ -51,12 +53,12 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 /// Slices with this manager's mark wake the Service they name, before or after the change.
-pub fn on_slices(setup: &mut Setup, work: &Work, manager: &'static str) {
+pub fn on_slices(setup: &mut Setup, work: &Work, manager: &'static str, batch_period: Duration) {
     let waker = work.clone();
     setup
         .informers
         .endpoint_slices
-        .on_change(move |change| named(change, manager).into_iter().for_each(|key| waker.add(key)));
+        .on_change(move |change| named(change, manager).into_iter().for_each(|key| waker.add_after(key, batch_period)));
 }
 
 fn named(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {

@@ -24,7 +24,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice_mirroring");
     work.on_self(&mut setup.informers.endpoints);
     work.on_self(&mut setup.informers.services);
-    on_slices(setup, &work, CONTROLLER);
+    on_slices(setup, &work, CONTROLLER, setup.flags.mirroring_endpointslice_updates_batch_period);
     built(work, setup.flags.mirroring_concurrent_service_endpoint_syncs, Shell { caches: setup.caches.clone() })
 }
 

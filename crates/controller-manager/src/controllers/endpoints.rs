@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::endpoints::{self, Observed};
@@ -40,7 +41,7 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::of(change.object().as_ref()));
         }
     });
-    on_pods(setup, &work);
+    on_pods(setup, &work, setup.flags.endpoint_updates_batch_period);
     built(work, setup.flags.concurrent_endpoint_syncs, shell)
 }
 
@@ -54,7 +55,7 @@ pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K
 }
 
 /// Pods wake the Services that select them, before or after the change.
-pub fn on_pods(setup: &mut Setup, work: &Work) {
+pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
     let (services, waker) = (setup.caches.services.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         if !matters(change) {
@@ -65,7 +66,7 @@ pub fn on_pods(setup: &mut Setup, work: &Work) {
         let selecting = services.list_in(new.namespace()).into_iter().filter(|service| {
             service_pods::selects(service, new) || old.is_some_and(|old| service_pods::selects(service, old))
         });
-        selecting.for_each(|service| waker.add(Key::of(service.as_ref())));
+        selecting.for_each(|service| waker.add_after(Key::of(service.as_ref()), batch_period));
     });
 }
 

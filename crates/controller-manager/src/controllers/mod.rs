@@ -95,13 +95,16 @@ pub const ABSENT: &[&str] = &[
     "legacy-serviceaccount-token-cleaner-controller",
     "node-route-controller",
     "podcertificaterequest-cleaner-controller",
+    "resourcepoolstatusrequest-controller",
     "route",
     "selinux-warning-controller",
     "storage-version-gc",
     "storage-version-migrator-controller",
     "storageversion-garbage-collector-controller",
+    "svm",
     "ttl",
     "ttl-controller",
+    "validatingadmissionpolicy-status-controller",
 ];
 
 pub const TABLE: &[Row] = &[

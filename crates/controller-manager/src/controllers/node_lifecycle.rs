@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use client::{Change, Key};
 use controllers::eviction_rate::{Rates, Turn, Turns};
 use controllers::meta::Meta;
-use controllers::metrics::{NODE_CHECK, Sample};
+use controllers::metrics::{NODE_CHECK, NODE_EVICTIONS, Sample};
 use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_turn, zone_of};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
@@ -60,8 +60,10 @@ fn wake_unready(nodes: &mut Feed<Node>, waker: Work) {
 }
 
 impl Controller for Shell {
-    fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
-        vec![NODE_CHECK.of(took.as_secs_f64())]
+    fn tally(&self, key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
+        // The counter starts at zero in each zone, so that `increase()` sees the first eviction.
+        let evictions = self.caches.nodes.get(key).map(|node| NODE_EVICTIONS.of(0).with("zone", &zone_of(&node)));
+        evictions.into_iter().chain([NODE_CHECK.of(took.as_secs_f64())]).collect()
     }
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {

@@ -62,7 +62,7 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.claim_templates.on_change(move |change| {
         waiting.get(change.object().namespace()).iter().for_each(|pod| waker.add(pod_key(pod.namespace(), pod.name())));
     });
-    built(work, 16, Shell { caches: setup.caches.clone(), owned, users })
+    built(work, setup.flags.concurrent_resourceclaim_syncs.into(), Shell { caches: setup.caches.clone(), owned, users })
 }
 
 impl Controller for Shell {
