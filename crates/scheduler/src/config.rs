@@ -177,7 +177,7 @@ impl File {
         let percentage = percentage(self.percentage_of_nodes_to_score)?;
         let rate = self.client_connection.rate()?;
         Ok(Config {
-            kubeconfig: self.client_connection.kubeconfig,
+            kubeconfig: self.client_connection.kubeconfig.filter(|path| !path.as_os_str().is_empty()),
             leader_election: self.leader_election,
             profiles: profiles(&self.profiles, percentage, &ignored)?,
             extenders: self.extenders.clone(),
@@ -190,15 +190,17 @@ impl File {
     /// Fields of upstream's that mean nothing here, so that its files can be used as they are.
     fn say_what_is_ignored(&self) {
         let connection = &self.client_connection;
+        let mut plugins = self.profiles.iter().flat_map(|profile| &profile.plugin_config);
         let ignored = [
+            ("filterTimeout", plugins.any(|plugin| !plugin.args["filterTimeout"].is_null())),
             ("parallelism", self.parallelism.is_some()),
-            ("enableProfiling", self.enable_profiling.is_some()),
-            ("enableContentionProfiling", self.enable_contention_profiling.is_some()),
+            ("enableProfiling", self.enable_profiling == Some(true)),
+            ("enableContentionProfiling", self.enable_contention_profiling == Some(true)),
             ("clientConnection.contentType", connection.content_type.is_some()),
             ("clientConnection.acceptContentTypes", connection.accept_content_types.is_some()),
         ];
         for (field, _) in ignored.iter().filter(|(_, given)| *given) {
-            tracing::info!(field, "ignoring unsupported field in the configuration file");
+            daemon::telemetry::warn_once(format!("configuration field {field} has no effect"));
         }
     }
 }
@@ -309,6 +311,10 @@ impl FileProfile {
                 ("multiPoint", _) => config.multi_point = set,
                 // These follow the others.
                 ("preFilter" | "preScore", _) => {}
+                ("placementGenerate" | "placementScore", _) => ensure!(
+                    set.enabled.is_empty(),
+                    "plugins.{point}: the TopologyAwareWorkloadScheduling feature is not implemented"
+                ),
                 (other, _) => bail!("plugins: unknown extension point {other:?}"),
             }
         }
@@ -413,6 +419,8 @@ profiles:
         check("profiles: [{schedulerName: a}, {schedulerName: a}]", "Duplicate value");
         check("percentageOfNodesToScore: 101", "not in valid range [0-100]");
         check("leaderElection: {leaseDuration: 5s}", "LeaseDuration must be greater than RenewDeadline");
+        check("profiles: [{plugins: {placementScore: {enabled: [{name: A}]}}}]", "TopologyAwareWorkloadScheduling");
+        check("extenders: [{urlPrefix: 'https://x', tlsConfig: {serverName: other}}]", "serverName: not supported");
         check("extenders: [{}]", "urlPrefix");
         check("extenders: [{urlPrefix: 'http://x/y', prioritizeVerb: p}]", "must have a positive weight");
         check("extenders: [{urlPrefix: 'https://x/y'}]", "tlsConfig.caFile");
@@ -459,9 +467,18 @@ profiles:
             ("NodeResourcesFit", "{kind: NodeAffinityArgs}", "not of type"),
             ("NodeResourcesFit", "{ignoredResourceGroups: [a/b]}", "can't contain"),
             ("NodeResourcesBalancedAllocation", "{resources: [{name: cpu, weight: 2}]}", "with weight 1"),
+            ("DynamicResources", "{bindingTimeout: 10ms}", "at least 1 second"),
+            ("DynamicResources", "{filterTimeout: -1s}", "filterTimeout: "),
+            ("VolumeBinding", "{shape: [{utilization: 0, score: 0}]}", "StorageCapacityScoring"),
             ("NodeAffinity", added.as_str(), "invalid operator"),
         ] {
             check(&format!("profiles: [{{pluginConfig: [{{name: {name}, args: {args}}}]}}]"), expected);
         }
+    }
+
+    #[test]
+    fn every_upstream_field_is_known() {
+        let config = load(include_str!("../testdata/every-field.yaml")).expect("valid");
+        assert_eq!((config.kubeconfig, config.profiles[0].device_timeout), (None, Duration::from_secs(90)));
     }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodExtendedResourceClaimStatus};
-use scheduling::devices::{Step, steps};
+use scheduling::devices::{Step, steps_within};
 use scheduling::plugins::dynamic_resources;
 use scheduling::profile::Point;
 use scheduling::record::{self, Record};
@@ -205,7 +205,8 @@ impl Core {
                 Effect::Consult(Consultation { pod, candidates, taken, started, seed, clock })
             }
             outcome => {
-                self.metrics.attempt("unschedulable", &pod.scheduler_name, started.elapsed());
+                let result = if outcome.is_error() { "error" } else { "unschedulable" };
+                self.metrics.attempt(result, &pod.scheduler_name, started.elapsed());
                 self.without_node(pod, outcome, now)
             }
         }
@@ -266,11 +267,12 @@ impl Core {
         if !self.claims_for(pod) {
             return Ok(Vec::new());
         }
-        steps(
+        steps_within(
             &self.snapshot.devices,
             pod,
             self.snapshot.node(node).ok_or("the node no longer exists")?,
             self.seed,
+            self.device_timeout(pod),
             jiff::Timestamp::now(),
         )
     }
@@ -294,12 +296,16 @@ impl Core {
         }
         self.queue.note_victims(&pod.uid, &post.victims);
         let demoted = self.nominate(&pod, &post.nomination, now);
+        let (reason, failure) = match diagnosis.error {
+            Some(_) => ("SchedulerError", Failure::Error),
+            None => ("Unschedulable", Failure::Unschedulable(diagnosis.plugins.into_iter().collect())),
+        };
         // Until a claim is released the pod stays in flight: it must not be bound with devices that are being given back.
         if post.release.is_none() {
-            self.queue.fail(&pod.uid, Failure::Unschedulable(diagnosis.plugins.into_iter().collect()), now);
+            self.queue.fail(&pod.uid, failure, now);
         }
         let PostFilter { nomination, victims, release, .. } = post;
-        Report { pod, reason: "Unschedulable", message, nomination, victims, demoted, release }
+        Report { pod, reason, message, nomination, victims, demoted, release }
     }
 
     /// Notes whom a node is promised to; whoever was promised it at a lower priority has to look again.

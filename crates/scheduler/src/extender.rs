@@ -51,6 +51,8 @@ struct TlsConfig {
     key_data: Option<Key>,
     /// Only `false` is taken.
     insecure: bool,
+    /// Must be empty or the host of `urlPrefix`.
+    server_name: String,
 }
 
 #[derive(Clone, Deserialize)]
@@ -94,6 +96,12 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
     for (at, one) in all.iter().enumerate() {
         let uri: http::Uri = one.url_prefix.parse().with_context(|| format!("extenders[{at}].urlPrefix"))?;
         ensure!(uri.authority().is_some(), "extenders[{at}].urlPrefix: Invalid value: must be an absolute URL");
+        ensure!(
+            one.tls_config
+                .as_ref()
+                .is_none_or(|tls| tls.server_name.is_empty() || uri.host() == Some(&tls.server_name)),
+            "extenders[{at}].tlsConfig.serverName: not supported; the certificate must name the host of urlPrefix"
+        );
         let weighed = one.prioritize_verb.is_empty() || one.weight > 0;
         ensure!(weighed, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
         ensure!(

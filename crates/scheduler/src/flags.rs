@@ -20,6 +20,9 @@ const GANG_SCHEDULING: &str = "GangScheduling";
 #[command(name = "kube-scheduler", version = daemon::VERSION, args_override_self = true)]
 #[command(args = daemon::flags::settled(&[("leader-elect-resource-lock", &["leases"])]))]
 #[command(args = daemon::flags::settled(client::secure_port::SETTLED))]
+#[command(args = daemon::flags::refused(&[("write-config-to", &[], "the configuration cannot be exported")]))]
+#[command(args = daemon::flags::refused(client::secure_port::REFUSED))]
+#[command(args = daemon::flags::common())]
 pub struct Flags {
     /// The path to the configuration file (KubeSchedulerConfiguration v1)
     #[arg(long)]
@@ -27,6 +30,12 @@ pub struct Flags {
     /// Path to kubeconfig file with authorization and master location information
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
+    /// URL of the API server. Overrides the server in the kubeconfig
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub master: String,
+    /// How long an unschedulable pod waits before it is retried when nothing relevant has changed; at least 1s
+    #[arg(long, value_parser = gosyntax::duration::parse, default_value = "5m0s")]
+    pub pod_max_in_unschedulable_pods_duration: Duration,
     /// Start a leader election client and gain leadership before executing the main loop
     #[arg(long, boolean())]
     pub leader_elect: Option<bool>,
@@ -49,7 +58,7 @@ pub struct Flags {
     pub writes: client::rate::Args,
     /// Comma-separated feature gates. GenericWorkload=true makes pods wait for their PodGroup; GangScheduling=true also
     /// enforces the group's minCount
-    #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
+    #[arg(long, default_value = "", value_parser = |text: &str| Gates::kubernetes(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
     pub feature_gates: Gates,
     /// Directory in which to record recent scheduling decisions for pods annotated with coxswain.io/record-decisions.
     /// Read them with `kubeadm explain decision`
@@ -82,5 +91,20 @@ impl Flags {
         let namespace = self.leader_elect_resource_namespace.as_ref();
         config.resource_namespace = namespace.unwrap_or(&config.resource_namespace).clone();
         config.check()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_upstream_flag_is_known() {
+        let mut command = <Flags as clap::CommandFactory>::command();
+        command.build();
+        let names = include_str!("../testdata/upstream-flags.txt").lines().skip(1).flat_map(str::split_whitespace);
+        let unknown =
+            Vec::from_iter(names.filter(|name| command.get_arguments().all(|arg| arg.get_long() != Some(name))));
+        assert!(unknown.is_empty(), "{unknown:?}");
     }
 }

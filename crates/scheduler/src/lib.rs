@@ -22,6 +22,7 @@ pub mod writer;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
+use clap::CommandFactory as _;
 use client::leader::{self, Election, Tenure};
 use client::rate::Rate;
 use daemon::CancellationToken;
@@ -43,13 +44,15 @@ pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> 
     flags.elect(&mut config.leader_election)?;
     let kubeconfig = flags.kubeconfig.as_ref().or(config.kubeconfig.as_ref());
     let kubeconfig = kubeconfig.context("no kubeconfig: set --kubeconfig or clientConnection.kubeconfig")?;
-    let client = client::connect(kubeconfig, NAME)?;
+    let client = client::connect::connect_at(kubeconfig, &flags.master, NAME)?;
     let health = Health::new();
+    daemon::z_pages::register(&health, NAME, Flags::command);
     let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
     let extenders =
         Extenders::connect(&config.extenders, client.clone()).context("failed to set up scheduler extenders")?;
     let metrics = Metrics::new(health.metrics());
-    let core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
+    let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
+    core.queue.flush_after(flags.pod_max_in_unschedulable_pods_duration);
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics.collect_from(health.metrics(), &shared);

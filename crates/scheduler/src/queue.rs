@@ -106,6 +106,8 @@ impl Default for Order {
 #[derive(Default)]
 pub struct Queue {
     backoff: Backoff,
+    /// Overrides [`UNSCHEDULABLE_FLUSH`].
+    flush: Option<Duration>,
     order: Order,
     entries: HashMap<Box<str>, Entry>,
     active: Active,
@@ -123,6 +125,11 @@ pub struct Queue {
 impl Queue {
     pub fn new(backoff: Backoff, order: Order) -> Self {
         Queue { backoff, order, ..Queue::default() }
+    }
+
+    /// Sets how long a pod stays unschedulable without a queueing hint. The minimum is a second, to avoid a busy loop.
+    pub fn flush_after(&mut self, period: Duration) {
+        self.flush = Some(period.max(Duration::from_secs(1)));
     }
 
     /// Adds a pod, or takes over its new form. `gated` pods wait outside.
@@ -212,7 +219,7 @@ impl Queue {
 
     /// Brings a pod that is in flight back. A pod whose form changed meanwhile is worth another try at once.
     pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<Place> {
-        self.fail_for(uid, failure, UNSCHEDULABLE_FLUSH, now)
+        self.fail_for(uid, failure, self.flush.unwrap_or(UNSCHEDULABLE_FLUSH), now)
     }
 
     fn fail_for(&mut self, uid: &str, failure: Failure, longest: Duration, now: Instant) -> Option<Place> {
@@ -227,7 +234,7 @@ impl Queue {
             Failure::Error => Place::Backoff,
             Failure::Unschedulable(_) if entry.is_outdated => Place::Backoff,
             Failure::Unschedulable(plugins) => {
-                (entry.plugins, entry.due) = (plugins, now + longest.min(UNSCHEDULABLE_FLUSH));
+                (entry.plugins, entry.due) = (plugins, now + longest);
                 Place::Unschedulable
             }
         };
@@ -238,7 +245,7 @@ impl Queue {
     /// Brings a pod back that has its node and waits for what `plugin` knows of, at most for `longest`. Its next turn is part of the
     /// same attempt.
     pub fn wait(&mut self, uid: &str, plugin: &'static str, longest: Duration, now: Instant) {
-        if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), longest, now).is_some() {
+        if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), longest.min(UNSCHEDULABLE_FLUSH), now).is_some() {
             self.uncounted.pop();
             self.entries.entry(uid.into()).and_modify(|entry| entry.attempts = entry.attempts.saturating_sub(1));
         }
@@ -544,5 +551,17 @@ mod tests {
             queue.fail("a", failure, now);
         }
         assert_eq!(queue.deadline(), Some(now + SECOND));
+    }
+
+    #[test]
+    fn the_flush_period_is_configurable() {
+        for (period, expected) in [(0, 1), (30, 30), (900, 900)] {
+            let (mut queue, now) = (Queue::default(), Instant::now());
+            queue.flush_after(period * SECOND);
+            queue.put(pod("a", 0), false, now);
+            queue.pop(now);
+            queue.fail("a", Failure::Unschedulable(vec![]), now);
+            assert_eq!(queue.deadline(), Some(now + expected * SECOND));
+        }
     }
 }

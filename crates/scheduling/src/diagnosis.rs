@@ -9,6 +9,8 @@ use crate::framework::Rejection;
 #[derive(Clone, Debug, Default)]
 pub struct Diagnosis {
     pub all_nodes: usize,
+    /// The plugin whose error failed the whole attempt, and its message.
+    pub error: Option<(&'static str, String)>,
     /// The plugin that turned the pod down before any node was looked at.
     pub pre_filter: Option<Rejection>,
     /// The places of the nodes that were turned down, in the order in which they were.
@@ -36,6 +38,9 @@ impl Diagnosis {
 
     /// `0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu.`
     pub fn message(&self) -> String {
+        if let Some((plugin, error)) = &self.error {
+            return format!("running {plugin:?} filter plugin: {error}");
+        }
         let mut text = format!("0/{} nodes are available:", self.all_nodes);
         match &self.pre_filter {
             Some(rejection) => text += &format!(" {rejection}."),

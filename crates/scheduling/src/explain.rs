@@ -56,7 +56,9 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
         Some(seed) if !found.is_empty() => explanation.choose(profile, cycle, &found, seed),
         _ => explanation.score_all(profile, cycle, found.len()),
     }
-    if found.is_empty() {
+    if let Some(error) = attempt.diagnosis.error.take() {
+        explanation.anywhere.push(error);
+    } else if found.is_empty() {
         explanation.make_room(profile, &mut attempt);
     }
     explanation.nodes.sort_by_cached_key(|it| (!it.is_chosen, it.against.len(), -it.total(), it.node.clone()));

@@ -73,6 +73,11 @@ pub enum PreFilter<'a> {
 pub trait Filter: Send + Sync {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection>;
 
+    /// The first error that [`Filter::filter`] met. It fails the scheduling attempt, even if other nodes fit.
+    fn error(&self) -> Option<&str> {
+        None
+    }
+
     /// Whether the verdict follows from the node, its pods and what [`PodInfo::asks_as`] compares.
     fn is_local(&self) -> bool {
         false

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::event::Event;
 use crate::framework::{Cycle, Permit, Plugin, Rejection};
 use crate::node::NodeInfo;
-use crate::plugins::{ArgsError, Row, TABLE, volume_binding};
+use crate::plugins::{ArgsError, Row, TABLE, dynamic_resources, volume_binding};
 use crate::pod::{DEFAULT_SCHEDULER_NAME, PodInfo};
 
 /// An extension point that a configuration can switch plugins on and off at. `PreFilter` follows `Filter` and
@@ -96,6 +96,8 @@ pub struct Profile {
     pub scheduler_name: Box<str>,
     pub percentage_of_nodes_to_score: Option<u8>,
     pub bind_timeout: Duration,
+    /// How long a pod waits for the binding conditions of its devices.
+    pub device_timeout: Duration,
     plugins: Vec<Arc<dyn Plugin>>,
     /// For each [`Point`]: its plugins' places among those, and their weights.
     points: [Vec<(usize, i64)>; Point::ALL.len()],
@@ -117,10 +119,12 @@ impl Profile {
         let args = |plugin: &str| config.args.get(plugin).unwrap_or(&Value::Null);
         let failed = |plugin: &str, source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source };
         let bind_timeout = volume_binding::bind_timeout(args(volume_binding::NAME));
+        let device_timeout = dynamic_resources::binding_timeout(args(dynamic_resources::NAME));
         let mut profile = Profile {
             scheduler_name: name.into(),
             percentage_of_nodes_to_score: config.percentage_of_nodes_to_score,
             bind_timeout: bind_timeout.map_err(|source| failed(volume_binding::NAME, source))?,
+            device_timeout: device_timeout.map_err(|source| failed(dynamic_resources::NAME, source))?,
             plugins: Vec::new(),
             points: Default::default(),
         };

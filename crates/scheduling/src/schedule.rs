@@ -62,6 +62,11 @@ pub enum Nomination {
 }
 
 impl Outcome {
+    /// Whether a plugin error ended the attempt. The pod is then retried with back-off and preempts nothing.
+    pub fn is_error(&self) -> bool {
+        matches!(self, Outcome::Unfit(diagnosis, _) if diagnosis.error.is_some())
+    }
+
     /// The text of the FailedScheduling event and the PodScheduled condition.
     pub fn message(&self) -> Option<String> {
         match self {
@@ -269,7 +274,9 @@ pub fn decide(
     let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), passed);
     let evaluated = feasible.len() + attempt.diagnosis.count();
     let mut post_filter = None;
-    if feasible.is_empty() {
+    if attempt.diagnosis.error.is_some() {
+        post_filter = Some(PostFilter { nomination: Nomination::Clear, ..PostFilter::default() });
+    } else if feasible.is_empty() {
         post_filter = profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt));
         passed(Lap::whole(
             "PostFilter",
@@ -314,7 +321,7 @@ pub fn overruled(
     refused: impl Fn(&str) -> Option<Rejection>,
 ) -> Outcome {
     let (feasible, mut attempt) = search(profile, cycle, seed);
-    let mut may_preempt = true;
+    let mut may_preempt = attempt.diagnosis.error.is_none();
     for at in feasible {
         match refused(&cycle.snapshot.nodes()[at].name) {
             Some(why) => attempt.diagnosis.reject(at, "Extender", &Arc::new(why)),
@@ -358,6 +365,12 @@ fn filter<'a>(
             attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_local());
             attempt.class = class;
             let feasible = find_feasible(profile, attempt, &candidates);
+            let error = attempt.filters.iter().find_map(|(plugin, filter)| Some((*plugin, filter.error()?.to_owned())));
+            if error.is_some() {
+                attempt.diagnosis.error = error;
+                passed(Lap { point: "Filter", plugin: None, status: "Error" });
+                return Vec::new();
+            }
             passed(Lap::whole("Filter", true));
             feasible
         }

@@ -1,16 +1,16 @@
 //! A pod whose claims have to be written before it can be bound. Its node is kept for it meanwhile.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
-use scheduling::devices::{Devices, Step};
+use scheduling::devices::{BINDING_TIMEOUT, Devices, Step};
 use scheduling::plugins::dynamic_resources::NAME;
 use scheduling::snapshot::Key;
 use scheduling::{Event, PodInfo};
 
 use super::Core;
-use crate::queue::{Failure, UNSCHEDULABLE_FLUSH};
+use crate::queue::Failure;
 
 /// What is to be done about the claims of a pod.
 #[derive(Debug)]
@@ -29,6 +29,10 @@ pub struct Claimed {
 }
 
 impl Core {
+    pub(super) fn device_timeout(&self, pod: &PodInfo) -> Duration {
+        self.profile(pod).map_or(BINDING_TIMEOUT.unsigned_abs(), |profile| profile.device_timeout)
+    }
+
     pub(crate) fn claim(&mut self, pod: Arc<PodInfo>, node: &str, steps: Vec<Step>, now: Instant) -> Claiming {
         let devices =
             steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
@@ -46,7 +50,10 @@ impl Core {
         let waits_on = steps.iter().all(|step| matches!(step, Step::Await(_))).then(|| node.into());
         let claiming = Claiming { pod, steps, waits_on };
         if claiming.waits_on.is_some() {
-            self.queue.wait(&claiming.pod.uid, NAME, UNSCHEDULABLE_FLUSH, now);
+            // The timeout starts when the allocation is written, shortly after the hold began.
+            let timeout = self.device_timeout(&claiming.pod);
+            let left = timeout.checked_sub(self.held_for(&claiming.pod, now)).unwrap_or(timeout);
+            self.queue.wait(&claiming.pod.uid, NAME, left + Duration::from_secs(1), now);
         }
         claiming
     }

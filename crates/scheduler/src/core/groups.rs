@@ -395,6 +395,7 @@ impl Core {
             self.let_go(pod, now);
         }
         let message = seat.outcome().and_then(Outcome::message).unwrap_or_else(|| why.to_owned());
+        let reason = if seat.outcome().is_some_and(Outcome::is_error) { "SchedulerError" } else { "Unschedulable" };
         let cleared = PostFilter { nomination: Nomination::Clear, ..PostFilter::default() };
         let post = match seat {
             Seat::Free(node) | Seat::Shared(node) if will_do => {
@@ -406,6 +407,6 @@ impl Core {
         };
         let demoted = self.nominate(pod, &post.nomination, now);
         let PostFilter { nomination, victims, release, .. } = post;
-        Report { pod: pod.clone(), reason: "Unschedulable", message, nomination, victims, demoted, release }
+        Report { pod: pod.clone(), reason, message, nomination, victims, demoted, release }
     }
 }

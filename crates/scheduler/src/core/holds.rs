@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use scheduling::devices::BINDING_TIMEOUT;
 use scheduling::schedule::{Nomination, keeps};
 use scheduling::storage::Claims;
 use scheduling::{Event, PodInfo};
@@ -47,7 +46,7 @@ impl Core {
             self.metrics.point("PreBind", status, &pod.scheduler_name, now - hold.since);
             let outcome = match status {
                 "Success" => "success",
-                _ if now - hold.since >= BINDING_TIMEOUT.unsigned_abs() => "timeout",
+                _ if now - hold.since >= self.device_timeout(pod) => "timeout",
                 _ => "failure",
             };
             hold.drivers

@@ -393,3 +393,43 @@ fn a_pod_that_could_evict_but_for_its_claim_is_woken_by_that() {
     rig.now += 2 * SECOND;
     assert!(matches!(rig.step(), Some(Effect::Report(report)) if report.victims.len() == 1));
 }
+
+#[test]
+fn a_cel_runtime_error_is_a_scheduler_error() {
+    let mut rig = Rig::new(&["good", "bad"]);
+    let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "x.io/gpu",
+        "selectors": [{"cel": {"expression": "device.attributes['d.io'].good"}}]}});
+    rig.core.device_class_changed("gpu", Some(&serde_json::from_value(class).expect("a class")), rig.now);
+    for node in ["good", "bad"] {
+        let slice = json!({"spec": {"driver": "d.io", "nodeName": node,
+            "pool": {"name": node, "generation": 1, "resourceSliceCount": 1},
+            "devices": [{"name": "x", "attributes": {node: {"bool": true}}}]}});
+        rig.core.snapshot.devices.set_slice(None, Some(&Arc::new(serde_json::from_value(slice).expect("a slice"))));
+    }
+    let pod = json!({"metadata": {"name": "p", "namespace": "default", "uid": "p"},
+        "spec": {"containers": [{"name": "c", "resources": {"requests": {"x.io/gpu": "1"}}}]}});
+    rig.pod(&Arc::new(PodInfo::new(&serde_json::from_value(pod).expect("a pod"))));
+    let report = rig.report();
+    let why = "class gpu: selector #0: CEL runtime error: no such key: good";
+    assert_eq!(report.message, format!("running \"DynamicResources\" filter plugin: {why}"));
+    assert_eq!((report.reason, rig.core.waiting(Place::Backoff)), ("SchedulerError", 1));
+    assert!(rig.step().is_none(), "the pod waits for its back-off");
+}
+
+#[test]
+fn a_pod_level_resize_frees_resources_once_it_is_actuated() {
+    let resized = |wanted: &str, actual: &str| {
+        let pod = json!({"metadata": {"name": "big", "namespace": "default", "uid": "big"},
+            "spec": {"nodeName": "n", "containers": [{"name": "c"}], "resources": {"requests": {"cpu": wanted}}},
+            "status": {"allocatedResources": {"cpu": wanted}, "resources": {"requests": {"cpu": actual}}}});
+        Arc::new(PodInfo::new(&serde_json::from_value(pod).expect("a pod")))
+    };
+    let mut rig = Rig::new(&["n"]);
+    rig.pod(&resized("800m", "200m"));
+    rig.pod(&pod("waiting", 500, 0));
+    assert!(rig.report().message.contains("Insufficient cpu"));
+    rig.pod(&resized("200m", "800m"));
+    assert!(rig.step().is_none());
+    rig.pod(&resized("200m", "200m"));
+    assert_eq!(&*rig.binding().pod.name, "waiting");
+}

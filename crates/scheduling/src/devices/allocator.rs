@@ -24,7 +24,7 @@ use crate::schedule::mix;
 const MAX_STEPS: usize = 20_000;
 /// Of a request.
 const MAX_ALTERNATIVES: i64 = 8;
-const GIVEN_UP: &str = "timed out trying to allocate devices";
+pub(crate) const GIVEN_UP: &str = "timed out trying to allocate devices";
 
 /// Steps, and units of CEL's cost, that one pod has taken on all nodes together. Everybody else waits meanwhile.
 #[derive(Clone, Default)]
@@ -76,31 +76,55 @@ struct Search<'a> {
     /// All requests of all claims.
     requests: Vec<(usize, &'a [(&'a Ask, &'a Class)])>,
     candidates: Vec<Candidate<'a>>,
-    /// No pool of the node is still being published: only then is it known what "all" are.
-    is_settled: bool,
     found: Found<'a>,
     steps: usize,
     effort: &'a Effort,
 }
 
-/// `Ok(None)`: there is no such set of devices. An error is a selector's, or that the search was given up.
+/// `Ok(None)`: there is no such set of devices. An error is [`GIVEN_UP`], or a fault in a claim, class or pool.
 pub(crate) fn allocate<'a>(
     Needs { devices, wanted, effort, .. }: &'a Needs<'a>,
     node: &NodeInfo,
 ) -> Result<Option<Found<'a>>, String> {
-    let (mut candidates, mut is_settled) = (Vec::new(), true);
+    let (mut candidates, mut unusable) = (Vec::new(), None);
     for (id, pool) in devices.pools_near(node) {
         let pool = pool.current();
         let mut near = pool.offers.iter().filter(|offer| offer.reaches(node)).peekable();
-        is_settled &= pool.is_whole || near.peek().is_none();
+        if !pool.is_whole && near.peek().is_some() {
+            unusable = Some((id, pool));
+        }
         candidates.extend(near.filter(|_| pool.is_whole).map(|offer| Candidate { id, pool, offer }));
     }
+    wanted.iter().try_for_each(|claim| check_requests(claim, unusable))?;
     // Those that must be prepared before the pod can be bound come last.
     candidates.sort_by_key(|candidate| candidate.offer.device().binding_conditions.is_some());
     let requests = wanted.iter().enumerate().flat_map(|(at, of)| of.requests.iter().map(move |asks| (at, &asks[..])));
     let found = Found { wanted, picks: Vec::new(), preference: 0 };
-    let mut search = Search { devices, requests: requests.collect(), candidates, is_settled, found, steps: 0, effort };
+    let mut search = Search { devices, requests: requests.collect(), candidates, found, steps: 0, effort };
     Ok(search.meet(0)?.then_some(search.found))
+}
+
+/// Rejects a claim that is too large, or that requests all devices of a node that has an `unusable` pool.
+fn check_requests(wanted: &Wanted<'_>, unusable: Option<(&PoolId, &Current)>) -> Result<(), String> {
+    if let Some((PoolId { driver, name }, pool)) = unusable
+        && let Some((ask, _)) = wanted.requests.iter().flatten().find(|(ask, _)| ask.count.is_none())
+    {
+        let is_complete =
+            pool.slices.iter().all(|slice| slice.spec.pool.resource_slice_count == pool.slices.len() as i64);
+        let state = if is_complete { "invalid" } else { "being updated" };
+        let why = format!("asks for all devices, but resource pool {driver}/{name} is currently {state}");
+        return Err(format!("claim {}, request {}: {why}", wanted.key(), ask.name));
+    }
+    let fewest = wanted.requests.iter().filter_map(|asks| asks.iter().map(|(ask, _)| ask.count.unwrap_or(0)).min());
+    check_count(wanted, fewest.fold(0, usize::saturating_add))
+}
+
+fn check_count(wanted: &Wanted<'_>, count: usize) -> Result<(), String> {
+    if count > MAX_DEVICES {
+        let why = format!("number of requested devices {count} exceeds the claim limit of {MAX_DEVICES}");
+        return Err(format!("claim {}: {why}", wanted.key()));
+    }
+    Ok(())
 }
 
 impl<'a> Search<'a> {
@@ -109,21 +133,29 @@ impl<'a> Search<'a> {
         let Some(&(claim, asks)) = self.requests.get(request) else { return Ok(true) };
         for (&(ask, class), preference) in asks.iter().zip((0..=MAX_ALTERNATIVES).rev()) {
             let of = Try { claim, ask, class };
-            let selected = self.selected(of)?;
-            let count = ask.count.unwrap_or(if self.is_settled { selected.len() } else { 0 });
+            let mut selected = Vec::new();
+            // As upstream, a selector error counts only if the devices before it do not satisfy the request.
+            let selection = self.select(of, &mut selected);
+            let count = match ask.count {
+                Some(count) => count,
+                None => selection.clone().map(|()| selected.len())?,
+            };
+            if asks.len() == 1 {
+                check_count(&self.found.wanted[claim], count)?;
+            }
             let has = self.found.picks.iter().filter(|pick| pick.of.claim == claim).count();
             if (1..=MAX_DEVICES - has).contains(&count) && self.pick(request, of, &Vec::from_iter(&selected), count)? {
                 self.found.preference += if asks.len() > 1 { preference } else { 0 };
                 return Ok(true);
             }
+            selection?;
         }
         Ok(false)
     }
 
-    /// With what each would give. Who asks for a number is not shown those that others have.
-    fn selected(&mut self, of: Try<'a>) -> Result<Vec<Choice<'a>>, String> {
+    /// Collects the matching devices up to the first error. Requests for a count skip devices that are in use.
+    fn select(&mut self, of: Try<'a>, selected: &mut Vec<Choice<'a>>) -> Result<(), String> {
         self.spend(self.candidates.len())?;
-        let mut selected = Vec::new();
         for &candidate in &self.candidates {
             let is_gone = !of.ask.is_admin
                 && !candidate.offer.is_shared()
@@ -133,7 +165,7 @@ impl<'a> Search<'a> {
                 selected.extend(amounts.map(|amounts| (candidate, amounts)));
             }
         }
-        Ok(selected)
+        Ok(())
     }
 
     /// Takes `left` of these, each set of them once and not in every order, and goes on to the next request.
@@ -146,6 +178,15 @@ impl<'a> Search<'a> {
         let is_open = |(device, amounts): &&&Choice<'a>| {
             of.ask.tolerates(device.offer) && self.is_free(of, *device, amounts) && self.agrees(of, device.offer)
         };
+        if of.ask.count.is_none()
+            && let Some((device, amounts)) = from.iter().find(|choice| !is_open(choice))
+            && of.ask.tolerates(device.offer)
+            && self.is_free(of, *device, amounts)
+        {
+            let device = format!("{}/{}/{}", device.id.driver, device.id.name, device.offer.device().name);
+            let why = format!("cannot add device {device} because a claim constraint would not be satisfied");
+            return Err(format!("claim {}, request {}: {why}", self.found.wanted[of.claim].key(), of.ask.name));
+        }
         let open: Vec<&Choice<'a>> = from.iter().filter(is_open).copied().collect();
         for (at, (device, amounts)) in open.iter().enumerate().take((open.len() + 1).saturating_sub(left)) {
             self.found.picks.push(Pick { of, device: *device, amounts: amounts.clone() });

@@ -61,6 +61,12 @@ impl<'a> Wanted<'a> {
         Ok(Self { claim: &claim.object, requests: requests.collect::<Result<_, _>>()? })
     }
 
+    /// Returns `namespace/name` of the ResourceClaim.
+    pub fn key(&self) -> String {
+        let meta = &self.claim.metadata;
+        [&meta.namespace, &meta.name].map(|part| part.as_deref().unwrap_or_default()).join("/")
+    }
+
     pub fn has_alternatives(&self) -> bool {
         self.requests.iter().any(|asks| asks.len() > 1)
     }

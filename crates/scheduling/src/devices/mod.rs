@@ -23,7 +23,7 @@ use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClai
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::snapshot::Key;
-pub(crate) use allocator::allocate;
+pub(crate) use allocator::{GIVEN_UP, allocate};
 pub(crate) use ask::Wanted;
 use ask::{Ask, Class};
 use capacity::Amounts;
@@ -31,7 +31,7 @@ pub(crate) use extended::counted;
 pub use extended::{Counted, extended_status};
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
-pub use steps::{BINDING_TIMEOUT, Step, steps};
+pub use steps::{BINDING_TIMEOUT, Step, steps, steps_within};
 pub(crate) use steps::{Needs, release_deleted};
 
 /// Under this name are the pools that are not of one node.

@@ -4,7 +4,8 @@
 //! leaves a state from which any scheduler can go on.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use api::devices::{MAX_CONSUMERS, consumers, is_reserved_for, results, tolerates};
 use jiff::{SignedDuration, Timestamp};
@@ -56,6 +57,8 @@ pub(crate) struct Needs<'a> {
     pub allocated: Vec<Allocated<'a>>,
     pub wanted: Vec<Wanted<'a>>,
     pub effort: Effort,
+    /// The first allocation error on any node.
+    pub error: OnceLock<String>,
     /// One for each of `wanted`.
     unallocated: Vec<&'a Claim>,
 }
@@ -77,8 +80,8 @@ impl<'a> Needs<'a> {
     }
 
     fn named(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
-        let (allocated, wanted, unallocated, effort) = Default::default();
-        let mut needs = Needs { devices, pod, extended: None, allocated, wanted, unallocated, effort };
+        let (allocated, wanted, unallocated, effort, error) = Default::default();
+        let mut needs = Needs { devices, pod, extended: None, allocated, wanted, unallocated, effort, error };
         for (at, named) in pod.device_claims.iter().enumerate() {
             let claim = find(devices, pod, named)?;
             if pod.device_claims[..at].iter().all(|earlier| earlier.name != named.name) {
@@ -129,12 +132,12 @@ impl<'a> Needs<'a> {
         Some(self.release_extended().unwrap_or_else(|| otherwise(known.object.clone())))
     }
 
-    fn steps(&self, node: &NodeInfo, seed: u64, now: Timestamp) -> Result<Vec<Step>, String> {
+    fn steps(&self, node: &NodeInfo, seed: u64, timeout: Duration, now: Timestamp) -> Result<Vec<Step>, String> {
         let found = allocate(self, node)?.ok_or("cannot allocate all claims")?;
         let new = self.unallocated.iter().enumerate();
         let new =
             new.map(|(at, claim)| Step::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into()));
-        Ok(new.chain(self.allocated.iter().filter_map(|allocated| allocated.step(self.pod, now))).collect())
+        Ok(new.chain(self.allocated.iter().filter_map(|allocated| allocated.step(self.pod, timeout, now))).collect())
     }
 }
 
@@ -195,13 +198,14 @@ impl Allocated<'_> {
         release(self.claim, pod)
     }
 
-    fn step(&self, pod: &PodInfo, now: Timestamp) -> Option<Step> {
+    fn step(&self, pod: &PodInfo, timeout: Duration, now: Timestamp) -> Option<Step> {
         let (claim, allocation) = (&self.claim.object, self.claim.allocation()?);
         let is_prepared = results(allocation)
             .iter()
             .all(|result| result.binding_conditions.iter().flatten().all(|condition| holds(claim, result, condition)));
-        let is_late =
-            allocation.allocation_timestamp.as_ref().is_some_and(|at| now.duration_since(at.0) >= BINDING_TIMEOUT);
+        let age =
+            allocation.allocation_timestamp.as_ref().and_then(|at| Duration::try_from(now.duration_since(at.0)).ok());
+        let is_late = age.is_some_and(|age| age >= timeout);
         let wait = || Step::Await(claim.clone());
         match (is_reserved_for(claim, &pod.uid), is_prepared) {
             (true, true) => None,
@@ -233,10 +237,22 @@ pub fn steps(
     seed: u64,
     now: Timestamp,
 ) -> Result<Vec<Step>, String> {
+    steps_within(devices, pod, node, seed, BINDING_TIMEOUT.unsigned_abs(), now)
+}
+
+/// Like [`steps`], with another `timeout` for binding conditions.
+pub fn steps_within(
+    devices: &Devices,
+    pod: &PodInfo,
+    node: &NodeInfo,
+    seed: u64,
+    timeout: Duration,
+    now: Timestamp,
+) -> Result<Vec<Step>, String> {
     let needs = Needs::new(devices, pod)?;
     match needs.undo_extended(node) {
         _ if needs.is_empty() => Ok(Vec::new()),
         Some(step) => Ok(vec![step]),
-        None => needs.on(node, |all| all.steps(node, seed, now))?,
+        None => needs.on(node, |all| all.steps(node, seed, timeout, now))?,
     }
 }

@@ -359,3 +359,48 @@ fn a_claim_is_made_where_no_plugin_serves_and_discarded_where_one_does() {
     assert!(matches!(next(&rig, &with_plugin), Step::Discard(_)));
     assert_eq!(extended_status(&rig.0.devices, &p, &with_plugin), Some(None));
 }
+
+#[test]
+fn an_allocation_error_on_one_node_fails_the_attempt() {
+    let numa = only(selects("device.attributes['d.io'].numa == 0"));
+    let all = only(json!({"allocationMode": "All"}));
+    let alike = with(all.clone(), json!({"constraints": [{"matchAttribute": "d.io/numa"}]}));
+    let partial = json!({"name": "b", "generation": 1, "resourceSliceCount": 2});
+    let many = Value::from_iter((0..33).map(|n| gpu(&format!("x{n}"), 0)));
+    for (claim, on_b, expected) in [
+        (&numa, json!({"devices": [{"name": "x"}, gpu("y", 0)]}), Some("CEL runtime error: no such key: numa")),
+        (&numa, json!({"devices": [gpu("x", 0), {"name": "y"}]}), None),
+        (&numa, json!({"devices": [gpu("x", 0)], "pool": partial}), None),
+        (&all, json!({"devices": [gpu("x", 0)], "pool": partial}), Some("pool d.io/b is currently being updated")),
+        (&all, json!({"devices": many}), Some("33 exceeds the claim limit of 32")),
+        (&alike, json!({"devices": [gpu("x", 0), gpu("y", 1)]}), Some("cannot add device d.io/b/y because")),
+    ] {
+        let mut rig = Rig::new(json!([gpu("x", 0)]));
+        rig.slice("b", with(on_b, json!({"nodeName": "b"})));
+        rig.claim("c", claim.clone(), Value::Null);
+        for seed in 0..4 {
+            let outcome = schedule(&Profile::default(), &rig.0, &user("c"), seed).outcome;
+            match (outcome.message(), expected) {
+                (None, None) => {}
+                (Some(message), Some(part)) if outcome.is_error() && message.contains(part) => {}
+                other => panic!("{claim}: {other:?}"),
+            }
+        }
+        let explanation = crate::explain::explain(&Profile::default(), &rig.0, &user("c"), None);
+        assert_eq!(explanation.anywhere.is_empty(), expected.is_none());
+    }
+}
+
+#[test]
+fn the_binding_timeout_is_configurable() {
+    let result = json!({"request": "r", "driver": "d.io", "pool": "a", "device": "x", "bindingConditions": ["On"]});
+    let allocation = json!({"allocationTimestamp": "2026-01-01T00:00:00Z", "devices": {"results": [result]}});
+    let mut rig = Rig::new(json!([]));
+    rig.claim("c", only(json!({})), json!({"allocation": allocation}));
+    let now = "2026-01-01T00:00:30Z".parse().expect("a time");
+    for (seconds, is_late) in [(30, true), (31, false)] {
+        let timeout = std::time::Duration::from_secs(seconds);
+        let steps = steps_within(&rig.0.devices, &user("c"), &rig.0.nodes()[0], 1, timeout, now);
+        assert_eq!(matches!(steps.as_deref(), Ok([Step::Release(_)])), is_late);
+    }
+}

@@ -1,12 +1,15 @@
 //! DynamicResources: a pod runs where its claims have their devices, or can get them.
 //! https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
 
+use std::sync::OnceLock;
+use std::time::Duration;
+
 use api::extended::claim_name;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{ArgsError, parse};
-use crate::devices::{Needs, Wanted, allocate, release_deleted};
+use crate::devices::{BINDING_TIMEOUT, GIVEN_UP, Needs, Wanted, allocate, release_deleted};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection, Score, normalize_to_max};
 use crate::node::NodeInfo;
@@ -24,18 +27,26 @@ struct Args {
     binding_timeout: Option<String>,
 }
 
-/// Upstream writes its defaults out, so they are taken; other times cannot be had.
+/// Validates the arguments. `filterTimeout` has no effect, because the allocator has a step limit.
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let args: Args = parse(args)?;
-    if args.filter_timeout.is_some_and(|time| time != "10s") {
-        return Err(ArgsError::Invalid(
-            "filterTimeout: not supported, device allocation has a fixed step limit; remove the field".into(),
-        ));
-    }
-    if args.binding_timeout.is_some_and(|time| !matches!(&*time, "10m0s" | "10m" | "600s")) {
-        return Err(ArgsError::Invalid("bindingTimeout: only 10m is supported; remove the field".into()));
-    }
+    duration("filterTimeout", parse::<Args>(args)?.filter_timeout)?;
+    binding_timeout(args)?;
     Ok(Box::new(DynamicResources))
+}
+
+/// Returns how long a pod waits for the binding conditions of its devices.
+pub fn binding_timeout(args: &Value) -> Result<Duration, ArgsError> {
+    match duration("bindingTimeout", parse::<Args>(args)?.binding_timeout)? {
+        Some(timeout) if timeout < Duration::from_secs(1) => {
+            Err(ArgsError::Invalid("bindingTimeout: must be at least 1 second".into()))
+        }
+        timeout => Ok(timeout.unwrap_or(BINDING_TIMEOUT.unsigned_abs())),
+    }
+}
+
+fn duration(field: &str, text: Option<String>) -> Result<Option<Duration>, ArgsError> {
+    let parsed = text.as_deref().map(gosyntax::duration::parse).transpose();
+    parsed.map_err(|error| ArgsError::Invalid(format!("{field}: {error}")))
 }
 
 impl Plugin for DynamicResources {
@@ -100,15 +111,26 @@ impl Plugin for DynamicResources {
 
 impl Filter for Needs<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        self.on(node, |all| are_met(all, node)).flatten().map_err(Rejection::unresolvable)
+        self.on(node, |all| are_met(all, node, &self.error)).flatten().map_err(Rejection::unresolvable)
+    }
+
+    fn error(&self) -> Option<&str> {
+        self.error.get().map(String::as_str)
     }
 }
 
-fn are_met(needs: &Needs<'_>, node: &NodeInfo) -> Result<(), String> {
+fn are_met(needs: &Needs<'_>, node: &NodeInfo, first_error: &OnceLock<String>) -> Result<(), String> {
     if !needs.allocated.iter().all(|claim| claim.reaches(node)) {
         return Err("resourceclaim not available on the node".into());
     }
-    allocate(needs, node)?.map(drop).ok_or_else(|| "cannot allocate all claims".into())
+    let found = allocate(needs, node);
+    // The step limit excludes only this node. Unlike upstream's timeout, it would be reached again on every retry.
+    if let Err(error) = &found
+        && error != GIVEN_UP
+    {
+        first_error.get_or_init(|| error.clone());
+    }
+    found?.map(drop).ok_or_else(|| "cannot allocate all claims".into())
 }
 
 impl Score for Needs<'_> {

@@ -27,11 +27,16 @@ pub struct VolumeBinding;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Args {
     bind_timeout_seconds: Option<u32>,
+    shape: Option<Vec<Value>>,
 }
 
 /// How long a node is kept for a pod whose claims are being bound.
 pub fn bind_timeout(args: &Value) -> Result<Duration, ArgsError> {
-    Ok(Duration::from_secs(parse::<Args>(args)?.bind_timeout_seconds.unwrap_or(600).into()))
+    let args: Args = parse(args)?;
+    if args.shape.is_some_and(|points| !points.is_empty()) {
+        return Err(ArgsError::Invalid("shape: the StorageCapacityScoring feature is not implemented".into()));
+    }
+    Ok(Duration::from_secs(args.bind_timeout_seconds.unwrap_or(600).into()))
 }
 
 /// Where a volume can be had; `None`: everywhere.
