@@ -7,6 +7,7 @@ mod authorizer;
 pub(crate) mod budget;
 mod calls;
 mod conversions;
+mod cost;
 pub mod device;
 pub mod duration;
 mod evaluate;
@@ -44,6 +45,7 @@ use serde_json::Value as Json;
 pub use authorizer::{Check, Decide, Decision};
 use authorizer::{Question, Stage};
 use budget::Budget;
+pub use budget::{COST_BUDGET, MATCH_CONDITIONS_COST_BUDGET};
 use lazy::{Lazy, Visible};
 pub use models::{Misfit, Models, Wanted};
 pub(crate) use overloads::is_declared;
@@ -103,6 +105,8 @@ pub struct Expression {
     tree: Arc<Tree>,
     /// It has so many lists and maps written out that it could nest a value deeper than the stack allows.
     may_nest_deeply: bool,
+    /// Upstream knows the types of its variables, which affects the cost of overloaded functions.
+    is_typed: bool,
 }
 
 impl Expression {
@@ -110,7 +114,7 @@ impl Expression {
         let mut tree = source::parse(text).map_err(CompileError)?;
         tree::check(&mut tree, scope).map_err(|error| CompileError(format!("ERROR: {error}")))?;
         let may_nest_deeply = text.matches(['[', '{']).count() > size::MAX_DEPTH;
-        Ok(Self { text: text.into(), tree: Arc::new(tree), may_nest_deeply })
+        Ok(Self { text: text.into(), tree: Arc::new(tree), may_nest_deeply, is_typed: scope.rule })
     }
 
     pub fn text(&self) -> &str {
@@ -148,11 +152,12 @@ impl Expression {
     }
 
     fn evaluate_seeing(&self, visible: Visible, with: &Variables) -> Result<Value, EvaluationError> {
-        let mut budget = Budget::after(with.spent.get());
+        let mut budget = Budget::after(with.spent.get()).after_cost(with.cost.get());
         let run = || evaluate::evaluate(self, visible, with, &mut budget);
         // The library panics on some arguments; that is no reason to lose the user's connection.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
         with.spent.set(with.spent.get() + budget.spent());
+        with.cost.set(with.cost.get() + budget.cost());
         outcome
             .map_err(|_| self.failed("internal error during evaluation"))?
             .map_err(|error| self.failed(&words(&error)))
@@ -199,9 +204,17 @@ pub struct Variables {
     /// Maps in which a missing key stands for an empty map.
     lenient: Vec<Map>,
     spent: Cell<usize>,
+    /// The part of [`COST_BUDGET`] that is no longer available.
+    cost: Cell<usize>,
 }
 
 impl Variables {
+    /// Gives the following evaluations a new shared cost budget, of at most [`COST_BUDGET`].
+    pub fn with_cost_budget(&self, budget: usize) -> &Self {
+        self.cost.set(COST_BUDGET.saturating_sub(budget));
+        self
+    }
+
     pub fn bind(&mut self, name: &str, value: &Json) {
         self.bind_value(name, values::from_json(value));
     }

@@ -20,5 +20,5 @@ pub use custom::Custom;
 pub use decode::{
     DecodeError, FieldValidation, check_claim, decode_json, decode_value, repeats, syntax_error, unrecognized,
 };
-pub use merge::{MergeError, strategic_merge};
+pub use merge::{MergeError, strategic_merge, strategic_merge_with_warnings};
 pub use node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};

@@ -1,6 +1,8 @@
 //! Strategic merge patch: lists merge by key or by value, maps by field, as the merge table says, and directives in
 //! the patch (`$patch`, `$retainKeys`, `$setElementOrder/x`, `$deleteFromPrimitiveList/x`) say otherwise.
 
+mod duplicates;
+mod group;
 mod list;
 mod order;
 
@@ -62,6 +64,19 @@ impl From<MergeError> for ApiError {
 
 /// `original` after `patch`, by the merge keys and strategies of `node`.
 pub fn strategic_merge(original: &Value, patch: &Value, node: &Node) -> Result<Value, MergeError> {
+    strategic_merge_with_warnings(original, patch, node, false).map(|(merged, _)| merged)
+}
+
+/// Like [`strategic_merge`], and also returns a warning for each part of the patch that may not do what was meant.
+///
+/// List entries that share a merge key are taken from the last-applied annotation if the patch sets it. `is_apply` says
+/// that the patch comes from a client-side apply even if it leaves the annotation unchanged.
+pub fn strategic_merge_with_warnings(
+    original: &Value,
+    patch: &Value,
+    node: &Node,
+    is_apply: bool,
+) -> Result<(Value, Vec<String>), MergeError> {
     let object = |value: &Value| match value {
         Value::Object(map) => Ok(map.clone()),
         Value::Null => Ok(Object::new()),
@@ -70,7 +85,9 @@ pub fn strategic_merge(original: &Value, patch: &Value, node: &Node) -> Result<V
         Value::Number(_) => Err(MergeError::NotAnObject("number")),
         Value::Bool(_) => Err(MergeError::NotAnObject("bool")),
     };
-    merge_map(object(original)?, object(patch)?, Some(node)).map(Value::Object)
+    let (mut original, mut patch) = (object(original)?, object(patch)?);
+    let warnings = duplicates::resolve(&mut original, &mut patch, node, is_apply)?;
+    Ok((Value::Object(merge_map(original, patch, Some(node))?), warnings))
 }
 
 /// `node` is unknown below fields that take anything.
@@ -102,7 +119,7 @@ fn merge_map(mut original: Object, mut patch: Object, node: Option<&Node>) -> Re
                 Some(Value::Array(merge_list_field(old, new, node, &key, deletes)?))
             }
             (old, _) if deletes => old,
-            (_, new) => plain(new),
+            (_, new) => new_field(new),
         };
         if let Some(merged) = merged {
             original.insert(key, merged);
@@ -167,6 +184,16 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), MergeErr
     Ok(())
 }
 
+/// Returns the value of a field that the original lacks. Replacing an absent map creates it; upstream drops it.
+fn new_field(mut value: Value) -> Option<Value> {
+    if value[PATCH] == "replace"
+        && let Some(map) = value.as_object_mut().filter(|map| map.len() > 1)
+    {
+        map.remove(PATCH);
+    }
+    plain(value)
+}
+
 /// A value that is new: without nulls and directives. `None`: nothing is left of it.
 fn plain(value: Value) -> Option<Value> {
     match value {
@@ -178,7 +205,7 @@ fn plain(value: Value) -> Option<Value> {
             let is_directive =
                 |key: &str| key == RETAIN_KEYS || key.starts_with(SET_ORDER) || key.starts_with(DELETE_FROM);
             let kept = map.into_iter().filter(|(key, _)| !is_directive(key));
-            Some(Value::Object(kept.filter_map(|(key, value)| Some((key, plain(value)?))).collect()))
+            Some(Value::Object(kept.filter_map(|(key, value)| Some((key, new_field(value)?))).collect()))
         }
         Value::Array(items) => Some(Value::Array(
             items.into_iter().filter_map(|item| if item.is_null() { Some(item) } else { plain(item) }).collect(),

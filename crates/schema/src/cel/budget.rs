@@ -1,12 +1,19 @@
 //! What one evaluation may cost, in time and in memory. Values are shared, so handing one on is a step like any other;
 //! whatever reads or makes one pays by its size, and pays before it allocates.
 //!
-//! Upstream allows a million steps, or ten megabytes of text. It counts fewer things as steps, so the prices here allow
-//! three or four times that.
+//! There are two meters. `charge` counts upstream's cost units against upstream's limits. `spend` counts actual work,
+//! and stops what upstream prices too low, such as comparing deeply nested values.
 
 use kube_cel::cel::{ExecutionError, Value};
 
 use super::values::{as_optional, fault};
+
+/// The cost limit of one expression.
+const COST_LIMIT: usize = 1_000_000;
+/// The cost budget of one policy binding, or of all rules of one custom resource.
+pub const COST_BUDGET: usize = 10_000_000;
+/// The cost budget of the `matchConditions` of one webhook or policy binding.
+pub const MATCH_CONDITIONS_COST_BUDGET: usize = 2_500_000;
 
 const LIMIT: usize = 4_000_000 * STEP;
 /// Of all evaluations with the same variables: those of one policy, or the rules of one object.
@@ -26,11 +33,28 @@ pub(super) type Paid = Result<(), ExecutionError>;
 pub(super) struct Budget {
     limit: usize,
     spent: usize,
+    cost_limit: usize,
+    cost: usize,
 }
 
 impl Budget {
     pub fn after(spent_before: usize) -> Self {
-        Self { limit: LIMIT.min(TOTAL_LIMIT.saturating_sub(spent_before)), spent: 0 }
+        Self { limit: LIMIT.min(TOTAL_LIMIT.saturating_sub(spent_before)), spent: 0, cost_limit: COST_LIMIT, cost: 0 }
+    }
+
+    /// Lowers the cost limit to what earlier evaluations have left of the budget.
+    pub fn after_cost(self, cost_before: usize) -> Self {
+        Self { cost_limit: COST_LIMIT.min(COST_BUDGET.saturating_sub(cost_before)), ..self }
+    }
+
+    pub fn cost(&self) -> usize {
+        self.cost.min(self.cost_limit)
+    }
+
+    /// Adds a cost in upstream's units. After a failure, both meters keep failing.
+    pub fn charge(&mut self, cost: usize) -> Paid {
+        self.cost = self.cost.saturating_add(cost);
+        self.spend(0, 0)
     }
 
     pub fn spent(&self) -> usize {
@@ -40,6 +64,9 @@ impl Budget {
     /// Once it has failed it always does, so `||` cannot swallow that error.
     pub fn spend(&mut self, count: usize, price: usize) -> Paid {
         self.spent = self.spent.saturating_add(count.saturating_mul(price));
+        if self.cost > self.cost_limit {
+            return Err(fault(if self.cost_limit < COST_LIMIT { EXHAUSTED } else { EXCEEDED }));
+        }
         if self.spent <= self.limit {
             return Ok(());
         }

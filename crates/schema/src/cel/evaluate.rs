@@ -5,20 +5,24 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use kube_cel::cel::ExecutionError::{self, NoSuchOverload};
-use kube_cel::cel::common::ast::operators::{ADD, CONDITIONAL, LOGICAL_AND, LOGICAL_OR, NOT_STRICTLY_FALSE};
-use kube_cel::cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, MapExpr};
+use kube_cel::cel::common::ast::operators::{
+    ADD, CONDITIONAL, IN, INDEX, LOGICAL_AND, LOGICAL_OR, NOT_STRICTLY_FALSE, OPT_INDEX, OPT_SELECT,
+};
+use kube_cel::cel::common::ast::{
+    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, MapExpr, SelectExpr,
+};
 use kube_cel::cel::objects::Key;
 use kube_cel::cel::{ResolveResult, Value};
 
-use super::budget::{Budget, STEP};
+use super::budget::{Budget, Paid, STEP};
 use super::lazy::Visible;
-use super::macros::RESULT;
+use super::macros::{RESULT, TARGET};
 use super::operators::{self, Operators};
-use super::values::present;
-use super::{Expression, VARIABLES, Variables, calls, standard};
+use super::values::{as_optional, present};
+use super::{Expression, VARIABLES, Variables, calls, cost, standard};
 
 pub(super) fn evaluate(of: &Expression, visible: Visible, with: &Variables, budget: &mut Budget) -> ResolveResult {
-    let outcome = Walk { of, visible, with, budget, bound: Vec::new() }.value(&of.tree);
+    let outcome = Walk { of, visible, with, budget, bound: Vec::new(), is_root_free: false }.value(&of.tree);
     // Whoever asked may keep the answer, or write it out.
     budget.weigh(outcome.as_ref().unwrap_or(&Value::Null))?;
     outcome
@@ -31,6 +35,26 @@ struct Walk<'a> {
     budget: &'a mut Budget,
     /// By the loops around, the innermost last.
     bound: Vec<(&'a str, ResolveResult)>,
+    /// The path that is about to be evaluated pays only for its fields and indexes.
+    is_root_free: bool,
+}
+
+fn is_lookup(call: &CallExpr) -> bool {
+    matches!(call.func_name.as_str(), INDEX | OPT_INDEX | OPT_SELECT)
+}
+
+/// Returns whether the node is a path such as `a.b[c]`, which costs 1 for its root and 1 for each field or index.
+fn is_path(node: &IdedExpr) -> bool {
+    match &node.expr {
+        Expr::Ident(_) | Expr::Select(_) => true,
+        Expr::Call(call) => is_lookup(call),
+        _ => false,
+    }
+}
+
+/// Returns whether one of our macro expansions made the node.
+fn is_generated(node: &IdedExpr) -> bool {
+    node.id == 0
 }
 
 impl<'a> Walk<'a> {
@@ -42,19 +66,63 @@ impl<'a> Walk<'a> {
                 self.budget.spend(operators::bytes(&value), 1).map(|()| value)
             }
             Expr::Ident(name) => self.named(name),
-            Expr::Select(select) => {
-                self.budget.spend(select.field.len(), 1)?;
-                let of = self.value(&select.operand)?;
-                let outcome =
-                    Operators { with: self.with, budget: self.budget }.select(&of, &select.field, select.test);
-                self.or_empty(&of, outcome)
-            }
+            Expr::Select(select) => self.select(select),
+            Expr::Call(call) if is_lookup(call) => self.lookup(call, is_generated(node)),
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
-            Expr::List(list) => self.list(list).and_then(|made| self.written_out(made, 2)),
-            Expr::Map(map) => self.map(map).and_then(|made| self.written_out(made, 6)),
+            Expr::List(list) => self.list(list, is_generated(node)).and_then(|made| self.written_out(made, 2)),
+            Expr::Map(map) => self.map(map, is_generated(node)).and_then(|made| self.written_out(made, 6)),
             Expr::Struct(_) | Expr::Unspecified => Err(NoSuchOverload),
         }
+    }
+
+    fn charge_root(&mut self, is_free: bool) -> Paid {
+        let is_free = std::mem::take(&mut self.is_root_free) || is_free;
+        self.budget.charge(usize::from(!is_free))
+    }
+
+    /// Evaluates the operand of a field selection or an index.
+    fn container(&mut self, node: &'a IdedExpr) -> ResolveResult {
+        if !is_path(node) {
+            self.charge_root(matches!(&node.expr, Expr::Call(call) if call.func_name == CONDITIONAL))?;
+        }
+        self.value(node)
+    }
+
+    /// Evaluates an index or a branch of a conditional, where upstream does not charge for the root of a path.
+    fn embedded(&mut self, node: &'a IdedExpr) -> ResolveResult {
+        self.is_root_free = is_path(node);
+        self.value(node)
+    }
+
+    fn select(&mut self, select: &'a SelectExpr) -> ResolveResult {
+        self.budget.spend(select.field.len(), 1)?;
+        self.is_root_free |= select.test;
+        let of = self.container(&select.operand)?;
+        let outcome = Operators { with: self.with, budget: self.budget }.select(&of, &select.field, select.test);
+        self.charge_lookup(&outcome)?;
+        self.or_empty(&of, outcome)
+    }
+
+    fn lookup(&mut self, call: &'a CallExpr, is_free: bool) -> ResolveResult {
+        let [of, key] = &call.args[..] else { return Err(NoSuchOverload) };
+        let operands = [self.container(of)?, self.embedded(key)?];
+        let outcome = Operators { with: self.with, budget: self.budget }.apply(&call.func_name, &operands);
+        if !is_free {
+            self.charge_lookup(&outcome)?;
+        }
+        self.or_empty(&operands[0], outcome)
+    }
+
+    /// An optional lookup that finds nothing is free.
+    fn charge_lookup(&mut self, found: &ResolveResult) -> Paid {
+        let is_absent = found.as_ref().ok().and_then(as_optional).is_some_and(|found| found.value().is_none());
+        self.budget.charge(usize::from(!is_absent))
+    }
+
+    /// Charges for building a list or map. If its elements were free, it is a constant and free too.
+    fn charge_literal(&mut self, cost: usize, cost_before: usize, is_free: bool) -> Paid {
+        self.budget.charge(if is_free || self.budget.cost() == cost_before { 0 } else { cost })
     }
 
     fn or_empty(&self, of: &Value, found: ResolveResult) -> ResolveResult {
@@ -84,6 +152,7 @@ impl<'a> Walk<'a> {
     }
 
     fn named(&mut self, name: &str) -> ResolveResult {
+        self.charge_root(name == TARGET || standard::is_type(name))?;
         let Some((_, bound)) = self.bound.iter().rfind(|(bound, _)| *bound == name) else {
             if name == VARIABLES {
                 return Ok(Value::Opaque(Arc::new(self.visible)));
@@ -103,10 +172,10 @@ impl<'a> Walk<'a> {
         match (call.func_name.as_str(), call.target.as_deref(), &call.args[..]) {
             (LOGICAL_AND, _, [a, b]) => self.decided_by(false, a, b).map(Value::Bool),
             (LOGICAL_OR, _, [a, b]) => self.decided_by(true, a, b).map(Value::Bool),
-            (NOT_STRICTLY_FALSE, _, [a]) => Ok(Value::Bool(self.truth(a).unwrap_or(true))),
+            (NOT_STRICTLY_FALSE, _, [a]) => self.budget.charge(1).map(|()| Value::Bool(self.truth(a).unwrap_or(true))),
             (CONDITIONAL, _, [condition, a, b]) => {
                 let chosen = if self.truth(condition)? { a } else { b };
-                self.value(chosen)
+                self.embedded(chosen)
             }
             (name @ ("or" | "orValue"), Some(optional), [other]) => {
                 let optional = self.value(optional)?;
@@ -116,7 +185,7 @@ impl<'a> Walk<'a> {
                 }
             }
             (ADD, _, [a, b]) => match (&a.expr, &b.expr) {
-                (Expr::Ident(name), Expr::List(more)) if name == RESULT => self.collect(more),
+                (Expr::Ident(name), Expr::List(more)) if name == RESULT => self.collect(more, is_generated(b)),
                 _ => self.strict(call),
             },
             _ => self.strict(call),
@@ -125,14 +194,26 @@ impl<'a> Walk<'a> {
 
     fn strict(&mut self, call: &'a CallExpr) -> ResolveResult {
         let mut operands = Vec::with_capacity(call.args.len() + 1);
+        let mut cost_before_last = 0;
         for operand in call.target.as_deref().into_iter().chain(&call.args) {
+            cost_before_last = self.budget.cost();
             operands.push(self.value(operand)?);
         }
-        if operators::is_one(&call.func_name) {
-            let outcome = Operators { with: self.with, budget: self.budget }.apply(&call.func_name, &operands);
-            return self.or_empty(&operands[0], outcome);
+        self.apply(call, &operands, self.budget.cost() == cost_before_last)
+    }
+
+    fn apply(&mut self, call: &CallExpr, operands: &[Value], is_last_constant: bool) -> ResolveResult {
+        let (name, is_method) = (call.func_name.as_str(), call.target.is_some());
+        let outcome = if operators::is_one(name) {
+            Operators { with: self.with, budget: self.budget }.apply(name, operands)
+        } else {
+            calls::call(name, is_method, operands, self.budget)
+        };
+        // Upstream precomputes conversions of constants, and turns a constant list after `in` into a set.
+        if !(is_last_constant && (name == IN || cost::is_conversion(name))) {
+            self.budget.charge(cost::of_call(name, is_method, self.of.is_typed, operands, outcome.as_ref().ok()))?;
         }
-        calls::call(&call.func_name, call.target.is_some(), &operands, self.budget)
+        outcome
     }
 
     fn decided_by(&mut self, decisive: bool, a: &'a IdedExpr, b: &'a IdedExpr) -> Result<bool, ExecutionError> {
@@ -145,8 +226,10 @@ impl<'a> Walk<'a> {
     }
 
     /// A loop's list is taken from its name, so that it grows in place.
-    fn collect(&mut self, more: &'a ListExpr) -> ResolveResult {
-        let more = self.list(more);
+    fn collect(&mut self, more: &'a ListExpr, is_free: bool) -> ResolveResult {
+        // For the accumulator and the addition.
+        self.budget.charge(2)?;
+        let more = self.list(more, is_free);
         let (_, so_far) = self.bound.iter_mut().rfind(|(name, _)| *name == RESULT).ok_or(NoSuchOverload)?;
         std::mem::replace(so_far, Ok(Value::Null))? + more?
     }
@@ -177,15 +260,18 @@ impl<'a> Walk<'a> {
         if optional { present(&value) } else { Ok(Some(value)) }
     }
 
-    fn list(&mut self, list: &'a ListExpr) -> ResolveResult {
+    fn list(&mut self, list: &'a ListExpr, is_free: bool) -> ResolveResult {
+        let cost_before = self.budget.cost();
         let mut items = Vec::with_capacity(list.elements.len());
         for (at, element) in list.elements.iter().enumerate() {
             items.extend(self.item(element, list.optional_indices.binary_search(&at).is_ok())?);
         }
+        self.charge_literal(cost::LIST, cost_before, is_free)?;
         Ok(Value::List(Arc::new(items)))
     }
 
-    fn map(&mut self, map: &'a MapExpr) -> ResolveResult {
+    fn map(&mut self, map: &'a MapExpr, is_free: bool) -> ResolveResult {
+        let cost_before = self.budget.cost();
         let mut members = HashMap::new();
         for entry in &map.entries {
             let EntryExpr::MapEntry(entry) = &entry.expr else { return Err(NoSuchOverload) };
@@ -194,6 +280,7 @@ impl<'a> Walk<'a> {
             let key: Key = key.try_into().map_err(|_| NoSuchOverload)?;
             members.extend(self.item(&entry.value, entry.optional)?.map(|value| (key, value)));
         }
+        self.charge_literal(cost::MAP, cost_before, is_free)?;
         Ok(super::map(members))
     }
 }

@@ -24,10 +24,10 @@ use super::standard::KEYS;
 /// What a loop has collected so far, as the parser calls it in its own.
 pub(super) const RESULT: &str = "@result";
 /// What the macro is called on.
-const TARGET: &str = "@target";
+pub(super) const TARGET: &str = "@target";
 pub(super) const LISTED: &str = "@listed";
 const MERGED: &str = "@merged";
-const SORTED: &str = "@sorted";
+pub(super) const SORTED: &str = "@sorted";
 
 /// What a call stands for, if it is a macro.
 pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {

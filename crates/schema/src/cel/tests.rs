@@ -2,6 +2,7 @@ use serde_json::json;
 
 use super::*;
 
+mod cost;
 mod library;
 mod sharing;
 

@@ -3,6 +3,8 @@ use serde_json::json;
 use super::*;
 use crate::builtin::Schemas;
 
+mod duplicates;
+
 fn merged(kind: (&str, &str, &str), original: Value, patch: Value) -> Result<Value, MergeError> {
     let schemas = Schemas::builtin();
     strategic_merge(&original, &patch, schemas.kind(kind.0, kind.1, kind.2).expect("a known kind"))
@@ -29,7 +31,12 @@ fn maps_merge_by_field_and_null_deletes() {
         json!({"metadata": {"labels": {"b": null, "c": "3", "d": null}}}),
         json!({"metadata": {"labels": {"a": "1", "c": "3"}, "name": "x"}}),
     );
-    check(POD, json!({}), json!({"metadata": {"labels": {"$patch": "replace", "a": "1"}}}), json!({"metadata": {}}));
+    check(
+        POD,
+        json!({}),
+        json!({"metadata": {"labels": {"$patch": "replace", "a": "1"}}}),
+        json!({"metadata": {"labels": {"a": "1"}}}),
+    );
     check(POD, json!({"spec": {"a": 1}}), json!({"spec": null}), json!({}));
     check(POD, json!({}), json!({"spec": {"nodeName": "n", "tolerations": null}}), json!({"spec": {"nodeName": "n"}}));
 }
