@@ -16,3 +16,12 @@ pub struct Machine {
     pub allocatable: BTreeMap<String, Quantity>,
     pub memory_bytes: i64,
 }
+
+/// Returns fields of `/proc/meminfo` in bytes, with 0 for one that cannot be read.
+pub fn meminfo<const N: usize>(names: [&str; N]) -> [i64; N] {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    names.map(|name| {
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.strip_suffix("kB"));
+        value.and_then(|kibibytes| kibibytes.trim().parse::<i64>().ok()).unwrap_or(0) * 1024
+    })
+}

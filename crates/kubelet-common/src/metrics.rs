@@ -1,10 +1,14 @@
 //! How long the kubelet's own work takes, under upstream's names and with its buckets.
 
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
 const USUAL: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -12,8 +16,107 @@ const STARTS: [f64; 25] = [
     0.5, 1., 2., 3., 4., 5., 6., 8., 10., 20., 30., 45., 60., 120., 180., 240., 300., 360., 480., 600., 900., 1200.,
     1800., 2700., 3600.,
 ];
+const STORAGE: [f64; 13] = [0.1, 0.25, 0.5, 1., 2.5, 5., 10., 15., 25., 50., 120., 300., 600.];
 
 type By<M> = Family<[(&'static str, &'static str); 1], M>;
+
+/// A counter that upstream names without `_total`. It is exported both with and without the suffix.
+#[derive(Clone, Debug, Default)]
+struct BareCounter(Counter);
+
+impl TypedMetric for BareCounter {
+    const TYPE: MetricType = MetricType::Counter;
+}
+
+impl EncodeMetric for BareCounter {
+    fn encode(&self, mut encoder: MetricEncoder) -> std::fmt::Result {
+        encoder.encode_counter::<NoLabelSet, _, u64>(&self.0.get(), None)?;
+        encoder.encode_gauge(&self.0.get().cast_signed())
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
+}
+
+/// Metrics of the parts that are not given a [`Metrics`].
+#[derive(Clone)]
+struct Global {
+    client_renewals_failed: BareCounter,
+    server_renewals_failed: BareCounter,
+    cgroup_operations: By<Histogram>,
+    storage_operations: Family<[(&'static str, &'static str); 4], Histogram>,
+    image_volumes_requested: Counter,
+    image_volumes_mounted: Counter,
+    image_volumes_failed: Counter,
+}
+
+static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
+    client_renewals_failed: BareCounter::default(),
+    server_renewals_failed: BareCounter::default(),
+    cgroup_operations: By::new_with_constructor(|| Histogram::new(USUAL)),
+    storage_operations: Family::new_with_constructor(|| Histogram::new(STORAGE)),
+    image_volumes_requested: Counter::default(),
+    image_volumes_mounted: Counter::default(),
+    image_volumes_failed: Counter::default(),
+});
+
+impl Global {
+    fn register(self, registry: &mut Registry) {
+        registry.register(
+            "storage_operation_duration_seconds",
+            "Duration in seconds of volume operations",
+            self.storage_operations,
+        );
+        let registry = registry.sub_registry_with_prefix("kubelet");
+        registry.register(
+            "certificate_manager_client_expiration_renew_errors",
+            "Number of failed renewals of the client certificate",
+            self.client_renewals_failed,
+        );
+        registry.register(
+            "server_expiration_renew_errors",
+            "Number of failed renewals of the serving certificate",
+            self.server_renewals_failed,
+        );
+        registry.register(
+            "cgroup_manager_duration_seconds",
+            "Duration in seconds of cgroup operations by type",
+            self.cgroup_operations,
+        );
+        for (name, help, counter) in [
+            ("image_volume_requested", "Number of attempts to set up an image volume", self.image_volumes_requested),
+            ("image_volume_mounted_succeed", "Number of image volumes that were set up", self.image_volumes_mounted),
+            ("image_volume_mounted_errors", "Number of failures to set up an image volume", self.image_volumes_failed),
+        ] {
+            registry.register(name, help, counter);
+        }
+    }
+}
+
+/// Counts a failed renewal of the serving or the client certificate.
+pub fn certificate_renewal_failed(is_server: bool) {
+    let counter = if is_server { &GLOBAL.server_renewals_failed } else { &GLOBAL.client_renewals_failed };
+    counter.0.inc();
+}
+
+/// Records the duration of a cgroup operation: `create`, `update` or `destroy`.
+pub fn cgroup_operation(operation: &'static str, took: Duration) {
+    GLOBAL.cgroup_operations.get_or_create(&[("operation_type", operation)]).observe(took.as_secs_f64());
+}
+
+/// Records an attempt to mount a volume of `plugin`, such as `kubernetes.io/secret`.
+pub fn volume_mount(plugin: &'static str, has_succeeded: bool, took: Duration) {
+    let status = if has_succeeded { "success" } else { "fail-unknown" };
+    let labels =
+        [("migrated", "false"), ("operation_name", "volume_mount"), ("status", status), ("volume_plugin", plugin)];
+    GLOBAL.storage_operations.get_or_create(&labels).observe(took.as_secs_f64());
+    if plugin == "kubernetes.io/image" {
+        GLOBAL.image_volumes_requested.inc();
+        GLOBAL.image_volumes_mounted.inc_by(has_succeeded.into());
+        GLOBAL.image_volumes_failed.inc_by((!has_succeeded).into());
+    }
+}
 
 #[derive(Clone)]
 pub struct Metrics {
@@ -23,7 +126,10 @@ pub struct Metrics {
     calls: By<Counter>,
     failed_calls: By<Counter>,
     call_durations: By<Histogram>,
-    evictions: By<Counter>,
+    evictions: By<BareCounter>,
+    terminations: Family<[(&'static str, String); 3], Counter>,
+    relist_intervals: Histogram,
+    last_relist: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Metrics {
@@ -36,7 +142,12 @@ impl Metrics {
             failed_calls: By::default(),
             call_durations: By::new_with_constructor(|| Histogram::new(exponential_buckets(0.005, 2.5, 14))),
             evictions: By::default(),
+            terminations: Family::default(),
+            // With container events, relists are 30 s apart.
+            relist_intervals: Histogram::new(USUAL.into_iter().chain([30.0, 35.0, 60.0])),
+            last_relist: Arc::default(),
         };
+        GLOBAL.clone().register(registry);
         let (registry, it) = (registry.sub_registry_with_prefix("kubelet"), all.clone());
         registry.register(
             "pod_start_duration_seconds",
@@ -65,17 +176,37 @@ impl Metrics {
             it.call_durations,
         );
         registry.register("evictions", "Number of pod evictions by eviction signal", it.evictions);
+        registry.register("terminated_containers", "Number of container terminations", it.terminations);
+        registry.register("pleg_relist_interval_seconds", "Seconds between relists", it.relist_intervals);
         all
     }
 
     pub async fn step<T>(&self, operation: &'static str, work: impl Future<Output = T>) -> T {
-        let (began, done) = (std::time::Instant::now(), work.await);
+        let (began, done) = (Instant::now(), work.await);
         self.steps.get_or_create(&[("operation_type", operation)]).observe(began.elapsed().as_secs_f64());
         done
     }
 
     pub fn evicted(&self, signal: &'static str) {
-        self.evictions.get_or_create(&[("eviction_signal", signal)]).inc();
+        self.evictions.get_or_create(&[("eviction_signal", signal)]).0.inc();
+    }
+
+    /// Counts a container termination.
+    pub fn terminated(&self, container_type: &str, exit_code: i32, reason: &str) {
+        let labels = [
+            ("container_type", container_type.to_owned()),
+            ("exit_code", exit_code.to_string()),
+            ("reason", daemon::metrics::escaped(reason)),
+        ];
+        self.terminations.get_or_create(&labels).inc();
+    }
+
+    /// Records a relist that has just ended.
+    pub fn relisted(&self, began: Instant) {
+        self.relists.observe(began.elapsed().as_secs_f64());
+        if let Some(last) = self.last_relist.lock().replace(began) {
+            self.relist_intervals.observe(began.duration_since(last).as_secs_f64());
+        }
     }
 }
 
@@ -94,5 +225,26 @@ impl cri::Observer for Metrics {
         self.calls.get_or_create(&labels).inc();
         self.failed_calls.get_or_create(&labels).inc_by(has_failed.into());
         self.call_durations.get_or_create(&labels).observe(took.as_secs_f64());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_have_the_names_that_alerts_use() {
+        let registry = daemon::metrics::Metrics::default();
+        registry.register(Metrics::new).evicted("pid.available");
+        certificate_renewal_failed(true);
+        let text = registry.encode();
+        for expected in [
+            r#"kubelet_evictions{eviction_signal="pid.available"} 1"#,
+            r#"kubelet_evictions_total{eviction_signal="pid.available"} 1"#,
+            "kubelet_server_expiration_renew_errors 1",
+            "kubelet_certificate_manager_client_expiration_renew_errors 0",
+        ] {
+            assert!(text.lines().any(|line| line == expected), "no {expected} in {text}");
+        }
     }
 }

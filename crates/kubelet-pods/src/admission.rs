@@ -13,6 +13,8 @@ use kubelet_common::events::Events;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
 use kubelet_devices::cpu_manager::HasCpuManager;
+use kubelet_devices::memory_manager;
+use kubelet_runtime::cgroups;
 use podsync::admit::{PREEMPTING, admit, ahead_of, bears, crowded_out, victims};
 use podsync::resize::{self, Allocation, Wish};
 use podsync::{PodRuntime, Reason, labels, pod as spec};
@@ -156,8 +158,10 @@ fn grant(deps: &dyn AdmissionDeps, pods: &Pods, entry: &Entry, wish: &Wish) -> R
             .then(|| Reason::new("Deferred", "The kubelet has not yet synced all pods on this node"))
     };
     let pinned = deps.cpu_manager().and_then(|_| resize::refused_for_processors(wish));
+    let pinned = pinned.or_else(|| memory_manager::refuse_resize(deps.settings(), wish));
+    let swaps = || podsync::swap::refused_resize(wish).filter(|_| cgroups::allows_swap(&deps.settings().config));
     let lack = || resize::refused(wish, &pods.wanting_room_beside(&entry.uid), &deps.machine().allocatable);
-    pinned.or_else(lack).or_else(early).map_or(Ok(()), Err)?;
+    pinned.or_else(swaps).or_else(lack).or_else(early).map_or(Ok(()), Err)?;
     let allocation = Allocation::of(&wish.asked);
     checkpoint::write(&deps.settings().pod_dir(&entry.uid), RECORD, &allocation)
         .map_err(|why| Reason::new("Deferred", why))?;

@@ -77,9 +77,9 @@ pub struct Entry {
 impl Entry {
     pub fn new(pod: Arc<Pod>) -> Entry {
         let probes = Mutex::new(seed(pod.status.as_ref()));
-        let mut whole = Pod::clone(&pod);
-        podsync::resources::inherit(&mut whole);
-        let allocation = Mutex::new(Allocation::reported(&whole));
+        let mut reported = Allocation::reported(&pod).put_into(Pod::clone(&pod));
+        podsync::resources::inherit(&mut reported);
+        let allocation = Mutex::new(Allocation::of(&reported));
         let view = View { status: pod.status.clone(), ..View::default() };
         Entry {
             uid: podsync::pod::uid(&pod).to_owned(),
@@ -242,5 +242,13 @@ mod tests {
         *entry.allocation.lock() = Allocation::of(&entry.pod());
         entry.update(|desired| desired.pod = asking("3"));
         assert_eq!(taken(), 1500);
+    }
+
+    #[test]
+    fn inherited_limits_are_allocated_although_the_status_omits_them() {
+        let spec = serde_json::json!({"containers": [{"name": "c"}], "resources": {"limits": {"cpu": "1"}}});
+        let pod = serde_json::json!({"spec": spec, "status": {"containerStatuses": [{"name": "c", "resources": {}}]}});
+        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        assert_eq!(entry.sized(), entry.pod());
     }
 }

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use client::recorder::Type;
+use cri::v1::{ContainerState, ContainerStatusRequest};
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Pod};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasEvents};
 
+use crate::clock;
 use crate::probes::{http, tls};
 
 dependencies! {
@@ -16,9 +18,42 @@ dependencies! {
 
 /// A request without a limit of its own; this one only catches a server that never answers.
 const LONGEST_REQUEST: Duration = Duration::from_secs(3600);
+/// How often a hook that is still running checks on its container.
+const EXIT_CHECK: Duration = Duration::from_secs(1);
 
 /// Errors are the text after upstream's "... hook failed: ". A zero `limit` means none.
+///
+/// A hook ends when its container exits, because there is no start or stop left to delay.
 pub async fn run(
+    deps: &dyn HookDeps,
+    pod: &Pod,
+    container: &Container,
+    id: &str,
+    pod_ip: Option<&str>,
+    handler: &LifecycleHandler,
+    limit: Duration,
+) -> Result<(), String> {
+    clock::select! {
+        outcome = Box::pin(run_handler(deps, pod, container, id, pod_ip, handler, limit)) => outcome,
+        () = exited(deps.cri(), id) => Ok(()),
+    }
+}
+
+async fn exited(cri: &cri::Client, id: &str) {
+    loop {
+        tokio::time::sleep(EXIT_CHECK).await;
+        let has_exited =
+            match cri.container_status(ContainerStatusRequest { container_id: id.into(), verbose: false }).await {
+                Ok(reply) => reply.status.is_some_and(|status| status.state() == ContainerState::ContainerExited),
+                Err(error) => error.is_not_found(),
+            };
+        if has_exited {
+            return;
+        }
+    }
+}
+
+async fn run_handler(
     deps: &dyn HookDeps,
     pod: &Pod,
     container: &Container,

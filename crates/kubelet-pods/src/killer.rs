@@ -11,8 +11,10 @@ use kubelet_config::settings::Settings;
 use kubelet_runtime::disk_reserve;
 use podsync::Kill;
 use podsync::plan::Part;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::clock;
 use crate::hooks::{self, HookDeps};
 
 dependencies! {
@@ -25,20 +27,64 @@ const MINIMUM_GRACE_SECONDS: i64 = 2;
 /// A runtime whose disk is full says that it has stopped a container, but cannot note that: it would be asked again at once.
 const UNNOTED_PAUSE: Duration = Duration::from_secs(5);
 
+/// The grace period of a kill under way. Clones share it.
+#[derive(Clone)]
+pub(crate) struct GracePeriod {
+    began: Instant,
+    seconds: watch::Sender<i64>,
+}
+
+impl GracePeriod {
+    pub fn start(seconds: i64) -> Self {
+        Self { began: Instant::now(), seconds: watch::Sender::new(seconds) }
+    }
+
+    /// Makes the period end `seconds` from now, unless it ends sooner already.
+    pub fn shorten(&self, seconds: i64) {
+        let excess = self.left().saturating_sub(seconds);
+        if excess > 0 {
+            self.seconds.send_modify(|total| *total -= excess);
+        }
+    }
+
+    fn left(&self) -> i64 {
+        self.seconds.borrow().saturating_sub_unsigned(self.began.elapsed().as_secs()).max(0)
+    }
+
+    /// Runs `wait` with the seconds that are left, and restarts it whenever the period is shortened.
+    async fn bound<F: Future>(&self, wait: impl Fn(i64) -> F) -> F::Output {
+        let mut changes = self.seconds.subscribe();
+        loop {
+            clock::select! {
+                output = wait(self.left()) => return output,
+                _ = changes.changed() => {}
+            }
+        }
+    }
+}
+
 pub async fn run(deps: &dyn KillerDeps, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) -> cri::Result<()> {
+    run_within(deps, pod, kill, pod_ip, &GracePeriod::start(kill.grace_seconds)).await
+}
+
+/// Like [`run`], with a grace period that the caller can shorten. The preStop hook still runs only once.
+pub(crate) async fn run_within(
+    deps: &dyn KillerDeps,
+    pod: &Pod,
+    kill: &Kill,
+    pod_ip: Option<&str>,
+    grace: &GracePeriod,
+) -> cri::Result<()> {
     if kill.part != Part::Hook {
         deps.events().container(pod, &kill.name, Type::Normal, "Killing", &kill.message);
     }
-    let began = Instant::now();
     if kill.grace_seconds > 0 && kill.part != Part::Signal {
-        pre_stop(deps, pod, kill, pod_ip).await;
+        pre_stop(deps, pod, kill, pod_ip, grace).await;
     }
     if kill.part == Part::Hook {
         return Ok(());
     }
-    let used = i64::try_from(began.elapsed().as_secs()).unwrap_or(i64::MAX);
-    let left = kill.grace_seconds.saturating_sub(used).max(MINIMUM_GRACE_SECONDS);
-    match stop(deps.settings(), deps.cri(), &kill.id, left).await {
+    match grace.bound(|left| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS))).await {
         Err(error) if error.is_not_found() => Ok(()),
         Ok(()) if seems_to_run(deps.cri(), &kill.id).await => {
             tracing::warn!(
@@ -72,17 +118,37 @@ async fn seems_to_run(cri: &cri::Client, id: &str) -> bool {
     asked.ok().and_then(|answer| answer.status).is_some_and(|status| status.state() == ContainerState::ContainerRunning)
 }
 
-async fn pre_stop(deps: &dyn KillerDeps, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) {
+async fn pre_stop(deps: &dyn KillerDeps, pod: &Pod, kill: &Kill, pod_ip: Option<&str>, grace: &GracePeriod) {
     let Some(container) = podsync::pod::container(pod, &kill.name) else { return };
     let Some(handler) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref()) else { return };
     let limit = Duration::from_secs(kill.grace_seconds.unsigned_abs());
     let hook = hooks::run(deps, pod, &container, &kill.id, pod_ip, handler, limit);
-    let failure = match tokio::time::timeout(limit, hook).await {
-        Ok(Ok(())) => return,
-        Ok(Err(error)) => error,
-        Err(_) => "context deadline exceeded".into(),
+    let expired = grace.bound(|left| tokio::time::sleep(Duration::from_secs(left.unsigned_abs())));
+    let outcome = clock::select! {
+        outcome = hook => outcome,
+        () = expired => Err("context deadline exceeded".into()),
     };
+    let Err(failure) = outcome else { return };
     tracing::error!(pod = podsync::pod::full_name(pod), container = kill.name, failure, "PreStopHook failed");
     // Who may read events need not know what a hook says: there may be secrets in it.
     deps.events().container(pod, &kill.name, Type::Warning, "FailedPreStopHook", "PreStopHook failed");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_later_request_never_extends_a_grace_period() {
+        let sleep = |seconds: i64| tokio::time::sleep(Duration::from_secs(seconds.unsigned_abs()));
+        for (first, second, expected) in [(60, 5, 55), (60, 30, 60), (i64::MAX, 1, 51)] {
+            let grace = GracePeriod::start(first);
+            let later = async {
+                sleep(50).await;
+                grace.shorten(second);
+            };
+            tokio::join!(grace.bound(sleep), later);
+            assert_eq!(grace.began.elapsed().as_secs(), expected, "{first} {second}");
+        }
+    }
 }

@@ -17,7 +17,7 @@ use kubelet_common::deps::HasMetrics;
 use kubelet_common::metrics::Metrics;
 use kubelet_config::settings::Settings;
 use kubelet_devices::cpu_manager;
-use kubelet_volumes::pvc;
+use kubelet_volumes::{csi, pvc};
 use tokio::sync::watch;
 
 use crate::clock;
@@ -52,6 +52,7 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token
         () = relist(&deps, &pods, &turned) => {}
         () = reclaim(deps.settings(), deps.api()) => {}
         () = sweep(&*deps, &pods) => {}
+        () = unstage(&*deps) => {}
         () = log_rotation::run(deps.settings(), deps.cri(), &pods) => {}
     }
 }
@@ -159,7 +160,7 @@ async fn ended(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
 async fn wake_changed(cri: &cri::Client, metrics: &Metrics, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
     let began = Instant::now();
     let now = snapshot(cri).await;
-    metrics.relists.observe(began.elapsed().as_secs_f64());
+    metrics.relisted(began);
     let now = now?;
     now.keys().chain(last.keys()).filter(|uid| now.get(*uid) != last.get(*uid)).for_each(|uid| pods.wake(uid));
     *last = now;
@@ -187,6 +188,15 @@ async fn reclaim(settings: &Settings, api: Option<&kube::Client>) {
     loop {
         tokio::time::sleep(RELIST).await;
         pvc::sweep(settings, api).await;
+    }
+}
+
+/// Runs in its own loop, so that a CSI driver that hangs delays no other cleanup.
+async fn unstage(deps: &dyn PlegDeps) {
+    let mut drivers = deps.plugins().changes();
+    loop {
+        let _ = tokio::time::timeout(RELIST, drivers.changed()).await;
+        Box::pin(csi::retry_unstaging(deps)).await;
     }
 }
 

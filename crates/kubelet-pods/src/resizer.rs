@@ -39,19 +39,17 @@ impl Checkpoint for Resized {
 pub async fn run(
     deps: &dyn ResizerDeps,
     pod: &Pod,
-    resizes: Vec<Resize>,
+    mut resizes: Vec<Resize>,
 ) -> (Vec<Resize>, Option<Group>, Option<String>) {
     // Not yet possible where it shrinks, and then no reason to stop.
     let _ = deps.cgroups().create_pod(pod).await;
+    // Memory is freed before it is given to other containers.
+    resizes.sort_by_key(|resize| !resize.shrinks);
     let mut done = Vec::new();
     let mut failure = None;
     for resize in resizes {
         match one(deps, pod, &resize).await {
-            Ok(()) => {
-                let text = format!("Container {} was resized", resize.name);
-                deps.events().container(pod, &resize.name, Type::Normal, "ResizeCompleted", &text);
-                done.push(resize);
-            }
+            Ok(()) => done.push(resize),
             Err(message) => {
                 tracing::warn!(message, container = resize.id, "failed to resize container");
                 deps.events().container(pod, &resize.name, Type::Warning, "ResizeError", &message);
@@ -77,7 +75,8 @@ async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), S
     {
         limits.cpu_quota = NO_QUOTA;
     }
-    let linux = deps.cgroups().for_runtime(limits);
+    let container = podsync::pod::container(pod, &resize.name).unwrap_or_default();
+    let linux = deps.cgroups().for_container(pod, &container, limits);
     let request = UpdateContainerResourcesRequest { container_id: resize.id.clone(), linux: Some(linux) };
     let note = |resources: &ResourceRequirements, is_changing| {
         let record = Resized { id: resize.id.clone(), resources: resources.clone(), is_changing };

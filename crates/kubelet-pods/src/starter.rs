@@ -15,10 +15,12 @@ use k8s_openapi::api::node::v1::RuntimeClass;
 use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::events::node_reference;
+use kubelet_common::interrupt::{self, interruptible};
 use kubelet_devices::{allocation, cpu_manager};
 use kubelet_runtime::conditions::not_ready;
 use kubelet_runtime::isolation::{Isolation, IsolationDeps};
 use kubelet_runtime::{dns, images, log_links, logs, sandbox};
+use kubelet_volumes::csi;
 use kubelet_volumes::volume::Volumes;
 use kubelet_volumes::volume_manager::{self, VolumeDeps};
 use podsync::{Job, Reason, Start, pod as spec};
@@ -34,8 +36,11 @@ dependencies! {
     pub trait StarterDeps: ContainerDeps + IsolationDeps + KillerDeps + VolumeDeps {}
 }
 
-/// For volumes under way when the pod is to end: time for a driver's call to be answered, but not for a pull that trickles.
+/// For volumes under way when the pod is to end: time for a driver's call to be answered.
 const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
+
+/// The reason of a pod that fails because the node cannot attach another volume.
+const ATTACHMENT_LIMIT_EXCEEDED: &str = "VolumeAttachmentLimitExceeded";
 
 const CLASS: &str = "class";
 
@@ -79,6 +84,17 @@ pub struct Starter {
 
 impl Starter {
     pub async fn run(self) {
+        let obsolete = self.cancel.clone();
+        self.run_until(obsolete).await;
+    }
+
+    /// Like [`Starter::run`], but gives up image pulls, volume waits and further steps once `obsolete` is cancelled.
+    /// That token must be a child of `cancel`, which also ends postStart hooks.
+    pub(crate) async fn run_until(self, obsolete: CancellationToken) {
+        interrupt::scope(obsolete, self.run_steps()).await;
+    }
+
+    async fn run_steps(&self) {
         let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
         let before = config::facts(&*self.deps, &known_ips);
         let volumes = clock::select! {
@@ -86,12 +102,19 @@ impl Starter {
             () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return,
         };
         let (outcome, shown) = match volumes {
+            _ if is_obsolete() => return,
             Ok(volumes) => (self.try_run(volumes).await, None),
+            Err(lack) if lack.message.ends_with(csi::ATTACHMENT_LIMIT) && self.job.create_sandbox.is_some() => {
+                (Err((ATTACHMENT_LIMIT_EXCEEDED, lack.message)), None)
+            }
             Err(lack) => (Err(("FailedMount", lack.message)), lack.of_image),
         };
-        if let Err((reason, message)) = outcome {
+        if let Err((reason, message)) = outcome
+            && !is_obsolete()
+        {
             self.deps.events().pod(&self.pod, Type::Warning, reason, &message);
-            self.note(Progress::Blocked(shown)).await;
+            let rejection = is_rejection(reason).then(|| Reason::new(reason, message));
+            self.note(Progress::Blocked(rejection.or(shown))).await;
         }
     }
 
@@ -107,7 +130,7 @@ impl Starter {
         let isolation = self.isolation().await.map_err(failed)?;
         let (id, ips, attempt) = match (&self.sandbox, self.job.create_sandbox) {
             (Some(known), None) => known.clone(),
-            (_, _) if self.cancel.is_cancelled() => return Ok(()),
+            (_, _) if is_obsolete() => return Ok(()),
             (_, attempt) => {
                 self.check_network().await.map_err(|why| ("NetworkNotReady", why))?;
                 sandbox::check_hostname(self.deps.settings(), &self.pod).map_err(failed)?;
@@ -130,7 +153,7 @@ impl Starter {
         let mut sandbox = sandbox::config(&*self.deps, &self.pod, attempt);
         isolation.confine_sandbox(&mut sandbox);
         for start in &self.job.start {
-            if self.cancel.is_cancelled() {
+            if is_obsolete() {
                 break;
             }
             let Some(container) = spec::container(&self.pod, &start.name) else { continue };
@@ -146,6 +169,7 @@ impl Starter {
             };
             match launch.run(&id, &sandbox).await {
                 Ok(()) => self.note(Progress::Started(start.name.clone())).await,
+                Err(reason) if reason == launch.cancelled() => break,
                 Err(reason) => self.note(Progress::Failed(start.name.clone(), reason)).await,
             }
         }
@@ -245,6 +269,15 @@ impl Starter {
     }
 }
 
+/// Whether a job that is blocked for this reason fails its pod, as a rejection at admission does.
+pub(crate) fn is_rejection(reason: &str) -> bool {
+    reason == ATTACHMENT_LIMIT_EXCEEDED || allocation::is_rejection(reason)
+}
+
+fn is_obsolete() -> bool {
+    interrupt::token().is_cancelled()
+}
+
 struct Launch<'a> {
     starter: &'a Starter,
     container: &'a Container,
@@ -263,10 +296,7 @@ impl Launch<'_> {
             image: self.container.image.as_deref().unwrap_or_default(),
             policy: self.container.image_pull_policy.as_deref(),
         };
-        let image = clock::select! {
-            image = deps.images().ensure(&wanted, sandbox) => image?,
-            () = self.starter.cancel.cancelled() => return Err(self.cancelled()),
-        };
+        let image = interruptible(deps.images().ensure(&wanted, sandbox)).await.map_err(|_| self.cancelled())??;
         let target_id = self.target_id().map_err(|message| self.fail("CreateContainerConfigError", message))?;
         let wanted = config::ContainerRequest {
             pod,
@@ -278,6 +308,7 @@ impl Launch<'_> {
             pod_ips: self.ips,
         };
         let config = config::build(deps, &wanted).await;
+        interrupt::check().map_err(|_| self.cancelled())?;
         let config = config.and_then(|mut config| self.isolation.confine(self.container, &mut config).map(|()| config));
         let mut config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
         config.annotations.extend(self.start.round.map(|at| (podsync::labels::CONTAINER_ROUND.into(), at.to_string())));

@@ -16,5 +16,6 @@ pub mod isolation;
 pub mod log_links;
 pub mod logs;
 pub mod pod_cidrs;
+mod rotated_logs;
 pub mod sandbox;
 pub mod security;

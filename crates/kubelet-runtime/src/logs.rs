@@ -1,11 +1,14 @@
-//! Reads container logs in the CRI format, following them across rotation.
+//! Reads container logs in the CRI format, across rotated files.
 
+use std::collections::VecDeque;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
+
+use crate::rotated_logs::{self, Content, Rotated};
 
 const READ: usize = 64 << 10;
 
@@ -84,11 +87,11 @@ impl Filter {
     }
 }
 
-/// Where the last `lines` lines of the file begin.
-fn tail_offset(file: &mut std::fs::File, lines: usize) -> std::io::Result<u64> {
+/// Returns where the last `lines` lines of the file begin, and how many of them it lacks.
+fn tail_offset(file: &mut std::fs::File, lines: usize) -> std::io::Result<(u64, usize)> {
     let mut end = file.seek(SeekFrom::End(0))?;
     if lines == 0 {
-        return Ok(end);
+        return Ok((end, 0));
     }
     let mut seen = 0;
     let mut buffer = vec![0; READ];
@@ -103,31 +106,25 @@ fn tail_offset(file: &mut std::fs::File, lines: usize) -> std::io::Result<u64> {
             if *byte == b'\n' && start + index as u64 + 1 != last {
                 seen += 1;
                 if seen == lines {
-                    return Ok(start + index as u64 + 1);
+                    return Ok((start + index as u64 + 1, 0));
                 }
             }
         }
         end = start;
     }
-    Ok(0)
+    Ok((0, lines - seen - usize::from(last > 0)))
 }
 
 /// The end of a log as plain text.
 pub fn tail(path: &Path, lines: usize, max_bytes: usize) -> String {
-    let read = || -> std::io::Result<Vec<u8>> {
-        let mut file = std::fs::File::open(path)?;
-        let offset = tail_offset(&mut file, lines)?;
-        file.seek(SeekFrom::Start(offset))?;
-        let mut raw = Vec::new();
-        file.take(MAX_LINE as u64).read_to_end(&mut raw)?;
-        Ok(raw)
-    };
-    let raw = read().unwrap_or_default();
-    let mut filter = Filter::new(Options::default());
-    let mut out = BytesMut::new();
-    raw.split(|byte| *byte == b'\n').for_each(|line| filter.push(line, &mut out));
-    let start = out.len().saturating_sub(max_bytes);
-    String::from_utf8_lossy(&out[start..]).into_owned()
+    let options = Options { tail: Some(lines), ..Options::default() };
+    let Ok(mut reader) = Reader::open(path.to_owned(), options) else { return String::new() };
+    let mut out = Vec::new();
+    while let Ok(Some(chunk)) = reader.next_chunk() {
+        out.extend_from_slice(&chunk);
+        out.drain(..out.len().saturating_sub(max_bytes));
+    }
+    String::from_utf8_lossy(&out).into_owned()
 }
 
 /// How many instances there have been, by the newest log.
@@ -153,6 +150,12 @@ pub struct Reader {
     path: PathBuf,
     /// Who does not follow gets what there was when it asked.
     file: std::io::Take<std::fs::File>,
+    /// The rotated files to read before `file`, oldest first, each with the number of lines to skip.
+    backlog: VecDeque<(Rotated, usize)>,
+    /// The first file of `backlog`, once it is open.
+    rotated: Option<Content>,
+    /// The newest rotated file before `file`.
+    predecessor: Option<Rotated>,
     pending: BytesMut,
     filter: Filter,
 }
@@ -170,18 +173,48 @@ impl Reader {
 
     /// Opens the log at the first line that `options` selects.
     pub fn open(path: PathBuf, options: Options) -> std::io::Result<Reader> {
-        let mut file = std::fs::File::open(&path)?;
-        let offset = options.tail.map_or(Ok(0), |lines| tail_offset(&mut file, lines))?;
+        let (mut file, mut older) = rotated_logs::snapshot(&path)?;
+        let predecessor = older.back().cloned();
+        older.retain(|rotated| !options.since.is_some_and(|since| rotated.ends_before(since)));
+        let (offset, mut lacking) = options.tail.map_or(Ok((0, usize::MAX)), |lines| tail_offset(&mut file, lines))?;
         file.seek(SeekFrom::Start(offset))?;
         let length = if options.follow { u64::MAX } else { file.metadata()?.len().saturating_sub(offset) };
-        Ok(Reader { path, file: file.take(length), pending: BytesMut::new(), filter: Filter::new(options) })
+        let mut backlog = VecDeque::new();
+        while let Some(rotated) = older.pop_back().filter(|_| lacking > 0) {
+            let lines = options.tail.map_or(0, |_| rotated.lines());
+            backlog.push_front((rotated, lines.saturating_sub(lacking)));
+            lacking = lacking.saturating_sub(lines);
+        }
+        let (file, filter) = (file.take(length), Filter::new(options));
+        Ok(Reader { path, file, backlog, rotated: None, predecessor, pending: BytesMut::new(), filter })
+    }
+
+    /// Whether the next chunk comes from a rotated file, which can take long to decompress.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Reads the backlog and then the current file. A damaged or removed file does not hide the later ones.
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        while let Some((rotated, skipped)) = self.backlog.front() {
+            let content = self.rotated.take().map_or_else(|| rotated.open(*skipped), Ok);
+            match content.and_then(|content| self.rotated.insert(content).read(buffer)) {
+                Ok(0) => {}
+                Ok(count) => return Ok(count),
+                Err(error) => tracing::warn!(%error, file = ?rotated, "failed to read rotated container log"),
+            }
+            self.rotated = None;
+            self.backlog.pop_front();
+            self.pending.clear();
+        }
+        self.file.read(buffer)
     }
 
     /// The next chunk for the client; `None` at the end of the file.
     pub fn next_chunk(&mut self) -> std::io::Result<Option<Bytes>> {
         let mut buffer = vec![0; READ];
         loop {
-            let count = self.file.read(&mut buffer)?;
+            let count = self.read(&mut buffer)?;
             if count == 0 {
                 return Ok(None);
             }
@@ -206,7 +239,21 @@ impl Reader {
         if named.ino() == self.file.get_ref().metadata()?.ino() {
             return Ok(false);
         }
-        self.file = std::fs::File::open(&self.path)?.take(u64::MAX);
+        let (file, mut newer) = rotated_logs::snapshot(&self.path)?;
+        let predecessor = newer.back().cloned();
+        newer.retain(|rotated| Some(rotated) > self.predecessor.as_ref());
+        // The runtime creates the new file a moment before it stops writing to the old one.
+        if named.len() == 0 && newer.len() <= 1 {
+            return Ok(false);
+        }
+        let old = self.file.get_mut();
+        if self.filter.options.follow && old.stream_position()? < old.metadata()?.len() {
+            return Ok(true);
+        }
+        // A slow client can be several rotations behind.
+        let already_read = usize::from(newer.front().is_some_and(|first| first.is_copy_of(old)));
+        self.backlog.extend(newer.into_iter().skip(already_read).map(|rotated| (rotated, 0)));
+        (self.file, self.predecessor) = (file.take(u64::MAX), predecessor);
         Ok(true)
     }
 }
@@ -300,5 +347,74 @@ mod tests {
         let mut reader = Reader::open(file.path().to_owned(), options).expect("readable");
         file.write_all(LOG.as_bytes()).expect("writable");
         assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"three\n"[..]));
+    }
+
+    /// Appends one line for each number, with that number as its second and its text.
+    fn append(dir: &Path, name: &str, numbers: std::ops::Range<usize>) {
+        let file = std::fs::File::options().create(true).append(true).open(dir.join(name)).expect("writable");
+        let mut out: Box<dyn Write> = match name.ends_with(".gz") {
+            true => Box::new(flate2::write::GzEncoder::new(file, flate2::Compression::fast())),
+            false => Box::new(file),
+        };
+        numbers.for_each(|n| writeln!(out, "2020-01-01T00:00:{n:02}Z stdout F {n}").expect("writable"));
+    }
+
+    fn numbers(reader: &mut Reader) -> Vec<usize> {
+        let mut all = Vec::new();
+        loop {
+            match reader.next_chunk().expect("readable") {
+                Some(chunk) => all.extend(chunk),
+                None if reader.follows() && reader.follow_rotation().expect("readable") => {}
+                None => return String::from_utf8_lossy(&all).lines().map(|n| n.parse().expect("a number")).collect(),
+            }
+        }
+    }
+
+    #[test]
+    fn rotation_does_not_change_what_is_selected() {
+        for (first, second) in (0..=5).flat_map(|first| (first..=5).map(move |second| (first, second))) {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            append(dir.path(), "0.log.1.gz", 0..first);
+            // Compression is under way.
+            for name in ["0.log.2", "0.log.2.gz", "0.log.2.gz.tmp"] {
+                append(dir.path(), name, first..second);
+            }
+            append(dir.path(), "0.log", second..5);
+            append(dir.path(), "1.log.1", 8..9);
+            let read = |options| numbers(&mut Reader::open(dir.path().join("0.log"), options).expect("readable"));
+            assert_eq!(read(Options::default()), [0, 1, 2, 3, 4]);
+            for n in 0..7 {
+                let since = format!("2020-01-01T00:00:0{n}Z").parse().ok();
+                assert_eq!(read(Options { since, ..Options::default() }), Vec::from_iter(n..5));
+                assert_eq!(read(Options { tail: Some(n), ..Options::default() }), Vec::from_iter(5 - n.min(5)..5));
+            }
+        }
+    }
+
+    #[test]
+    fn damaged_and_missing_files_hide_nothing_else() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        append(dir.path(), "0.log.1.gz", 0..2);
+        std::fs::write(dir.path().join("0.log.2.gz"), "not gzip").expect("writable");
+        append(dir.path(), "0.log.3", 2..3);
+        assert_eq!(tail(&dir.path().join("0.log"), 2, 100), "1\n2\n");
+    }
+
+    #[test]
+    fn a_slow_follower_misses_no_rotation() {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let dir = temporary.path();
+        append(dir, "0.log.1", 0..1);
+        append(dir, "0.log", 1..2);
+        let mut reader =
+            Reader::open(dir.join("0.log"), Options { follow: true, ..Options::default() }).expect("readable");
+        assert_eq!(numbers(&mut reader), [0, 1]);
+        append(dir, "0.log", 2..3);
+        std::fs::remove_file(dir.join("0.log")).expect("removable");
+        append(dir, "0.log.2.gz", 1..3);
+        append(dir, "0.log.3", 3..4);
+        append(dir, "0.log", 4..5);
+        assert!(reader.follow_rotation().expect("readable"));
+        assert_eq!(numbers(&mut reader), [2, 3, 4]);
     }
 }

@@ -87,7 +87,10 @@ async fn try_serve(
     let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
     let dir = sandbox::log_dir(settings, &desired.pod).join(container);
     let path = dir.join(format!("{}.log", instance.restart_count));
-    let reader = Reader::open(path, options)
+    let opened = tokio::task::spawn_blocking(move || Reader::open(path, options)).await;
+    let reader = opened
+        .map_err(std::io::Error::other)
+        .flatten()
         .map_err(|e| Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}"))))?;
     let (chunks, receiver) = mpsc::channel(CHUNKS);
     tokio::spawn(pump(reader, chunks, entry, instance.id).map(|()| drop(turn)));
@@ -129,36 +132,33 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
     found.ok_or_else(|| format!("container {name:?} in pod {pod:?} is {state}"))
 }
 
+/// Reads the next chunk, on a blocking thread if it has to be decompressed.
+async fn next_chunk(mut reader: Reader) -> std::io::Result<(Option<Bytes>, Reader)> {
+    let is_slow = reader.has_backlog();
+    let read = move || Ok((reader.next_chunk()?, reader));
+    if is_slow { tokio::task::spawn_blocking(read).await? } else { read() }
+}
+
 async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
-    let follow = reader.follows();
-    loop {
-        match reader.next_chunk() {
-            Ok(Some(chunk)) => {
-                if chunks.send(chunk).await.is_err() || reader.is_full() {
-                    return;
-                }
-                continue;
+    let mut is_running = true;
+    while let Ok((chunk, advanced)) = next_chunk(reader).await {
+        reader = advanced;
+        if let Some(chunk) = chunk {
+            if chunks.send(chunk).await.is_err() || reader.is_full() {
+                return;
             }
-            Ok(None) if !follow => return,
-            Ok(None) => {}
-            Err(_) => return,
-        }
-        if reader.follow_rotation().unwrap_or(false) {
             continue;
         }
-        // Asked before waiting, believed only after one more look at the file.
-        let running = entry.view().runtime.containers.iter().any(|c| c.id == id && c.is_running());
-        if !running {
-            while let Ok(Some(chunk)) = reader.next_chunk() {
-                if chunks.send(chunk).await.is_err() {
-                    return;
-                }
-            }
+        if reader.follows() && reader.follow_rotation().unwrap_or(false) {
+            continue;
+        }
+        if !reader.follows() || !is_running {
             return;
         }
-        tokio::select! {
-            () = tokio::time::sleep(FOLLOW_CHECK) => {}
-            () = chunks.closed() => return,
+        // After an exit, one more round reads the last lines.
+        is_running = entry.view().runtime.containers.iter().any(|c| c.id == id && c.is_running());
+        if is_running && tokio::time::timeout(FOLLOW_CHECK, chunks.closed()).await.is_ok() {
+            return;
         }
     }
 }

@@ -10,13 +10,15 @@ use futures::{StreamExt as _, stream};
 use http::{Response, StatusCode};
 use kubelet_node::certificates::Role;
 use kubelet_node::pressure;
+use kubelet_pods::entry::{Entry, is_final};
 use kubelet_pods::manager::Pods;
 use kubelet_volumes::disk::Disk;
-use kubelet_volumes::pvc;
+use kubelet_volumes::{pvc, volume_manager};
 use podsync::resources::{CPU_PERIOD, Limits};
 use podsync::{State, pod as spec};
 
 use crate::body::{Body, json, page, text};
+use crate::stats::cgroup::{self, DiskIo, Pressure, Swap};
 use crate::stats::kernel::{self, Interface, Throttling};
 use crate::stats::{self, Running, Sample, StatsDeps, summary, volumes};
 
@@ -64,7 +66,9 @@ const THROTTLING: [Figure<Throttling>; 3] = [
 /// From the runtime's record of what a container was given.
 const LIMITS: [Figure<Limits>; 4] = [
     ("container_spec_cpu_shares", "CPU shares of the container", |it| Some(it.cpu_shares as f64)),
-    ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |_| Some(CPU_PERIOD as f64)),
+    ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |it| {
+        Some(if it.cpu_period > 0 { it.cpu_period } else { CPU_PERIOD } as f64)
+    }),
     ("container_spec_cpu_quota", "CPU quota of the container in microseconds per period", |it| {
         (it.cpu_quota > 0).then_some(it.cpu_quota as f64)
     }),
@@ -81,6 +85,18 @@ const MEMORY: [Figure<String>; 2] = [
     ("container_oom_events_total", "Number of OOM-killed processes in the container", |it| {
         kernel::field(it, "oom_kill")
     }),
+];
+
+const SWAP: [Figure<Swap>; 2] = [
+    ("container_swap_usage_bytes", "Swap used by the container in bytes", |it| Some(it.usage as f64)),
+    ("container_swap_limit_bytes", "Swap limit of the container in bytes", |it| Some(it.limit? as f64)),
+];
+
+const DISK_IO: [Figure<DiskIo>; 4] = [
+    ("container_fs_reads_total", "Number of completed reads", |it| Some(it.reads as f64)),
+    ("container_fs_writes_total", "Number of completed writes", |it| Some(it.writes as f64)),
+    ("container_fs_reads_bytes_total", "Bytes read", |it| Some(it.read_bytes as f64)),
+    ("container_fs_writes_bytes_total", "Bytes written", |it| Some(it.written_bytes as f64)),
 ];
 
 const NETWORKS: [Figure<Interface>; 8] = [
@@ -162,18 +178,36 @@ fn containers(running: &[Running]) -> impl Iterator<Item = (&Running, &Sample)> 
 pub async fn usage(deps: &Arc<dyn StatsDeps>, pods: &Pods, name: &str, query: &str) -> Response<Body> {
     let running = match stats::running(deps.cri(), deps.cgroups(), pods).await {
         Ok(running) => running,
+        Err(error) if name == "resource" => {
+            tracing::warn!(%error, "failed to get container stats for resource metrics");
+            return resource(&**deps, &[], true).respond();
+        }
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
     let whole = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
     match name {
         "summary" => json(&summary::summary(deps, &running, whole).await),
-        "resource" => resource(&running).respond(),
+        "resource" => resource(&**deps, &running, false).respond(),
         _ => cadvisor(&**deps, &running).respond(),
     }
 }
 
-fn resource(running: &[Running]) -> Page {
+fn add_swap(page: &mut Page, deps: &dyn StatsDeps, running: &[Running]) {
+    let (node, mut pods, mut containers) = (Swap::of_node(), Vec::new(), Vec::new());
+    for pod in running {
+        let swaps = pod.swap(deps, node);
+        pods.push((of_pod(pod), swaps.iter().map(|(_, swap)| swap.usage).sum::<u64>() as f64));
+        containers.extend(swaps.into_iter().map(|(sample, swap)| (of_container(pod, sample), swap)));
+    }
+    page.table(&SWAP, &containers);
+    page.family("pod_swap_usage_bytes", "Swap used by the pod's containers in bytes", pods);
+    page.one("node_swap_usage_bytes", "Swap used by the node in bytes", node.usage as f64);
+}
+
+fn resource(deps: &dyn StatsDeps, running: &[Running], has_failed: bool) -> Page {
     let mut page = Page::default();
+    page.one("resource_scrape_error", "1 if container stats could not be read, otherwise 0", has_failed.into());
+    add_swap(&mut page, deps, running);
     let samples = containers(running).map(|(pod, sample)| (of_container(pod, sample), sample));
     page.table(&CONTAINERS[..3], &Vec::from_iter(samples));
     page.table(&PODS, &Vec::from_iter(running.iter().map(|pod| (of_pod(pod), pod))));
@@ -199,11 +233,13 @@ fn cadvisor(deps: &dyn StatsDeps, running: &[Running]) -> Page {
     page.table(&THROTTLING, &Vec::from_iter(throttled));
     let limits = containers(running)
         .filter_map(|(pod, it)| Some((labels(pod, it), podsync::resize::given(it.container.resources.as_ref()?))));
+    let limits = limits.map(|(labels, limits)| (labels, deps.cgroups().enforced(limits)));
     page.table(&LIMITS, &Vec::from_iter(limits));
     page.table(
         &MEMORY,
         &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), pod.memory_counters(deps, it)))),
     );
+    add_cgroup_counters(&mut page, deps, running, &labels);
     let mut interfaces = Vec::new();
     for (pod, network) in running.iter().filter_map(|pod| Some((pod, pod.network(deps)?))) {
         let id = pod.sandbox.as_ref().map_or("", |sandbox| &sandbox.id);
@@ -216,6 +252,55 @@ fn cadvisor(deps: &dyn StatsDeps, running: &[Running]) -> Page {
     page.one("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
     page.one("machine_memory_bytes", "Memory capacity of the node in bytes", deps.machine().memory_bytes as f64);
     page
+}
+
+/// Adds cAdvisor's swap, block I/O and PSI metrics.
+fn add_cgroup_counters(
+    page: &mut Page,
+    deps: &dyn StatsDeps,
+    running: &[Running],
+    labels: &dyn Fn(&Running, &Sample) -> String,
+) {
+    let (node, mut swaps, mut disks) = (Swap::of_node(), Vec::new(), Vec::new());
+    for pod in running {
+        swaps.extend(pod.swap(deps, node).into_iter().map(|(it, swap)| (labels(pod, it), swap.usage as f64)));
+    }
+    page.family("container_memory_swap", "Swap used by the container in bytes", swaps);
+    for (pod, it) in containers(running) {
+        for (number, io) in DiskIo::of_cgroup(&|file| deps.cgroups().read(&pod.pod, &it.container.id, "blkio", file)) {
+            let device = cgroup::device_path(&number).unwrap_or(number);
+            disks.push((format!("{},device={device:?}", labels(pod, it)), io));
+        }
+    }
+    page.table(&DISK_IO, &disks);
+    for resource in Pressure::RESOURCES {
+        let (mut waiting, mut stalled) = (Vec::new(), Vec::new());
+        for (pod, it) in containers(running) {
+            let Some(Pressure { some, full }) = pod.pressure(deps, it, resource) else { continue };
+            waiting.push((labels(pod, it), some.total as f64 / 1e6));
+            stalled.push((labels(pod, it), full.total as f64 / 1e6));
+        }
+        for (state, tasks, samples) in [("waiting", "some", waiting), ("stalled", "all", stalled)] {
+            let help = format!("Seconds in which {tasks} tasks of the container waited for {resource}");
+            page.family(&format!("container_pressure_{resource}_{state}_seconds_total"), &help, samples);
+        }
+    }
+}
+
+/// Counts the volumes that pods need and those that are mounted, by their labels.
+fn volume_counts(deps: &dyn StatsDeps, entries: &[Arc<Entry>]) -> BTreeMap<String, f64> {
+    let mut counts = BTreeMap::new();
+    for entry in entries {
+        let pod = entry.desired().pod;
+        let is_needed = !pod.status.as_ref().is_some_and(is_final);
+        for (name, plugin) in volume_manager::plugins(&pod, &deps.settings().pod_dir(&entry.uid)) {
+            let is_mounted = entry.volumes.lock().as_ref().is_some_and(|all| all.path(name).is_some());
+            for (state, is_counted) in [("desired_state_of_world", is_needed), ("actual_state_of_world", is_mounted)] {
+                *counts.entry(format!("plugin_name={plugin:?},state={state:?}")).or_default() += f64::from(is_counted);
+            }
+        }
+    }
+    counts
 }
 
 /// For a name that a pod may have chosen.
@@ -255,6 +340,7 @@ pub async fn own(deps: &Arc<dyn StatsDeps>, pods: &Pods, health: &Health) -> Res
         *states.entry(format!("container_state={state:?}")).or_default() += 1.0;
     }
     own.family("kubelet_running_containers", "Number of containers by state", states);
+    own.family("volume_manager_total_volumes", "Number of pod volumes by state", volume_counts(&**deps, &entries));
     let volumes = Vec::from_iter(entries.iter().map(|entry| volumes::of(deps, entry, pvc::is_one)));
     let volumes = stream::iter(volumes).buffer_unordered(stats::AT_A_TIME).concat().await;
     // Several pods may have one claim.

@@ -10,6 +10,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::interrupt;
 use nix::fcntl::OFlag;
 
 use crate::mounts::describe;
@@ -35,13 +36,17 @@ impl Group {
 
 pub async fn hand_over(dir: &Path, group: Option<Group>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
-    let top = dir.to_owned();
-    let done = tokio::task::spawn_blocking(move || give(&top.canonicalize()?, group, 0)).await;
+    let (top, token) = (dir.to_owned(), interrupt::token());
+    let done =
+        tokio::task::spawn_blocking(move || give(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
     done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
 }
 
 /// A directory comes after what is in it, so the top tells that all is done.
-fn give(path: &Path, group: Group, depth: usize) -> io::Result<()> {
+fn give(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+    if is_cancelled() {
+        return Err(io::Error::other(interrupt::CANCELED));
+    }
     let file = File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(path)?;
     let (found, open) = (file.metadata()?, PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())));
     let mode = found.mode() & 0o7777 | if found.is_dir() { 0o2770 } else { 0o660 };
@@ -51,7 +56,7 @@ fn give(path: &Path, group: Group, depth: usize) -> io::Result<()> {
     }
     if found.is_dir() && depth < MAX_DEPTH {
         for entry in std::fs::read_dir(&open)? {
-            match give(&entry?.path(), group, depth + 1) {
+            match give(&entry?.path(), group, depth + 1, is_cancelled) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => other?,
             }

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{ImageVolumeSource, Pod, Volume};
 use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::HasCri;
+use kubelet_common::interrupt::interruptible;
 use kubelet_runtime::containerd;
 use kubelet_runtime::images::{HasImages, ImageRequest};
 use kubelet_runtime::sandbox::{self, SandboxDeps};
@@ -65,7 +66,7 @@ pub async fn setup(
     }
     let image = source.reference.clone().unwrap_or_default();
     let wanted = ImageRequest { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
-    let pulled = deps.images().ensure_paced(&wanted, &sandbox::config(deps, pod, 0)).await;
+    let pulled = interruptible(deps.images().ensure_paced(&wanted, &sandbox::config(deps, pod, 0))).await?;
     let pulled = pulled
         .map_err(|why| SetupError { message: format!("{}: {}", why.reason, why.message), of_image: Some(why) })?;
     let runtime =

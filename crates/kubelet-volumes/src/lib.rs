@@ -8,6 +8,7 @@ pub mod directory;
 pub mod disk;
 mod fs_group;
 pub mod image;
+mod local_device;
 pub mod mounts;
 mod nfs;
 pub mod projection;

@@ -6,6 +6,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
+use kubelet_common::interrupt::interruptible;
+use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
 use crate::mounts::{describe, is_mount, mounts_below};
@@ -50,14 +52,26 @@ pub async fn setup(
         .arg(&path)
         .args(["-o", &joined(options, read_only)])
         .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(PATIENCE, command.output()).await;
-    let output = output.map_err(|_| format!("mount failed: timed out waiting for NFS server {}", source.server))?;
-    let output =
-        output.map_err(|error| format!("failed to run mount.nfs (provided by the nfs-common package): {error}"))?;
-    match output.status.success() {
+    let failed = |error| format!("failed to run mount.nfs (provided by the nfs-common package): {error}");
+    let (mut child, mut stderr) = (command.spawn().map_err(failed)?, Vec::new());
+    let exit = async {
+        if let Some(pipe) = &mut child.stderr {
+            pipe.read_to_end(&mut stderr).await?;
+        }
+        child.wait().await
+    };
+    let exit = interruptible(tokio::time::timeout(PATIENCE, exit)).await;
+    if !matches!(exit, Ok(Ok(_))) {
+        // Waits for the process, so that no mount can appear while the pod's directory is being removed.
+        child.kill().await.map_err(failed)?;
+    }
+    let status = exit?.map_err(|_| format!("mount failed: timed out waiting for NFS server {}", source.server))?;
+    match status.map_err(failed)?.success() {
         true => Ok((path, read_only)),
-        false => Err(format!("mount failed: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        false => Err(format!("mount failed: {}", String::from_utf8_lossy(&stderr).trim())),
     }
 }
 

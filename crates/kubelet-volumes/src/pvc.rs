@@ -11,6 +11,7 @@ use api::volumes::{claim_of, is_bound, is_promised, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
 use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::object_cache;
 use kubelet_config::settings::Settings;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::csi::{self, CsiDeps};
 use crate::directory::{apart, checked, give, seclude};
 use crate::fs_group::{Group, hand_over};
+use crate::local_device::{Device, is_device};
 use crate::mounts::{describe, is_mount, mounts_below, remove_tree};
 use crate::nfs;
 use crate::volume::{Result, VolumePath, place};
@@ -96,11 +98,14 @@ async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePa
 pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<VolumePath> {
     if let Some(path) = linked(volume, pod_dir) {
         let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
-        if is_bound || apart(deps.locks(), &path, move || Ok(named.exists())).await? {
+        // After a reboot, mounting a device takes the options of its PV again.
+        let target = place(pod_dir, LOCAL, volume);
+        let is_usable = move || Ok(named.exists() && !(is_device(&named) && target.exists()));
+        if is_bound || apart(deps.locks(), &path, is_usable).await? {
             return held(volume, pod_dir, path).await;
         }
     }
-    let (claim, found) = bound(deps.api(), pod, volume).await?;
+    let (claim, found) = interruptible(bound(deps.api(), pod, volume)).await??;
     if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
     }
@@ -152,10 +157,18 @@ async fn on_host(
     let path = PathBuf::from(named.ok_or("volume type is not supported on this node")?);
     apart(locks, &path, move || prepare(&root, &found, group.map(|group| group.id.into()))).await?;
     let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
-    if said.local.is_some() && said.volume_mode.as_deref() != Some("Block") {
-        hand_over(&path, group.filter(|_| is_written && !is_in_use(settings, &path))).await?;
+    if let Some(local) = said.local.filter(|_| said.volume_mode.as_deref() != Some("Block")) {
         let target = place(pod_dir, LOCAL, volume);
         std::fs::create_dir_all(&target).map_err(describe(&target))?;
+        let on_device = apart(locks, &path, move || Ok(is_device(local.path.as_ref()))).await?;
+        if on_device {
+            let (fs_type, options) =
+                (local.fs_type.filter(|name| !name.is_empty()), said.mount_options.unwrap_or_default());
+            let may_format = is_written && !options.iter().flat_map(|list| list.split(',')).any(|it| it == "ro");
+            Device { path: path.clone(), fs_type, options, may_format }.mount(locks, target.clone()).await?;
+        }
+        let files = if on_device { &target } else { &path };
+        hand_over(files, group.filter(|_| is_written && !is_in_use(settings, &path))).await?;
     }
     let link = place(pod_dir, "claim", volume);
     let remembered = link.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
@@ -219,10 +232,10 @@ fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Res
     let said = volume.spec.clone().unwrap_or_default();
     if let Some(local) = &said.local {
         let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
-        let is_fit = found.is_dir() || said.volume_mode.as_deref() == Some("Block");
-        return is_fit.then_some(()).ok_or_else(|| {
-            format!("local volume path {} is not a directory; format and mount the disk first", local.path)
-        });
+        let is_fit = found.is_dir() || is_device(local.path.as_ref()) || said.volume_mode.as_deref() == Some("Block");
+        return is_fit
+            .then_some(())
+            .ok_or_else(|| format!("local volume path {} is not a directory or a block device", local.path));
     }
     let Some(source) = &said.host_path else { return Ok(()) };
     let annotations = volume.metadata.annotations.as_ref();

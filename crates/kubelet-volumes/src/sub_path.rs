@@ -91,8 +91,8 @@ pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
     Ok(read)
 }
 
-/// Permissions, and the bit by which what is made in the pod's group stays there.
-const KEPT: u32 = 0o2777;
+/// The permissions, and the setuid, setgid and sticky bits.
+const KEPT: u32 = 0o7777;
 
 /// Opens `sub` beneath the volume, making missing directories on the way: with the volume's mode, so that who may write
 /// to it may write to them.
@@ -146,12 +146,13 @@ mod tests {
             open(&volume, "a/b").expect("made");
             for made in ["a", "a/b"] {
                 let found = std::fs::metadata(volume.join(made)).expect("there").mode() & 0o7777;
-                assert_eq!(found, mode & KEPT, "{made} in {mode:o}");
+                assert_eq!(found, mode, "{made} in {mode:o}");
             }
         };
         check(0o777);
         check(0o2770);
         check(0o1777);
+        check(0o3777);
         check(0o755);
     }
 

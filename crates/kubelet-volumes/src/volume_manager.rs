@@ -7,9 +7,10 @@ use client::Key;
 use client::recorder::Type;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
-use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasMachine, HasObjects};
+use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::object_cache::{Kind, Reference};
+use kubelet_common::{dependencies, metrics};
 use kubelet_devices::allocation;
 use kubelet_devices::dra::{self, DraDeps};
 use kubelet_runtime::downward_api::DownwardValues;
@@ -73,7 +74,12 @@ pub async fn setup(
         if is_slow && has_waited {
             continue;
         }
+        let began = std::time::Instant::now();
         let made = one(deps, pod, volume, &dir, facts).await;
+        interrupt::check()?;
+        if earlier.is_none_or(|known| known.path(&volume.name).is_none()) {
+            metrics::volume_mount(plugin_name(volume, &dir), made.is_ok(), began.elapsed());
+        }
         let made = made.map_err(|lack| SetupError { message: failure_message(volume, &lack.message), ..lack });
         let (place, refresh_at) = match (made, standing(volume, &dir)) {
             (Ok(made), _) => made,
@@ -94,6 +100,29 @@ pub async fn setup(
         volumes.paths.insert(volume.name.clone(), place);
     }
     lacking.map_or(Ok(volumes), Err)
+}
+
+/// Returns the name of a volume's plugin for metrics. That of a PVC is known once it is mounted.
+fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
+    match volume {
+        Volume { empty_dir: Some(_), .. } => "kubernetes.io/empty-dir",
+        Volume { host_path: Some(_), .. } => "kubernetes.io/host-path",
+        Volume { config_map: Some(_), .. } => "kubernetes.io/configmap",
+        Volume { secret: Some(_), .. } => "kubernetes.io/secret",
+        Volume { downward_api: Some(_), .. } => "kubernetes.io/downward-api",
+        Volume { projected: Some(_), .. } => "kubernetes.io/projected",
+        Volume { image: Some(_), .. } => "kubernetes.io/image",
+        _ if volume.csi.is_some() || csi::is_known(volume, pod_dir) => "kubernetes.io/csi",
+        _ if volume.nfs.is_some() || nfs::standing(volume, pod_dir).is_some() => "kubernetes.io/nfs",
+        _ if pvc::linked(volume, pod_dir).is_some() => "kubernetes.io/local-volume",
+        _ => "N/A",
+    }
+}
+
+/// Returns the name and the plugin of each volume that the pod's containers use.
+pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)> {
+    let used = used(pod);
+    list(pod).iter().filter(|it| used.contains(&it.name)).map(|it| (&*it.name, plugin_name(it, pod_dir))).collect()
 }
 
 /// Formats the message of a `FailedMount` event.
@@ -150,7 +179,8 @@ async fn one(
         return Err("volume type is not supported on this node".to_owned().into());
     };
     let path = place(dir, projection.plugin, volume);
-    let payload = projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts).await?;
+    let payload = projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts);
+    let payload = interruptible(payload).await??;
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
     }

@@ -52,7 +52,8 @@ pub fn take(count: usize, free: &Set, topology: &Topology) -> Option<Set> {
     Some(taken)
 }
 
-fn whole(container: &Container) -> Option<usize> {
+/// Returns the CPU request of a container, if it is a positive whole number.
+pub fn whole(container: &Container) -> Option<usize> {
     let milli = quantity::milli(container.resources.as_ref()?.requests.as_ref()?.get("cpu")?);
     usize::try_from(milli / 1000).ok().filter(|count| *count > 0 && milli % 1000 == 0)
 }

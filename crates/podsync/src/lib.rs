@@ -28,7 +28,9 @@ pub mod restart;
 pub mod runtime;
 pub mod shutdown;
 pub mod status;
+pub mod swap;
 pub mod sysctl;
+pub mod transitions;
 mod vanished;
 pub mod victim;
 

@@ -130,6 +130,11 @@ pub fn plan(input: &Input) -> Plan {
         Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds, ""),
         Stage::Run => run(input, &mut plan),
     }
+    if resize::awaiting_restart(input).any(Container::is_running) {
+        // The pod's cgroup cannot shrink below a container that still has its old limits.
+        plan.resizes.clear();
+        plan.regroup = false;
+    }
     collect_garbage(input, &mut plan);
     plan
 }

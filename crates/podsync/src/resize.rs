@@ -7,10 +7,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Container as Spec, Pod, PodStatus, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::plan::Reason;
+use crate::plan::{Input, Reason};
 use crate::resources::{Limits, container_limits, pod_limits, pod_request_milli};
 use crate::runtime::Container;
 use crate::{admit, cpus, pod, qos, quantity};
@@ -65,7 +66,10 @@ impl Allocation {
             said.and_then(|said| said.resources.clone()).unwrap_or_else(|| of(spec))
         };
         Allocation {
-            whole: pod.status.as_ref().and_then(|said| said.resources.clone()).or_else(|| Allocation::of(pod).whole),
+            // Upstream's kubelet also reports totals for pods without pod-level resources.
+            whole: Allocation::of(pod)
+                .whole
+                .map(|asked| pod.status.as_ref().and_then(|said| said.resources.clone()).unwrap_or(asked)),
             containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(has).collect(),
         }
     }
@@ -129,13 +133,42 @@ pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
     policies.into_iter().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
 }
 
-/// Why a pod cannot have what it asks for; `None` when it can. Deferred wishes of a higher priority, then class, come first.
+/// Returns the container instances that have to be replaced before a resize is complete.
+pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a Container> {
+    let sidecars = pod::init_containers(input.pod).iter().filter(|spec| pod::is_sidecar(spec));
+    sidecars.chain(pod::containers(input.pod)).filter(|spec| spec.resize_policy.is_some()).filter_map(|spec| {
+        let latest = input.runtime.latest(&spec.name)?;
+        let will_run = latest.is_running() || input.memory.restarting.contains(&latest.id);
+        (will_run && needs_restart(spec, latest)).then_some(latest)
+    })
+}
+
+/// Removes the pod-level limits from the status of each container that declares no limits.
+///
+/// `declared` is the pod from the API, before [`crate::resources::inherit`].
+pub fn hide_inherited_limits(declared: &Pod, status: &mut PodStatus) {
+    if declared.spec.as_ref().is_none_or(|spec| spec.resources.is_none()) {
+        return;
+    }
+    for container in status.init_container_statuses.iter_mut().chain(&mut status.container_statuses).flatten() {
+        let mut specs = pod::init_containers(declared).iter().chain(pod::containers(declared));
+        let own =
+            specs.find(|spec| spec.name == container.name).and_then(|spec| spec.resources.as_ref()?.limits.as_ref());
+        if let Some(resources) = container.resources.as_mut().filter(|_| own.is_none_or(BTreeMap::is_empty)) {
+            resources.limits = None;
+        }
+    }
+}
+
+/// Why a pod cannot have what it asks for; `None` when it can. Deferred resizes go by priority, QoS class, then age.
 pub fn refused(wish: &Wish, others: &[Wish], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
     let rank = |of: &Wish| {
-        (Reverse(of.asked.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)), qos::class(&of.asked) as u8)
+        let priority = of.asked.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
+        (Reverse(priority), qos::class(&of.asked) as u8, deferred_since(&of.asked).unwrap_or(Timestamp::MAX))
     };
-    let mut ahead: Vec<usize> =
-        (0..others.len()).filter(|at| rank(&others[*at]) < rank(wish) && is_deferred(&others[*at].asked)).collect();
+    let mut ahead: Vec<usize> = (0..others.len())
+        .filter(|at| rank(&others[*at]) < rank(wish) && deferred_since(&others[*at].asked).is_some())
+        .collect();
     ahead.sort_by_key(|at| rank(&others[*at]));
     let mut counted: Vec<&Pod> = others.iter().map(|other| &other.kept).collect();
     for at in ahead {
@@ -146,9 +179,11 @@ pub fn refused(wish: &Wish, others: &[Wish], allocatable: &BTreeMap<String, Quan
     lack(wish, &counted, allocatable)
 }
 
-fn is_deferred(pod: &Pod) -> bool {
+fn deferred_since(pod: &Pod) -> Option<Timestamp> {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|one| one.type_ == "PodResizePending" && one.reason.as_deref() == Some("Deferred"))
+    let pending =
+        conditions.find(|one| one.type_ == "PodResizePending" && one.reason.as_deref() == Some("Deferred"))?;
+    Some(pending.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0))
 }
 
 fn lack(Wish { asked, kept }: &Wish, others: &[&Pod], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
@@ -280,5 +315,18 @@ mod tests {
                 "{has} to {wants}"
             );
         }
+    }
+
+    #[test]
+    fn the_oldest_deferred_resize_goes_first() {
+        let deferred_at = |second| {
+            let mut deferred = wish(&cpu("10m"), &cpu("1200m"));
+            let since = crate::testing::at(second);
+            let condition = json!({"type": "PodResizePending", "reason": "Deferred", "lastTransitionTime": since});
+            deferred.asked.status = serde_json::from_value(json!({"conditions": [condition]})).expect("a status");
+            deferred
+        };
+        assert_eq!(verdict(&deferred_at(1), &[deferred_at(2)]), None);
+        assert_eq!(verdict(&deferred_at(2), &[deferred_at(1)]).as_deref(), Some("Deferred"));
     }
 }

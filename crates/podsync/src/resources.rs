@@ -164,16 +164,15 @@ pub fn memory_volume_bytes(
     [own, Some(pod_limits(pod).memory_bytes), node].into_iter().flatten().filter(|bytes| *bytes > 0).min()
 }
 
-fn memory_request(container: &Container) -> i64 {
+pub(crate) fn memory_request(container: &Container) -> i64 {
     quantity::get(container.resources.as_ref().and_then(|r| r.requests.as_ref()), "memory").map_or(0, quantity::value)
 }
 
 /// Each container's part of what the pod asks for as a whole and no container claims.
 fn unclaimed_memory(pod: &Pod) -> i64 {
     let Some(all) = whole(pod, "memory").0.map(quantity::value) else { return 0 };
-    let running = || containers(pod).iter().chain(init_containers(pod).iter().filter(|c| is_sidecar(c)));
-    let claimed: i64 = running().map(memory_request).fold(0, i64::saturating_add);
-    (all - claimed).max(0) / i64::try_from(running().count()).unwrap_or(1).max(1)
+    let count = containers(pod).len() + init_containers(pod).len();
+    (all - of_containers(pod, memory_request)).max(0) / i64::try_from(count).unwrap_or(1).max(1)
 }
 
 /// Who the kernel kills first when the node is out of memory.

@@ -15,7 +15,7 @@ use crate::pod;
 use crate::probe::Outcome;
 use crate::restart::{self, Cut};
 use crate::runtime::{Container, Exit, State};
-use crate::{qos, resources, vanished};
+use crate::{qos, resize, resources, vanished};
 
 /// containerd's ids, as every client parses them.
 const ID_PREFIX: &str = "containerd://";
@@ -74,7 +74,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     let sandbox_ready = input.runtime.current_sandbox(pod::host_network(pod)).is_some();
     let mut conditions = conditions::all(pod, phase, sandbox_ready, &init, &main, input.now);
     let group = input.memory.group.as_ref();
-    let resizes = !plan.resizes.is_empty() || (plan.regroup && group.is_some());
+    let restarts = !plan.tears_down && resize::awaiting_restart(input).next().is_some();
+    let resizes = restarts || !plan.resizes.is_empty() || (plan.regroup && group.is_some());
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
     conditions.extend(conditions::resizes(pod, input.memory, resizes, input.now));
     if let Some(cut) = Cut::of(pod, input.runtime) {

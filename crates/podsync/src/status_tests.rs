@@ -354,3 +354,19 @@ fn a_pod_that_can_never_start_the_rest_of_its_containers_has_failed() {
         }
     }
 }
+
+#[test]
+fn a_resize_is_in_progress_until_the_container_has_restarted() {
+    let policy = json!([{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]);
+    let cpu = |amount: &str| json!({"requests": {"cpu": amount}});
+    let spec = json!({"containers": [{"name": "c", "image": "i", "resources": cpu("2"), "resizePolicy": policy}]});
+    for (instance, has, expected) in
+        [(running("c", 0), "1", true), (exited("c", 0, 137, 99), "1", true), (running("c", 1), "2", false)]
+    {
+        let mut case =
+            case(spec.clone(), vec![Container { resources: serde_json::from_value(cpu(has)).ok(), ..instance }]);
+        case.memory.restarting.insert("c-0".into());
+        let in_progress = case.status().conditions.iter().flatten().any(|it| it.type_ == "PodResizeInProgress");
+        assert_eq!(in_progress, expected, "{:?}", case.containers);
+    }
+}

@@ -41,7 +41,11 @@ fn whole(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
     let mut whole = of_requirements(spec.resources.as_ref());
     let given = pod.and_then(|pod| Some((pod, pod.status.as_ref()?.resources.as_ref()?)));
     if let Some((pod, given)) = given.filter(|_| spec.resources.is_some()) {
-        let given = of_requirements(Some(given));
+        // The status also has totals of resources that only containers set. Those follow the containers.
+        let given = PodAmounts {
+            requests: Amounts::of(given.requests.as_ref()).filter(|name, _| whole.requests.get(name).is_some()),
+            limits: Amounts::of(given.limits.as_ref()).filter(|name, _| whole.limits.get(name).is_some()),
+        };
         if is_infeasible(pod) {
             return given;
         }
@@ -193,5 +197,12 @@ mod tests {
         };
         check(whole("Deferred"), Count::Held, "cpu=5", "cpu=3");
         check(whole("Infeasible"), Count::Asked, "cpu=4", "cpu=3");
+    }
+
+    #[test]
+    fn pod_level_status_does_not_hide_a_container_resize() {
+        let actual = json!({"requests": {"cpu": "1", "memory": "2Gi"}, "limits": {"cpu": "1"}});
+        let spec = json!({"containers": [container("a", "3")], "resources": {"requests": {"memory": "1Gi"}}});
+        check(json!({"spec": spec, "status": {"resources": actual}}), Count::Held, "cpu=3,memory=2Gi", "cpu=3");
     }
 }

@@ -10,6 +10,7 @@ use cri::v1::{
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasHostIps, HasMachine, HasObjects};
+use kubelet_common::interrupt::interruptible;
 use kubelet_config::settings::Settings;
 use kubelet_devices::allocation::{self, AllocationDeps};
 use kubelet_runtime::cgroups::HasCgroups;
@@ -53,7 +54,7 @@ fn confinement(settings: &Settings, wanted: &ContainerRequest<'_>) -> cri::v1::L
 pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> Result<ContainerConfig, String> {
     let ContainerRequest { pod, container, .. } = *wanted;
     security::check_non_root(pod, container, wanted.image)?;
-    let environment = environment(deps, wanted).await?;
+    let environment = interruptible(environment(deps, wanted)).await??;
     let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
     let (command, args) = (expand(&container.command)?, expand(&container.args)?);
     let mounts = mounts(deps.settings(), wanted, &environment).await?;
@@ -82,7 +83,7 @@ pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> R
                     .map(|(page_size, limit)| cri::v1::HugepageLimit { page_size, limit })
                     .collect(),
                 oom_score_adj: resources::oom_score_adj(pod, container, deps.machine().memory_bytes),
-                ..deps.cgroups().for_runtime(resources::container_limits(container))
+                ..deps.cgroups().for_container(pod, container, resources::container_limits(container))
             }),
             security_context: Some(confinement(deps.settings(), wanted)),
         }),

@@ -5,6 +5,7 @@
 
 mod supervisor;
 mod teardown;
+mod termination;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +17,13 @@ use daemon::CancellationToken;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kubelet_common::dependencies;
 use kubelet_common::deps::HasMetrics;
+use kubelet_common::{dependencies, interrupt, spans};
 use kubelet_devices::{device_manager, dra};
 use kubelet_volumes::volume;
 use kubelet_volumes::volume_manager::{self, CleanupDeps};
 use podsync::plan::{Part, deadline};
-use podsync::{Group, Input, Job, Kill, Memory, Plan, PodRuntime, Reason, Resize, Stage, pod as spec};
+use podsync::{Group, Input, Job, Kill, Memory, Plan, PodRuntime, Reason, Resize, Stage, pod as spec, transitions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -35,7 +36,7 @@ use crate::mirror::MirrorDeps;
 use crate::probes::{self, ProbeDeps};
 use crate::resizer::{self, ResizerDeps};
 use crate::runtime_status::{Observer, ObserverDeps};
-use crate::starter::{Progress, Starter, StarterDeps};
+use crate::starter::{Progress, Starter, StarterDeps, is_rejection};
 use crate::{clock, killer, pod_state, status_manager, volume_refresh};
 
 dependencies! {
@@ -66,6 +67,13 @@ enum Done {
     Rested,
 }
 
+struct RunningJob {
+    task: AbortHandle,
+    /// The pod as it was when the job started.
+    pod: Arc<Pod>,
+    obsolete: CancellationToken,
+}
+
 pub struct Worker {
     deps: Arc<dyn WorkerDeps>,
     pods: Arc<Pods>,
@@ -74,9 +82,11 @@ pub struct Worker {
     observer: Observer,
     probes: probes::Manager,
     tasks: JoinSet<Done>,
-    job: Option<AbortHandle>,
+    job: Option<RunningJob>,
     cancel: CancellationToken,
-    kills: BTreeMap<String, AbortHandle>,
+    /// Cancelled once nothing runs or will run again.
+    finished: CancellationToken,
+    kills: BTreeMap<String, killer::GracePeriod>,
     /// The grace period kills under way were given by a termination.
     kill_grace: Option<i64>,
     stopping: bool,
@@ -122,6 +132,7 @@ impl Worker {
             tasks: JoinSet::new(),
             job: None,
             cancel: CancellationToken::new(),
+            finished: CancellationToken::new(),
             kills: BTreeMap::new(),
             kill_grace: None,
             stopping: false,
@@ -200,6 +211,12 @@ impl Worker {
             Progress::Running => {}
             Progress::Started(name) => self.memory.record_started(&name),
             Progress::Failed(name, reason) => self.memory.record_failure(&name, reason, now),
+            // A pod that was deleted by force may be about to release what is lacking.
+            Progress::Blocked(Some(why))
+                if is_rejection(&why.reason) && !self.pods.all().iter().any(|other| other.desired().removed) =>
+            {
+                self.rejected = Some(why)
+            }
             Progress::Blocked(shown) => self.memory.record_job_failure(shown, now),
         }
     }
@@ -219,13 +236,15 @@ impl Worker {
                 self.refreshing = false;
                 match result {
                     Ok(volumes) => self.take_volumes(volumes),
+                    Err(_) if self.finished.is_cancelled() => {}
                     Err(message) => self.retry_volumes(&[message]),
                 }
             }
             Some(Done::Resized(resizes, group, failure)) => {
                 self.resizing = failure.is_some();
                 if self.resizing {
-                    self.tasks.spawn(tokio::time::sleep(resizer::RETRY).map(|()| Done::Rested));
+                    let pause = tokio::time::timeout(resizer::RETRY, self.finished.clone().cancelled_owned());
+                    self.tasks.spawn(pause.map(|_| Done::Rested));
                 }
                 self.memory.resize_failure = failure;
                 // Files of the downward API may tell them.
@@ -235,10 +254,9 @@ impl Worker {
                 self.memory.group = group.or(self.memory.group.take());
             }
             Some(Done::Rested) => self.resizing = false,
-            // A kill that was replaced ends as an error here; the one that replaced it counts.
             Some(Done::Job) | None => {}
         }
-        if self.job.as_ref().is_some_and(AbortHandle::is_finished) {
+        if self.job.as_ref().is_some_and(|job| job.task.is_finished()) {
             while let Ok(note) = self.notes.1.try_recv() {
                 self.take_note(note);
             }
@@ -298,6 +316,8 @@ impl Worker {
             None => podsync::status(&input, &plan, &self.deps.host_ips()),
         };
         device_manager::tell_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
+        podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);
+        self.report_transitions(&pod, &status, &plan);
         self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.shown(&status));
         self.probes.sync(&pod, &runtime, &self.memory.launching, !plan.tears_down);
@@ -312,6 +332,16 @@ impl Worker {
         self.upkeep.keep(self.deps.clone(), &self.entry, marked);
         self.refresh_volumes(&pod, &runtime, marked, now);
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
+    }
+
+    fn report_transitions(&self, pod: &Pod, new: &PodStatus, plan: &Plan) {
+        let Some(old) = &pod.status else { return };
+        for (kind, exit) in transitions::terminations(old, new) {
+            self.deps.metrics().terminated(kind, exit.exit_code, exit.reason.as_deref().unwrap_or_default());
+        }
+        if let Some(event) = transitions::resize_event(pod, old, new).filter(|_| !plan.tears_down) {
+            self.deps.events().pod(pod, Type::Normal, &event.reason, &event.message);
+        }
     }
 
     async fn admit(&mut self, runtime: &PodRuntime) {
@@ -379,6 +409,7 @@ impl Worker {
             Stage::Terminate { .. } => self.cancel.cancel(),
             Stage::Run => self.kill_grace = plan.tears_down.then(|| spec::grace_period(pod)),
         }
+        self.cancel_obsolete_work(pod, runtime, plan);
         for (name, reason) in plan.held_back.drain(..) {
             self.tell_back_off(pod, &name, &reason);
         }
@@ -430,10 +461,13 @@ impl Worker {
         }
         let starter = Starter { deps: deps.clone(), pod: pod.clone(), job, sandbox, volumes, instances, notes, cancel };
         self.memory.busy = true;
-        self.job = Some(self.tasks.spawn(async move {
-            deps.metrics().step("create", Box::pin(starter.run())).await;
+        let obsolete = self.cancel.child_token();
+        let (work, traced) = (Box::pin(starter.run_until(obsolete.clone())), pod.clone());
+        let task = self.tasks.spawn(async move {
+            deps.metrics().step("create", spans::pod("syncPod", &traced, work)).await;
             Done::Job
-        }));
+        });
+        self.job = Some(RunningJob { task, pod: pod.clone(), obsolete });
     }
 
     fn weigh_class(&self, pod: &Pod) {
@@ -456,32 +490,6 @@ impl Worker {
             events.container(pod, name, Type::Normal, "BackOff", &format!("Back-off pulling image {image:?}"));
             events.container(pod, name, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
         }
-    }
-
-    /// A termination with less grace than the one under way replaces it.
-    fn hurry(&mut self, grace_seconds: i64) {
-        if self.kill_grace.is_none_or(|given| grace_seconds < given) {
-            for (id, kill) in std::mem::take(&mut self.kills) {
-                kill.abort();
-                self.memory.killing.remove(&id);
-            }
-            (self.kill_grace, self.memory.stopping_since) = (Some(grace_seconds), None);
-        }
-    }
-
-    fn kill(&mut self, pod: &Arc<Pod>, kill: Kill, ip: Option<String>) {
-        if !self.memory.killing.insert(kill.id.clone()) {
-            return;
-        }
-        let (deps, pod, id) = (self.deps.clone(), pod.clone(), kill.id.clone());
-        let handle = self.tasks.spawn(async move {
-            if let Err(error) = killer::run(&*deps, &pod, &kill, ip.as_deref()).await {
-                tracing::warn!(%error, container = kill.id, "failed to stop container");
-                tokio::time::sleep(RUNTIME_RETRY).await;
-            }
-            Done::Killed(kill)
-        });
-        self.kills.insert(id, handle);
     }
 
     /// Once per sandbox.
@@ -531,12 +539,12 @@ impl Worker {
         let (deps, pod, earlier) = (self.deps.clone(), pod.clone(), self.entry.volumes.lock().clone());
         let ips = pod.status.as_ref().and_then(|s| s.pod_ips.clone()).unwrap_or_default();
         let ips: Vec<String> = ips.into_iter().map(|ip| ip.ip).collect();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(interrupt::scope(self.finished.clone(), async move {
             let facts = config::facts(&*deps, &ips);
             Done::Refreshed(
                 volume_manager::setup(&*deps, &pod, &facts, earlier.as_ref()).await.map_err(|lack| lack.message),
             )
-        });
+        }));
     }
 
     /// The end of what is under way wakes the worker by itself.

@@ -1,6 +1,7 @@
 //! Releases the resources of a pod that has stopped, and completes its deletion.
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubelet_common::spans;
 use kubelet_devices::cpu_manager;
 use kubelet_volumes::volume_manager;
 use podsync::{PodRuntime, pod as spec};
@@ -53,7 +54,8 @@ impl Worker {
 
     async fn release(&mut self, pod: &Pod, status: &PodStatus) -> bool {
         self.upkeep.stop().await;
-        match volume_manager::remove(&*self.deps, spec::uid(pod)).await {
+        match spans::pod("syncTerminatedPod", pod, Box::pin(volume_manager::remove(&*self.deps, spec::uid(pod)))).await
+        {
             Ok(()) => self.released = true,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "failed to remove pod volumes; retrying"),
         }

@@ -35,11 +35,16 @@ impl Hierarchy {
     pub fn create(&self, path: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
         match self {
             Self::Unified => create_unified(ROOT.as_ref(), path, limits)?,
-            Self::Split(controllers) => controllers.iter().try_for_each(|name| {
-                let dir = self.dir(name, path);
-                create_split(name, &self.dir(name, ""), &dir, limits)
-                    .with_context(|| format!("failed to set up cgroup {}", dir.display()))
-            })?,
+            Self::Split(controllers) => {
+                // A CPU limit that cannot shrink yet must not keep the memory limit from growing.
+                let mut outcome = Ok(());
+                for name in controllers {
+                    let dir = self.dir(name, path);
+                    let set = create_split(name, &self.dir(name, ""), &dir, limits);
+                    outcome = outcome.and(set.with_context(|| format!("failed to set up cgroup {}", dir.display())));
+                }
+                outcome?;
+            }
         }
         let file = self.dir("pids", path).join("pids.max");
         let set = pids.map_or(Ok(()), |most| std::fs::write(&file, most.to_string()));
@@ -70,6 +75,11 @@ impl Hierarchy {
     pub fn pids(&self, path: &str) -> u64 {
         let text = std::fs::read_to_string(self.dir("pids", path).join("pids.current"));
         text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+    }
+
+    /// Returns the location of a file of the cgroup at `path`.
+    pub fn file(&self, controller: &str, path: &str, name: &str) -> PathBuf {
+        self.dir(controller, path).join(name)
     }
 
     /// A file of the group in `path` that has `id` in its name.
@@ -160,7 +170,8 @@ fn create_split(controller: &str, root: &Path, dir: &Path, limits: Limits) -> an
             write_if(limits.cpu_period, dir, "cpu.cfs_period_us")?;
             write_if(limits.cpu_quota, dir, "cpu.cfs_quota_us")
         }
-        "memory" => write_if(limits.memory_bytes, dir, "memory.limit_in_bytes"),
+        "memory" => write_if(limits.memory_bytes, dir, "memory.limit_in_bytes")
+            .or_else(|error| leaves_room(dir, limits.memory_bytes).and(Err(error))),
         "cpuset" => inherit_cpuset(root, dir),
         _ => Ok(()),
     }

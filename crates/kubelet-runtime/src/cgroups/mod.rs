@@ -9,10 +9,11 @@ mod slices;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
 
 use anyhow::Context;
-use k8s_openapi::api::core::v1::Pod;
-use kubelet_common::accessors;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use kubelet_common::{accessors, machine, metrics};
 use kubelet_config::fields::{Driver, KubeletConfiguration};
 use parking_lot::Mutex;
 use podsync::eviction::Level;
@@ -35,6 +36,11 @@ fn driver_path(driver: Driver, group: &str) -> String {
     if driver == Driver::Systemd { slices::path(group) } else { group.to_owned() }
 }
 
+/// Whether containers can swap, which needs `LimitedSwap` and the swap controller of cgroups v2.
+pub fn allows_swap(config: &KubeletConfiguration) -> bool {
+    config.limits_swap() && matches!(Hierarchy::mounted(), Hierarchy::Unified) && Hierarchy::Unified.counts_swap()
+}
+
 pub struct Cgroups {
     hierarchy: Hierarchy,
     cri: cri::Client,
@@ -42,8 +48,11 @@ pub struct Cgroups {
     root: String,
     per_qos: bool,
     has_quotas: bool,
+    /// In microseconds.
+    cpu_period: i64,
     gives_processors: bool,
     kills_singly: bool,
+    allows_swap: bool,
     pod_pids: Option<i64>,
     /// Of all pods together.
     allocatable: Limits,
@@ -63,8 +72,10 @@ impl Cgroups {
             root: config.cgroup_root.trim_end_matches('/').to_owned(),
             per_qos: config.cgroups_per_qos,
             has_quotas: config.cpu_cfs_quota,
+            cpu_period: config.cpu_cfs_quota_period.as_micros() as i64,
             gives_processors: config.cpu_manager_policy == "static",
             kills_singly: config.single_process_oom_kill,
+            allows_swap: allows_swap(config),
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
             driver: Mutex::new(config.cgroup_driver),
@@ -87,8 +98,17 @@ impl Cgroups {
         format!("{}/pod{}", self.class(class), podsync::pod::uid(pod))
     }
 
-    fn enforced(&self, limits: Limits) -> Limits {
-        if self.has_quotas { limits } else { Limits { cpu_quota: 0, cpu_period: 0, ..limits } }
+    /// Applies `cpuCFSQuota` and `cpuCFSQuotaPeriod`.
+    pub fn enforced(&self, limits: Limits) -> Limits {
+        const MIN_QUOTA: i64 = 1000;
+        if !self.has_quotas {
+            return Limits { cpu_quota: 0, cpu_period: 0, ..limits };
+        }
+        if limits.cpu_quota <= 0 || limits.cpu_period <= 0 || limits.cpu_period == self.cpu_period {
+            return limits;
+        }
+        let cpu_quota = (limits.cpu_quota.saturating_mul(self.cpu_period) / limits.cpu_period).max(MIN_QUOTA);
+        Limits { cpu_quota, cpu_period: self.cpu_period, ..limits }
     }
 
     /// What the runtime is told of a container. It gets no swap, and is killed as a whole where the kernel can do that.
@@ -106,6 +126,20 @@ impl Cgroups {
             unified: unified.map(|(file, value, _)| (file.to_owned(), value.to_owned())).collect(),
             ..Default::default()
         }
+    }
+
+    /// Returns [`Cgroups::for_runtime`] with the container's share of swap.
+    pub fn for_container(&self, pod: &Pod, container: &Container, limits: Limits) -> cri::v1::LinuxContainerResources {
+        let mut linux = self.for_runtime(limits);
+        if self.allows_swap {
+            let [node_memory, node_swap] = machine::meminfo(["MemTotal", "SwapTotal"]);
+            let swap = podsync::swap::limit(pod, container, node_memory, node_swap);
+            linux.unified.insert("memory.swap.max".to_owned(), swap.to_string());
+            if limits.memory_bytes > 0 {
+                linux.memory_swap_limit_in_bytes = limits.memory_bytes.saturating_add(swap);
+            }
+        }
+        linux
     }
 
     /// The path a sandbox is told as its parent.
@@ -176,11 +210,15 @@ impl Cgroups {
 
     async fn create(&self, group: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
         let (driver, is_unified) = (*self.driver.lock(), matches!(self.hierarchy, Hierarchy::Unified));
-        match driver {
-            _ if !self.per_qos => Ok(()),
+        let exists = self.hierarchy.file("cpu", &driver_path(driver, group), "cgroup.procs").exists();
+        let began = Instant::now();
+        let outcome = match driver {
+            _ if !self.per_qos => return Ok(()),
             Driver::Cgroupfs => self.hierarchy.create(group, limits, pids),
             Driver::Systemd => Box::pin(slices::create(&slices::path(group), limits, pids, is_unified)).await,
-        }
+        };
+        metrics::cgroup_operation(if exists { "update" } else { "create" }, began.elapsed());
+        outcome
     }
 
     /// What all pods together have left.
@@ -206,9 +244,14 @@ impl Cgroups {
         self.hierarchy.read_child(controller, &self.parent(pod), id, file)
     }
 
+    /// Reads a file of the pod's own cgroup.
+    pub fn read_pod(&self, pod: &Pod, controller: &str, file: &str) -> Option<String> {
+        self.per_qos.then(|| std::fs::read_to_string(self.hierarchy.file(controller, &self.parent(pod), file)))?.ok()
+    }
+
     /// Removes a pod's groups, by uid: its class may not be known any more. True when none is left.
     pub async fn remove_pod(&self, uid: &str) -> bool {
-        let mut gone = true;
+        let (mut gone, began) = (true, Instant::now());
         for group in CLASSES.map(|class| format!("{}/pod{uid}", self.class(class))) {
             let slice = slices::path(&group);
             if self.hierarchy.exists(&slice) {
@@ -218,6 +261,7 @@ impl Cgroups {
             }
             gone &= self.hierarchy.remove(&group);
         }
+        metrics::cgroup_operation("destroy", began.elapsed());
         gone
     }
 

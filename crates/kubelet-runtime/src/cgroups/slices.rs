@@ -41,7 +41,9 @@ fn properties(limits: Limits, pids: Option<i64>, is_unified: bool) -> Vec<(&'sta
         (memory, given(limits.memory_bytes)),
         ("TasksMax", pids.and_then(given)),
     ];
-    all.into_iter().map(|(name, value)| (name, value.unwrap_or(u64::MAX))).collect()
+    let period = given(limits.cpu_period).filter(|_| limits.cpu_period != resources::CPU_PERIOD);
+    let period = period.map(|period| ("CPUQuotaPeriodUSec", period));
+    all.into_iter().map(|(name, value)| (name, value.unwrap_or(u64::MAX))).chain(period).collect()
 }
 
 /// Or changes its limits.

@@ -1,6 +1,7 @@
 //! Getting a container's image: pull policy, pull secrets, and upstream's events.
 
 pub mod pull_records;
+mod service_account;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -23,6 +24,7 @@ use tokio::sync::Semaphore;
 use self::pull_records::{ANYBODY, PullRecords};
 
 pub struct Images {
+    api: Option<kube::Client>,
     cri: cri::Client,
     events: Events,
     objects: ObjectCache,
@@ -83,6 +85,7 @@ impl Images {
             writing: Default::default(),
         };
         Images {
+            api: None,
             pulls,
             backoff: Default::default(),
             cri,
@@ -158,7 +161,8 @@ impl Images {
         let Some(found) = self.status(wanted.image).await? else { return Ok(None) };
         let Some(demanded) = self.pulls.demanded(wanted.image, &found) else { return Ok(Some(found)) };
         let own = Box::pin(self.of_secrets(wanted.pod, wanted.image)).await;
-        Ok(own.iter().flat_map(|(_, proofs)| proofs).any(|proof| demanded.contains(proof)).then_some(found))
+        let has_secret = own.iter().flat_map(|(_, proofs)| proofs).any(|proof| demanded.contains(proof));
+        Ok((has_secret || Box::pin(self.service_account_has_pulled(wanted.pod, &demanded)).await).then_some(found))
     }
 
     fn tell(&self, wanted: &ImageRequest<'_>, kind: Type, reason: &str, message: &str) {
@@ -191,10 +195,11 @@ impl Images {
 
     async fn pull_on_record(&self, pod: &Pod, image: &str, sandbox: &PodSandboxConfig) -> Result<Image, String> {
         let before = self.cri.list_images(ListImagesRequest::default()).await.map_err(|e| e.to_string())?.images;
-        let own = self.of_secrets(pod, image).await;
+        let mut own = self.of_secrets(pod, image).await;
+        own.extend(Box::pin(self.of_service_account(pod, image)).await);
         // What comes without them is everybody's, as what is preloaded.
         let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
-        let proofs = self.pull_with_any(own, image, sandbox).await;
+        let proofs = self.pull_with_any(pod, own, image, sandbox).await;
         let found = self.status(image).await.map_err(|e| e.to_string())?;
         // A preloaded image stays everybody's: its pods may have no registry to ask.
         let was_free =
@@ -210,11 +215,12 @@ impl Images {
     /// Each matching credential in turn, or none at all. Returns what the one that worked proves.
     async fn pull_with_any(
         &self,
+        pod: &Pod,
         mut attempts: Vec<Attempt>,
         image: &str,
         sandbox: &PodSandboxConfig,
     ) -> Result<Vec<String>, String> {
-        attempts.extend(self.of_node(image).await.into_iter().map(|auth| (Some(auth), vec![ANYBODY.into()])));
+        attempts.extend(self.of_node(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANYBODY.into()])));
         attempts.extend(attempts.is_empty().then(|| (None, vec![ANYBODY.into()])));
         let mut last = String::new();
         for (auth, proofs) in attempts {
@@ -253,10 +259,12 @@ impl Images {
         found
     }
 
-    async fn of_node(&self, image: &str) -> Vec<AuthConfig> {
+    async fn of_node(&self, pod: &Pod, image: &str) -> Vec<AuthConfig> {
         let mut found = keyring::matching(&keyring::of_node(&self.root_dir), image);
         for provider in &self.providers {
-            found.extend(Box::pin(provider.credentials(image)).await);
+            if provider.token_attributes(image).and(service_account::name(pod)).is_none() {
+                found.extend(Box::pin(provider.credentials(image)).await);
+            }
         }
         found
     }

@@ -2,6 +2,7 @@
 //!
 //! Processor, memory and writable layers are the runtime's accounts; networks and throttling are read from the kernel.
 
+pub(crate) mod cgroup;
 pub mod kernel;
 pub mod summary;
 pub mod volumes;
@@ -21,6 +22,7 @@ use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
 use parking_lot::Mutex;
 use podsync::{Container, Sandbox, pod as spec};
 
+use self::cgroup::{Pressure, Swap};
 use self::kernel::{Network, Throttling};
 
 dependencies! {
@@ -83,6 +85,20 @@ impl Running {
             .iter()
             .filter_map(|file| deps.cgroups().read(&self.pod, &of.container.id, "memory", file))
             .collect()
+    }
+
+    /// Returns the swap of each container. On a node without swap, no cgroup file is read.
+    pub(crate) fn swap(&self, deps: &dyn HasCgroups, node: Swap) -> Vec<(&Sample, Swap)> {
+        let of = |id: &str| match node.limit {
+            Some(0) => Some(node),
+            _ => Swap::of_cgroup(&|file| deps.cgroups().read(&self.pod, id, "memory", file)),
+        };
+        self.containers.iter().filter_map(|sample| Some((sample, of(&sample.container.id)?))).collect()
+    }
+
+    /// Returns a container's PSI for one of [`Pressure::RESOURCES`]. Only cgroups v2 has it.
+    pub(crate) fn pressure(&self, deps: &dyn HasCgroups, of: &Sample, resource: &str) -> Option<Pressure> {
+        Pressure::parse(&deps.cgroups().read(&self.pod, &of.container.id, resource, &format!("{resource}.pressure"))?)
     }
 
     pub fn throttling(&self, deps: &dyn HasCgroups, of: &Sample) -> Option<Throttling> {

@@ -14,6 +14,7 @@ use kubelet_volumes::usage_cache::directory;
 use podsync::pod as spec;
 use serde_json::{Value, json};
 
+use super::cgroup::{Pressure, Swap};
 use super::kernel::{self, Network};
 use super::{AT_A_TIME, Rate, Running, Sample, StatsDeps, volumes};
 
@@ -27,11 +28,32 @@ struct Disks {
 /// `whole`: not only processor and memory.
 pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[Running], whole: bool) -> Value {
     let disks = if whole { disks(deps.settings(), deps.cri()).await } else { None };
-    let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref())));
+    let node_swap = Swap::of_node();
+    let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref(), node_swap)));
     let pods: Vec<Value> = stream::iter(pods).buffered(AT_A_TIME).collect().await;
     let mut summary = json!({"node": node(deps.settings(), deps.cpu_rate(), running, disks.as_ref()), "pods": pods});
+    summary["node"]["swap"] = swap(node_swap);
+    if whole {
+        add_pressure(&mut summary["node"], &|resource| {
+            Pressure::parse(&std::fs::read_to_string(format!("/proc/pressure/{resource}")).ok()?)
+        });
+    }
     drop_nulls(&mut summary);
     summary
+}
+
+fn swap(Swap { usage, limit }: Swap) -> Value {
+    let available = limit.map(|limit| limit.saturating_sub(usage));
+    json!({"time": Timestamp::now(), "swapUsageBytes": usage, "swapAvailableBytes": available})
+}
+
+fn add_pressure(stats: &mut Value, read: &dyn Fn(&str) -> Option<Pressure>) {
+    for resource in Pressure::RESOURCES {
+        if let Some(pressure) = read(resource) {
+            stats[resource]["psi"] = json!(pressure);
+            stats[resource]["time"] = stats["cpu"]["time"].clone();
+        }
+    }
 }
 
 async fn disks(settings: &Settings, cri: &cri::Client) -> Option<Disks> {
@@ -68,7 +90,7 @@ fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: Option
     })
 }
 
-async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>) -> Value {
+async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>, node_swap: Swap) -> Value {
     let (Running { entry, pod, .. }, samples) = (running, Vec::from_iter(&running.containers));
     let mut containers = Vec::from_iter(samples.iter().map(|sample| container(sample)));
     let mut stats = total(&samples);
@@ -77,10 +99,20 @@ async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>
     stats["memory"]["usageBytes"] = json!(stats["memory"]["usageBytes"].as_u64().max(running.working_set));
     stats["podRef"] = json!({"name": spec::name(pod), "namespace": spec::namespace(pod), "uid": entry.uid});
     stats["startTime"] = json!(running.sandbox.as_ref().map(|sandbox| sandbox.created_at));
+    let swaps = running.swap(&**deps, node_swap);
+    stats["swap"] = swap(Swap { usage: swaps.iter().map(|(_, it)| it.usage).sum(), limit: None });
+    for container in &mut containers {
+        let own = swaps.iter().find(|(sample, _)| container["name"] == sample.container.name);
+        container["swap"] = own.map_or(Value::Null, |(_, it)| swap(*it));
+    }
     if let Some(disks) = disks {
+        add_pressure(&mut stats, &|resource| {
+            Pressure::parse(&deps.cgroups().read_pod(pod, resource, &format!("{resource}.pressure"))?)
+        });
         let volumes = volumes::of(deps, entry, |_| true).await;
         let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_on_the_node).map(|it| it.disk));
         for (sample, container) in samples.iter().zip(&mut containers) {
+            add_pressure(container, &|resource| running.pressure(&**deps, sample, resource));
             let rootfs = sample.stats.writable_layer.as_ref().zip(disks.images).map(|(layer, on)| on.with(used(layer)));
             let logs = logs(deps.settings(), running, pod, &sample.container.name).await;
             (container["rootfs"], container["logs"]) = (json!(rootfs), json!(logs));

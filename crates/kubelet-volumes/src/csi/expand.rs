@@ -13,17 +13,27 @@ use kubelet_devices::plugins::{CsiDriver, NodeCapability, call};
 use podsync::{pod as spec, quantity};
 use serde_json::{Value, json};
 
-use super::{ASK, Result, Source, VolumeState, source, text};
+use super::{ASK, Result, Source, VolumeState, is_final_error, source, text};
 
 /// What the controller says of a claim that waits for its node.
 const PENDING: &str = "FileSystemResizePending";
 const FAILED: &str = "NodeResizeError";
 
+fn state(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.status.as_ref()?.allocated_resource_statuses.as_ref()?.get("storage").map(String::as_str)
+}
+
+/// Whether the user has lowered the request below the size that is being tried, to recover from a failure.
+fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
+    let request = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    let tried = claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
+    request.zip(tried).is_some_and(|(request, tried)| quantity::value(request) < quantity::value(tried))
+}
+
 /// The size that the volume has, and its file system is to get.
 fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
     let (status, size) = (claim.status.as_ref()?, volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?);
-    let state = status.allocated_resource_statuses.as_ref().and_then(|states| states.get("storage"));
-    let is_ours = match state.map(String::as_str) {
+    let is_ours = match state(claim) {
         Some(state) => matches!(state, "NodeResizePending" | "NodeResizeInProgress"),
         None => status.conditions.iter().flatten().any(|condition| condition.type_ == PENDING),
     };
@@ -47,6 +57,11 @@ pub(super) async fn if_due(
     let Some((claim, volume)) = source.claim.as_deref().filter(|_| can) else { return };
     let Some(size) = due(claim, volume) else { return };
     let grown = async {
+        let in_progress = json!({"allocatedResourceStatuses": {"storage": "NodeResizeInProgress"}});
+        let claim = &match state(claim) {
+            Some("NodeResizePending") => note(api, spec::namespace(pod), claim, in_progress).await?,
+            _ => Box::new(claim.clone()),
+        };
         let asked = NodeExpandVolumeRequest {
             volume_id: held.handle.clone(),
             volume_path: text(Some(&held.target)),
@@ -58,7 +73,7 @@ pub(super) async fn if_due(
         let answer = call(ASK, driver.client.clone().node_expand_volume(asked)).await;
         let status = answer.as_ref().map_or_else(|why| failure(claim, why, Timestamp::now()), |_| success(claim, size));
         let noted = note(api, spec::namespace(pod), claim, status).await;
-        answer.and(noted)
+        answer.and(noted.map(drop))
     };
     let (kind, reason, how) = match grown.await {
         Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {:?}", source.name)),
@@ -84,21 +99,27 @@ fn failure(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> Value {
     let code = why.strip_prefix("rpc error: code = ").and_then(|rest| rest.split(' ').next());
     // An older controller knows no such states, and would never take this one away.
     let has_states = claim.status.as_ref().is_some_and(|status| status.allocated_resource_statuses.is_some());
-    if has_states && matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound")) {
+    let is_given_up = is_lowered(claim) && is_final_error(why);
+    if has_states && (is_given_up || matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound"))) {
         status["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
     }
     status
 }
 
-async fn note(api: Option<&kube::Client>, namespace: &str, claim: &PersistentVolumeClaim, status: Value) -> Result<()> {
-    let Some(client) = api.cloned() else { return Ok(()) };
+async fn note(
+    api: Option<&kube::Client>,
+    namespace: &str,
+    claim: &PersistentVolumeClaim,
+    status: Value,
+) -> Result<Box<PersistentVolumeClaim>> {
+    let Some(client) = api.cloned() else { return Ok(Box::new(claim.clone())) };
     let patch = json!({"metadata": {"resourceVersion": claim.metadata.resource_version}, "status": status});
     let claims = Api::<PersistentVolumeClaim>::namespaced(client, namespace);
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     claims
         .patch_status(name, &PatchParams::default(), &Patch::Merge(patch))
         .await
-        .map(drop)
+        .map(Box::new)
         .map_err(|error| error.to_string())
 }
 
@@ -127,6 +148,17 @@ mod tests {
         for (code, state) in [("Internal", None), ("OutOfRange", Some("NodeResizeInfeasible"))] {
             let status = failure(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
             assert_eq!(status["conditions"][0]["type"], FAILED);
+            assert_eq!(status["allocatedResourceStatuses"]["storage"].as_str(), state);
+        }
+    }
+
+    #[test]
+    fn a_lowered_request_ends_the_retries_of_a_final_error() {
+        let status = json!({"allocatedResources": {"storage": "9Gi"}, "allocatedResourceStatuses": {}});
+        let claim = json!({"spec": {"resources": {"requests": {"storage": "5Gi"}}}, "status": status});
+        let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("a claim");
+        for (code, state) in [("Aborted", None), ("PermissionDenied", Some("NodeResizeInfeasible"))] {
+            let status = failure(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
             assert_eq!(status["allocatedResourceStatuses"]["storage"].as_str(), state);
         }
     }

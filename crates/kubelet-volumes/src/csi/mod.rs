@@ -6,6 +6,7 @@
 
 mod expand;
 mod source;
+mod unstage;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -17,11 +18,12 @@ use kube::Api;
 use kubelet_common::checkpoint::{self, BOOT, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasEvents, HasLocks, HasNode, HasSettings};
+use kubelet_common::interrupt::interruptible;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
 use kubelet_devices::plugins::wire::csi::{
     NodeGetVolumeStatsRequest, NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest,
-    NodeUnstageVolumeRequest, VolumeUsage,
+    VolumeUsage,
 };
 use kubelet_devices::plugins::{CsiDriver, HasPlugins, NodeCapability, Plugins, call};
 use podsync::pod as spec;
@@ -39,6 +41,12 @@ dependencies! {
 }
 
 pub use source::Source;
+pub use unstage::retry_unstaging;
+
+/// The end of the error for a volume that the node has no room to attach. Its pod should fail rather than wait.
+pub const ATTACHMENT_LIMIT: &str = "Node has reached its volume attachment limit";
+/// The gRPC code with which a driver reports that limit.
+const RESOURCE_EXHAUSTED: i32 = 8;
 
 const ASK: Duration = Duration::from_secs(120);
 /// How long one attempt waits for a volume to be attached. The pod is woken when it is.
@@ -84,8 +92,14 @@ fn text(path: Option<&PathBuf>) -> String {
 
 /// For the node's `volumesInUse`.
 pub fn in_use(settings: &Settings) -> BTreeSet<String> {
-    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    let mut all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    all.extend(unstage::pending(settings));
     all.iter().filter(|held| held.is_attached).map(VolumeState::unique_name).collect()
+}
+
+/// Whether the setup of this volume through a CSI driver has begun.
+pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
+    checkpoint::read::<VolumeState>(pod_dir, &volume.name).is_some()
 }
 
 /// Where a volume is that has been published.
@@ -134,17 +148,30 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
     let is_new = !held.is_published();
     if is_new && held.is_attached {
         checkpoint::write(&dir, &volume.name, &held)?;
-        await_attachment(deps.node(), &held.unique_name()).await?;
+        if let Err(why) = interruptible(await_attachment(deps.node(), &held.unique_name())).await? {
+            let is_full =
+                source.rules.node_allocatable_update_period_seconds.is_some() && is_over_limit(deps, &held).await;
+            if is_full {
+                deps.plugins().refresh_csi_info(&held.driver).await;
+            }
+            return Err(if is_full { ATTACHMENT_LIMIT.to_owned() } else { why });
+        }
     }
-    let _turn = deps.locks().take(&held.unique_name()).await;
+    let _turn = interruptible(deps.locks().take(&held.unique_name())).await?;
     if is_new || source.rules.requires_republish == Some(true) {
         let publish_context = attachment(deps.settings(), deps.api(), &held).await?;
-        let request = source.publication(deps, pod, &driver, &held, publish_context).await?;
+        let request = interruptible(source.publication(deps, pod, &driver, &held, publish_context)).await??;
         if is_new {
-            held.is_asked = true;
+            let was_asked = std::mem::replace(&mut held.is_asked, true);
             checkpoint::write(&dir, &volume.name, &held)?;
             deps.node().report();
-            stage(deps.api(), source, &driver, &held, &request).await?;
+            let staged = stage(deps.api(), source, &driver, &held, &request).await;
+            if !was_asked && staged.as_ref().is_err_and(|why| is_final_error(why)) {
+                // The driver has nothing to undo, so deleting the pod will not depend on it.
+                held.is_asked = false;
+                checkpoint::write(&dir, &volume.name, &held)?;
+            }
+            staged?;
         }
         publish(&driver, &held, request).await?;
     }
@@ -193,6 +220,26 @@ async fn await_attachment(node: &NodeCache, name: &str) -> Result<()> {
     attached.map_err(|_| "Volume not attached according to node status".to_owned())
 }
 
+/// Whether a failed call has certainly ended in the driver. After a timeout or a broken connection it may still succeed.
+fn is_final_error(error: &str) -> bool {
+    let status = error.split_once("rpc error: code = ").and_then(|(_, status)| status.split_once(" desc = "));
+    status.is_some_and(|(code, message)| {
+        !matches!(code, "Canceled" | "DeadlineExceeded" | "Unavailable" | "ResourceExhausted" | "Aborted")
+            && !["transport error", "h2 protocol error"].iter().any(|broken| message.starts_with(broken))
+    })
+}
+
+fn attachment_name(settings: &Settings, held: &VolumeState) -> String {
+    format!("csi-{}", source::hash(&format!("{}{}{}", held.handle, held.driver, settings.node_name)))
+}
+
+/// Whether the driver refused to attach the volume because the node has too many (KEP-4876).
+async fn is_over_limit(deps: &dyn CsiDeps, held: &VolumeState) -> bool {
+    let Some(client) = deps.api().cloned() else { return false };
+    let found = Api::<VolumeAttachment>::all(client).get(&attachment_name(deps.settings(), held)).await;
+    found.ok().and_then(|it| it.status?.attach_error?.error_code) == Some(RESOURCE_EXHAUSTED)
+}
+
 /// What the driver's controller said when it attached the volume.
 async fn attachment(
     settings: &Settings,
@@ -200,7 +247,7 @@ async fn attachment(
     held: &VolumeState,
 ) -> Result<HashMap<String, String>> {
     let Some(client) = api.cloned().filter(|_| held.is_attached) else { return Ok(HashMap::new()) };
-    let name = format!("csi-{}", source::hash(&format!("{}{}{}", held.handle, held.driver, settings.node_name)));
+    let name = attachment_name(settings, held);
     let found = Api::<VolumeAttachment>::all(client).get(&name).await.map_err(|error| error.to_string())?;
     let status = found.status.filter(|status| status.attached && found.metadata.deletion_timestamp.is_none());
     let status = status.ok_or_else(|| format!("VolumeAttachment {name} is not attached"))?;
@@ -262,11 +309,8 @@ async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Res
         undone(call(ASK, client.node_unpublish_volume(asked)).await)?;
         clear(&held.target)?;
     }
-    if let Some(staging) = held.staging.as_ref().filter(|_| users(&|other| other.staging == held.staging) <= 1) {
-        let asked =
-            NodeUnstageVolumeRequest { volume_id: held.handle.clone(), staging_target_path: text(Some(staging)) };
-        undone(call(ASK, client.node_unstage_volume(asked)).await)?;
-        clear(staging)?;
+    if users(&|other| other.staging == held.staging) <= 1 {
+        unstage::now_or_later(settings, plugins, held).await?;
     }
     Ok(())
 }
@@ -284,4 +328,13 @@ fn clear(path: &Path) -> Result<()> {
     let _ = std::fs::remove_dir(path).or_else(|_| std::fs::remove_file(path));
     let _ = path.parent().map(std::fs::remove_dir);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_call_that_may_still_run_has_no_final_error() {
+        let errors = ["Internal desc = bad disk", "DeadlineExceeded desc = ", "Unknown desc = transport error"];
+        assert_eq!(errors.map(|it| super::is_final_error(&format!("rpc error: code = {it}"))), [true, false, false]);
+    }
 }

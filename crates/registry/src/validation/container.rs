@@ -154,7 +154,7 @@ fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
         resources::requirements(r, &path, errs);
         pod_claims::used(&r.claims, &pod.device_claims, &path.child("claims"), errs);
     }
-    resize_policy(c, pod, &path.child("resizePolicy"), errs);
+    resize_policy(c, pod.restart_policy, &path.child("resizePolicy"), errs);
     if let Some(context) = &c.security_context {
         security::container(context, pod.host_users, &path.child("securityContext"), errs);
     }
@@ -198,7 +198,7 @@ fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn resize_policy(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+pub(super) fn resize_policy(c: &Container, restart_policy: &str, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (at, policy) in items(&c.resize_policy, path) {
         if !seen.insert(&policy.resource_name) {
@@ -206,7 +206,7 @@ fn resize_policy(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList
         }
         one_of(&policy.resource_name, &["cpu", "memory"], path, errs);
         one_of(&policy.restart_policy, &["NotRequired", "RestartContainer"], path, errs);
-        if pod.restart_policy == "Never" && policy.restart_policy == "RestartContainer" {
+        if restart_policy == "Never" && policy.restart_policy == "RestartContainer" {
             let detail = "must be 'NotRequired' when `restartPolicy` is 'Never'";
             errs.push(Error::invalid(path, policy.restart_policy.as_str(), detail));
         }

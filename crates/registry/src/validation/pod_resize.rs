@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 
 use super::resources::{self, ResourceList};
-use super::{Error, ErrorList, Path, pod_resources, text};
+use super::{Error, ErrorList, Path, container, pod_resources, text};
 
 const MIRROR: &str = "kubernetes.io/config.mirror";
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
@@ -30,6 +30,14 @@ pub fn pod_resize(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     let init = |spec: &PodSpec| spec.init_containers.clone().unwrap_or_default();
     containers("initContainers", &init(spec), &init(before), &path, errs);
     containers("containers", &spec.containers, &before.containers, &path, errs);
+    for (field, list) in
+        [("initContainers", spec.init_containers.as_deref().unwrap_or_default()), ("containers", &spec.containers[..])]
+    {
+        for (index, one) in list.iter().enumerate() {
+            let at = path.child(field).index(index).child("resizePolicy");
+            container::resize_policy(one, text(&spec.restart_policy), &at, errs);
+        }
+    }
     pod_resources::resized(spec, before, &path, errs);
 }
 
@@ -133,6 +141,7 @@ mod tests {
             json!({"cpu": "1", "ephemeral-storage": "1"}),
             "spec.initContainers[0]: Forbidden: only cpu",
         );
+        check("Sometimes", json!({"cpu": "1"}), "resizePolicy: Unsupported value");
         check("RestartContainer", json!({"cpu": "1"}), "");
         check("RestartContainer", json!({"cpu": "2"}), "cannot be resized");
     }

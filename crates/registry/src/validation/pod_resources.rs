@@ -63,15 +63,18 @@ pub fn resized(new: &PodSpec, old: &PodSpec, spec: &Path, errs: &mut ErrorList) 
     pod_resources(new, &path, errs);
     let (now, before) =
         (pod_amounts::of_requirements(new.resources.as_ref()), pod_amounts::of_requirements(old.resources.as_ref()));
+    if new.resources.is_none() && now != before {
+        return errs.push(Error::forbidden(&path, "pod-level resources cannot be removed"));
+    }
     for (what, now, before) in [("requests", &now.requests, &before.requests), ("limits", &now.limits, &before.limits)]
     {
         if before.names().any(|name| now.get(name).is_none()) {
-            errs.push(Error::forbidden(&path.child(what), &format!("resource {what} cannot be removed")));
+            errs.push(Error::forbidden(&path.child(what), &format!("pod-level resource {what} cannot be removed")));
         }
-        let fixed = |amounts: &Amounts| amounts.filter(|name, _| !matches!(name, "cpu" | "memory"));
-        if fixed(now) != fixed(before) {
-            errs.push(Error::forbidden(spec, "only cpu and memory resources are mutable"));
-        }
+    }
+    let fixed = |amounts: &Amounts| amounts.filter(|name, _| !matches!(name, "cpu" | "memory"));
+    if fixed(&now.requests) != fixed(&before.requests) || fixed(&now.limits) != fixed(&before.limits) {
+        errs.push(Error::forbidden(spec, "only cpu and memory resources are mutable at pod-level"));
     }
 }
 
@@ -137,13 +140,18 @@ mod tests {
         check(json!({}), json!({"requests": {"cpu": "2"}}), "");
         check(
             json!({"requests": {"cpu": "1"}}),
+            Value::Null,
+            "spec.resources: Forbidden: pod-level resources cannot be removed",
+        );
+        check(
+            json!({"requests": {"cpu": "1"}}),
             json!({}),
-            "spec.resources.requests: Forbidden: resource requests cannot be removed",
+            "spec.resources.requests: Forbidden: pod-level resource requests cannot be removed",
         );
         check(
             json!({"limits": {"cpu": "1"}}),
             json!({"limits": {"cpu": "1", "hugepages-2Mi": "2Mi"}}),
-            "spec: Forbidden: only cpu and memory resources are mutable",
+            "spec: Forbidden: only cpu and memory resources are mutable at pod-level",
         );
     }
 }

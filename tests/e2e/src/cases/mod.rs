@@ -11,6 +11,7 @@ mod faults;
 mod hostile;
 mod lifecycle;
 mod namespaces;
+mod node_features;
 mod nodes;
 mod output;
 mod outside;
@@ -24,8 +25,10 @@ mod sizes;
 mod storage;
 mod streams;
 mod survival;
+mod termination;
 mod traffic;
 mod upkeep;
+mod volumes;
 mod workloads;
 
 pub(crate) use clients::PYTHON;
@@ -60,8 +63,10 @@ cases![FAULTS:
     lifecycle::a_static_pod_that_is_new_to_a_starting_kubelet_gets_its_room,
     lifecycle::a_container_that_is_removed_has_ended,
     sizes::room_that_was_given_up_is_not_taken_back,
+    volumes::a_local_device_is_formatted_only_once,
     faults::pods_come_back_after_a_reboot,
     devices::a_pod_follows_its_driver_and_outlives_its_runtime_class,
+    node_features::a_csi_volume_limit_is_refreshed,
     devices::volumes_and_devices_come_back_after_a_reboot,
     faults::fifty_pods_outlive_their_kubelet_and_their_runtime,
     faults::a_runtime_that_hangs_makes_its_node_not_ready,
@@ -103,9 +108,12 @@ cases![ALL:
     lifecycle::all_begin_again_though_one_was_yet_to_start,
     lifecycle::a_critical_pod_gets_the_room_when_it_is_free,
     lifecycle::a_changed_static_pod_waits_for_its_predecessor,
+    termination::hooks_end_with_their_container_and_run_once,
+    termination::obsolete_image_pulls_are_abandoned,
     pods::a_pod_that_was_called_failed_ends,
     sizes::a_pod_is_resized_while_it_runs,
     sizes::a_whole_pod_is_resized,
+    sizes::a_pod_level_resize_restarts_containers_by_their_policy,
     pods::a_runtime_class_names_a_handler,
     pods::a_node_refuses_what_it_cannot_run,
     sizes::a_pod_takes_the_room_of_one_that_was_deleted_by_force,
@@ -139,7 +147,10 @@ cases![ALL:
     devices::a_device_plugin_gives_each_device_to_one_pod,
     devices::a_device_goes_from_one_pod_to_the_next,
     devices::a_class_serves_an_extended_resource,
+    node_features::dra_device_health_reaches_the_pod_status,
+    node_features::optional_kubelet_features_work_together,
     devices::a_volume_is_attached_for_as_long_as_it_is_used,
+    volumes::staging_errors_do_not_block_deletion,
     workloads::an_autoscaler_follows_the_load,
     workloads::daemon_sets_cover_the_nodes,
     workloads::jobs_complete_and_cron_jobs_start_them,

@@ -70,10 +70,12 @@ pub fn containers_and_probes_are_counted(c: &Cluster) -> anyhow::Result<()> {
             &format!("container_cpu_cfs_throttled_periods_total{whose}"),
             r#"container_network_transmit_bytes_total{container="",namespace="default",pod="counted""#,
             &format!("container_memory_cache{whose}"),
+            &format!("container_memory_swap{whose}"),
             &format!("container_spec_cpu_quota{whose}"),
             "machine_cpu_cores",
         ],
     )?;
+    contains(&page("resource")?, &["resource_scrape_error 0", &format!("container_swap_usage_bytes{whose}")])?;
     contains(
         &page("probes")?,
         &[&format!("prober_probe_total{whose}"), r#"probe_type="Readiness",result="successful"}"#],

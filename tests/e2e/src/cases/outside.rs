@@ -10,7 +10,7 @@ use super::pressure::under;
 use crate::cluster::{Background, Cluster, PATIENCE, contains, eventually};
 
 /// Where the control plane is reached from the nodes.
-fn host(c: &Cluster) -> anyhow::Result<String> {
+pub(super) fn host(c: &Cluster) -> anyhow::Result<String> {
     c.k("-n kube-system get endpointslice kube-dns -o=jsonpath={.endpoints[0].addresses[0]}")
 }
 

@@ -2,7 +2,7 @@
 
 plugins.py NODE_DIR PROTO_DIR KIND    prints every call as a line of JSON
 
-A call is not answered while there is a file NODE_DIR/hang.METHOD.
+A call is not answered while there is a file NODE_DIR/hang.METHOD, and fails while there is NODE_DIR/fail.METHOD.
 """
 
 import json
@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import grpc
 from google.protobuf.json_format import MessageToDict
@@ -29,6 +30,8 @@ def told(method):
         print(method.__name__, json.dumps(MessageToDict(request), sort_keys=True), flush=True)
         while os.path.exists(f"{node}/hang.{method.__name__}"):
             time.sleep(0.1)
+        if os.path.exists(f"{node}/fail.{method.__name__}"):
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, "injected failure")
         return method(self, request)
 
     return call
@@ -43,7 +46,7 @@ def serve(path, *services):
     return server
 
 
-def register(name, type_, version, service):
+def register(name, type_, version, *services):
     class Registration(registration_grpc.RegistrationServicer):
         def GetInfo(self, request, context):
             return registration.PluginInfo(type=type_, name=name, supported_versions=[version])
@@ -53,7 +56,7 @@ def register(name, type_, version, service):
             return registration.RegistrationStatusResponse()
 
     own = (registration_grpc.add_RegistrationServicer_to_server, Registration())
-    server = serve(f"{root}/plugins_registry/{name}.sock", own, service)
+    server = serve(f"{root}/plugins_registry/{name}.sock", own, *services)
     signal.signal(signal.SIGTERM, lambda *_: server.stop(0))
     server.wait_for_termination()
 
@@ -83,7 +86,8 @@ def volumes():
     class Node(csi_grpc.NodeServicer):
         def NodeGetInfo(self, request, context):
             rack = {"segments": {"disk.example.com/rack": "r7"}}
-            return csi.NodeGetInfoResponse(node_id="machine-2", max_volumes_per_node=5, accessible_topology=rack)
+            limit = 3 if os.path.exists(f"{node}/fewer-volumes") else 5
+            return csi.NodeGetInfoResponse(node_id="machine-2", max_volumes_per_node=limit, accessible_topology=rack)
 
         def NodeGetCapabilities(self, request, context):
             can = [{"rpc": {"type": name}} for name in ("STAGE_UNSTAGE_VOLUME", "GET_VOLUME_STATS", "EXPAND_VOLUME")]
@@ -124,8 +128,11 @@ def volumes():
     register("disk.example.com", "CSIPlugin", "1.0.0", (csi_grpc.add_NodeServicer_to_server, Node()))
 
 
-def claims():
-    dra, dra_grpc = grpc.protos_and_services("dra.proto")
+def claims(version="v1", service="dra.proto"):
+    """Streams the contents of NODE_DIR/health.json as the health of its device."""
+    dra, dra_grpc = grpc.protos("dra.proto"), grpc.services(service)
+    health, health_grpc = grpc.protos_and_services("dra_health.proto")
+    names = {"pool_name": "node-2", "device_name": "gpu-0"}
     device = {"name": "gpu-0", "containerEdits": {"env": ["GPU=gpu-0"]}}
     with open(f"{node}/cdi/gpu.json", "w") as spec:
         json.dump({"cdiVersion": "0.5.0", "kind": "example.com/gpu", "devices": [device]}, spec)
@@ -133,14 +140,27 @@ def claims():
     class Plugin(dra_grpc.DRAPluginServicer):
         @told
         def NodePrepareResources(self, request):
-            prepared = {"devices": [{"cdi_device_ids": ["example.com/gpu=gpu-0"]}]}
+            prepared = {"devices": [{"cdi_device_ids": ["example.com/gpu=gpu-0"], **names}]}
             return dra.NodePrepareResourcesResponse(claims={claim.uid: prepared for claim in request.claims})
 
         @told
         def NodeUnprepareResources(self, request):
             return dra.NodeUnprepareResourcesResponse(claims={claim.uid: {} for claim in request.claims})
 
-    register("gpu.example.com", "DRAPlugin", "v1.DRAPlugin", (dra_grpc.add_DRAPluginServicer_to_server, Plugin()))
+    class Health(health_grpc.DRAResourceHealthServicer):
+        def NodeWatchResources(self, request, context):
+            while context.is_active():
+                with suppress(OSError, ValueError), open(f"{node}/health.json") as report:
+                    yield health.NodeWatchResourcesResponse(devices=[{"device": names, **json.load(report)}])
+                time.sleep(0.1)
+
+    plugin = (dra_grpc.add_DRAPluginServicer_to_server, Plugin())
+    monitor = (health_grpc.add_DRAResourceHealthServicer_to_server, Health())
+    register("gpu.example.com", "DRAPlugin", f"{version}.DRAPlugin", plugin, monitor)
+
+
+def beta_claims():
+    claims("v1beta1", "dra_v1beta1.proto")
 
 
 def devices():
@@ -154,7 +174,9 @@ def devices():
             ended = queue.Queue()
             context.add_callback(lambda: ended.put(None))
             health = {"a": "Healthy", "b": "Healthy", "c": "Unhealthy"}
-            yield api.ListAndWatchResponse(devices=[{"id": id_, "health": said} for id_, said in health.items()])
+            listed = [{"id": id_, "health": said} for id_, said in health.items()]
+            listed[0]["topology"] = {"nodes": [{"id": 0}]}
+            yield api.ListAndWatchResponse(devices=listed)
             ended.get()
 
         def GetPreferredAllocation(self, request, context):
@@ -184,4 +206,4 @@ def devices():
         server.stop(0).wait()
 
 
-{"volumes": volumes, "claims": claims, "devices": devices}[kind]()
+{"volumes": volumes, "claims": claims, "beta-claims": beta_claims, "devices": devices}[kind]()

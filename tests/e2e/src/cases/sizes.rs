@@ -141,3 +141,30 @@ pub fn a_pod_takes_the_room_of_one_that_was_deleted_by_force(c: &Cluster) -> any
     c.await_json("pod heir", "{.status.phase}", "Running")?;
     c.k("delete pod heir").map(drop)
 }
+
+/// A client may take the resize as done once its generation is observed, it has no condition, and the pod is ready.
+pub fn a_pod_level_resize_restarts_containers_by_their_policy(c: &Cluster) -> anyhow::Result<()> {
+    c.apply(
+        "apiVersion: v1
+kind: Pod
+metadata: {name: regrown}
+spec:
+  terminationGracePeriodSeconds: 0
+  resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 900m, memory: 64Mi}}
+  containers:
+  - name: main
+    image: busybox:1.36
+    command: [sleep, infinity]
+    resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]
+",
+    )?;
+    c.k("wait pod/regrown --for=condition=Ready --timeout=60s")?;
+    c.k(r#"patch pod regrown --subresource=resize -p {"spec":{"resources":{"limits":{"cpu":"800m","memory":"128Mi"}}}}"#)?;
+    let done = r#"{.status.observedGeneration} {..ready}{.status.conditions[?(@.type=="PodResizeInProgress")].status}"#;
+    c.await_json("pod regrown", done, "2 true")?;
+    let shown = "{..restartCount},{.status.containerStatuses[0].resources},{.status.resources.limits.cpu}";
+    contains(&c.k(&format!("get pod regrown -o=jsonpath={shown}"))?, &["1,{},800m"])?;
+    contains(&c.kubectl(&["exec", "regrown", "--", "sh", "-c", LIMIT])?, &["134217728"])?;
+    eventually(PATIENCE, || contains(&c.k("events --for pod/regrown")?, &["ResizeStarted", "ResizeCompleted"]))?;
+    c.k("delete pod regrown").map(drop)
+}

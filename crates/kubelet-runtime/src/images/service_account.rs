@@ -1,0 +1,77 @@
+//! Pulls with credential providers that exchange the pod's ServiceAccount token. Such an image is then available only
+//! to pods of that ServiceAccount.
+
+use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
+use kube::api::{Api, PostParams};
+use kubelet_config::credential_provider::{TokenAttributes, Workload};
+use podsync::pod as spec;
+
+use super::{Attempt, Images};
+
+pub(super) fn name(pod: &Pod) -> Option<&str> {
+    pod.spec.as_ref()?.service_account_name.as_deref().filter(|name| !name.is_empty())
+}
+
+fn proof(uid: &str) -> String {
+    format!("serviceaccount {uid}")
+}
+
+fn logged<T>(pod: &Pod, result: kube::Result<T>) -> Option<T> {
+    if let Err(error) = &result {
+        tracing::warn!(%error, pod = spec::full_name(pod), "failed to get ServiceAccount or token for image pull");
+    }
+    result.ok()
+}
+
+impl Images {
+    /// Enables credential providers with `tokenAttributes`.
+    #[must_use]
+    pub fn with_api(self, api: Option<kube::Client>) -> Self {
+        Self { api, ..self }
+    }
+
+    fn service_accounts(&self, pod: &Pod) -> Option<Api<ServiceAccount>> {
+        Some(Api::namespaced(self.api.clone()?, spec::namespace(pod)))
+    }
+
+    /// Returns whether the pod's ServiceAccount is among those that pulled an image.
+    pub(super) async fn service_account_has_pulled(&self, pod: &Pod, proofs: &[String]) -> bool {
+        let accounts = self.service_accounts(pod).filter(|_| proofs.iter().any(|one| one.starts_with(&proof(""))));
+        let Some((accounts, name)) = accounts.zip(name(pod)) else { return false };
+        let uid = logged(pod, accounts.get(name).await).and_then(|account| account.metadata.uid);
+        uid.is_some_and(|uid| proofs.contains(&proof(&uid)))
+    }
+
+    pub(super) async fn of_service_account(&self, pod: &Pod, image: &str) -> Vec<Attempt> {
+        let mut attempts = Vec::new();
+        for provider in &self.providers {
+            let Some(attributes) = provider.token_attributes(image) else { continue };
+            let Some(workload) = self.workload(pod, attributes).await else { continue };
+            for login in provider.credentials_for(image, Some(&workload)).await {
+                attempts.push((Some(login), vec![proof(&workload.service_account_uid)]));
+            }
+        }
+        attempts
+    }
+
+    async fn workload(&self, pod: &Pod, attributes: &TokenAttributes) -> Option<Workload> {
+        let (accounts, name) = (self.service_accounts(pod)?, name(pod)?);
+        let account = logged(pod, accounts.get(name).await)?.metadata;
+        let annotations = attributes.select(account.annotations.unwrap_or_default())?;
+        let mut request = TokenRequest::default();
+        request.metadata.uid.clone_from(&account.uid);
+        request.spec = Some(TokenRequestSpec {
+            audiences: Some(vec![attributes.service_account_token_audience.clone()]),
+            bound_object_ref: Some(BoundObjectReference {
+                api_version: Some("v1".into()),
+                kind: Some("Pod".into()),
+                name: pod.metadata.name.clone(),
+                uid: pod.metadata.uid.clone(),
+            }),
+            expiration_seconds: None,
+        });
+        let issued = logged(pod, accounts.create_token_request(name, &PostParams::default(), &request).await)?;
+        Some(Workload { service_account_uid: account.uid?, annotations, token: issued.status?.token? })
+    }
+}
