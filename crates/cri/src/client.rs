@@ -165,10 +165,14 @@ impl Client {
     fn send<'a, Q: Send + 'static, T: 'static>(
         &self,
         name: &'static str,
-        request: Request<Q>,
+        mut request: Request<Q>,
         grpc: impl FnOnce(Request<Q>) -> Reply<'a, T>,
     ) -> Reply<'a, T> {
-        let Some(fake) = &self.fake else { return grpc(request) };
+        let Some(fake) = &self.fake else {
+            let Some(span) = start_span(name, request.metadata_mut()) else { return grpc(request) };
+            let reply = grpc(request);
+            return Box::pin(async move { reply.await.inspect_err(|status| span.fail(&status.message())) });
+        };
         Box::pin(
             fake.call(name, Box::new(request.into_inner()))
                 .map(|reply| Ok(tonic::Response::new(*reply?.downcast().expect("the response type of the call")))),
@@ -240,6 +244,17 @@ impl Client {
         self.call("stop_container", limit, sent).await.map(drop)
     }
 
+    /// Writes a checkpoint archive of a running container to `location`. Zero seconds select the default timeout.
+    pub async fn checkpoint_container(&self, container_id: String, location: String, seconds: u32) -> Result<()> {
+        let limit = if seconds == 0 { CALL_TIMEOUT } else { Duration::from_secs(seconds.into()) };
+        let timeout = limit.as_secs().cast_signed();
+        let mut request = Request::new(CheckpointContainerRequest { container_id, location, timeout });
+        request.set_timeout(limit);
+        let mut service = self.runtime.clone();
+        let sent = self.send("checkpoint_container", request, |request| service.checkpoint_container(request).boxed());
+        self.call("checkpoint_container", limit, sent).await.map(drop)
+    }
+
     /// Runs a command to its end; a zero `timeout` means none.
     pub async fn exec_sync(&self, container_id: &str, cmd: Vec<String>, timeout: Duration) -> Result<ExecSyncResponse> {
         let timeout = timeout.min(Duration::from_secs(MAX_WAIT_SECONDS.unsigned_abs()));
@@ -252,6 +267,23 @@ impl Client {
         let sent = self.send("exec_sync", request, |request| service.exec_sync(request).boxed());
         self.call("exec_sync", limit, sent).await
     }
+}
+
+/// Displays the name of a client method as its full gRPC method name.
+struct GrpcMethod(&'static str);
+
+impl std::fmt::Display for GrpcMethod {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "runtime.v1.{}Service/", if self.0.contains("image") { "Image" } else { "Runtime" })?;
+        self.0.split('_').try_for_each(|word| write!(f, "{}{}", word[..1].to_uppercase(), &word[1..]))
+    }
+}
+
+/// Within a sampled trace, starts the span of a call and passes its context to the runtime.
+fn start_span(name: &'static str, metadata: &mut tonic::metadata::MetadataMap) -> Option<traces::Span> {
+    let span = Some(traces::Span::client(GrpcMethod(name))).filter(traces::Span::is_sampled)?;
+    span.run(async { traces::inject_grpc(metadata) }).now_or_never();
+    Some(span.with("rpc.system", "grpc"))
 }
 
 fn exec_limit(timeout: Duration) -> Duration {

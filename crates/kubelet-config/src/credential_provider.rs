@@ -38,9 +38,56 @@ pub struct Provider {
     args: Vec<String>,
     #[serde(default)]
     env: Vec<EnvVar>,
-    /// With until when, by image, by registry, or by nothing.
+    token_attributes: Option<TokenAttributes>,
+    /// Responses and their expiry, by workload and scope.
     #[serde(skip)]
     answers: Arc<tokio::sync::Mutex<BTreeMap<String, (Timestamp, Keyring)>>>,
+}
+
+/// Configures a provider that exchanges the pod's ServiceAccount token for credentials (KEP-4412).
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TokenAttributes {
+    pub service_account_token_audience: String,
+    /// Pods without a ServiceAccount do not use the provider.
+    pub require_service_account: bool,
+    cache_type: CacheType,
+    #[serde(default)]
+    required_service_account_annotation_keys: Vec<String>,
+    #[serde(default)]
+    optional_service_account_annotation_keys: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+enum CacheType {
+    Token,
+    ServiceAccount,
+}
+
+impl TokenAttributes {
+    /// Selects the annotations to send. Returns `None` if a required one is missing.
+    pub fn select(&self, mut annotations: BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
+        let required = &self.required_service_account_annotation_keys;
+        annotations
+            .retain(|key, _| required.contains(key) || self.optional_service_account_annotation_keys.contains(key));
+        required.iter().all(|key| annotations.contains_key(key)).then_some(annotations)
+    }
+
+    fn validate(&self) -> anyhow::Result<()> {
+        ensure!(!self.service_account_token_audience.is_empty(), "serviceAccountTokenAudience is required");
+        ensure!(
+            self.require_service_account || self.required_service_account_annotation_keys.is_empty(),
+            "requiredServiceAccountAnnotationKeys needs requireServiceAccount: true"
+        );
+        Ok(())
+    }
+}
+
+/// The identity of the pod for which an image is pulled.
+pub struct Workload {
+    pub service_account_uid: String,
+    pub annotations: BTreeMap<String, String>,
+    pub token: String,
 }
 
 #[derive(Deserialize)]
@@ -83,6 +130,8 @@ pub fn read(flags: &Flags) -> anyhow::Result<Vec<Provider>> {
         for provider in daemon::config::load_any::<File>(&path, &VERSIONS, "CredentialProviderConfig")?.providers {
             let name = programs.join(&provider.name);
             ensure!(name.is_file(), "{}: credential provider binary {} not found", path.display(), name.display());
+            let attributes = provider.token_attributes.iter().try_for_each(TokenAttributes::validate);
+            attributes.with_context(|| format!("{}: tokenAttributes", path.display()))?;
             all.push(Provider { name, ..provider });
         }
     }
@@ -92,10 +141,25 @@ pub fn read(flags: &Flags) -> anyhow::Result<Vec<Provider>> {
 impl Provider {
     /// None if it fails: the image may be public.
     pub async fn credentials(&self, image: &str) -> Vec<AuthConfig> {
-        if !self.match_images.iter().any(|pattern| keyring::is_for(pattern, image)) {
+        self.credentials_for(image, None).await
+    }
+
+    /// Returns the provider's `tokenAttributes`, if it has them and matches the image.
+    pub fn token_attributes(&self, image: &str) -> Option<&TokenAttributes> {
+        self.token_attributes.as_ref().filter(|_| self.matches(image))
+    }
+
+    fn matches(&self, image: &str) -> bool {
+        self.match_images.iter().any(|pattern| keyring::is_for(pattern, image))
+    }
+
+    /// Like [`Provider::credentials`], on behalf of a pod. Responses are never shared between ServiceAccounts.
+    pub async fn credentials_for(&self, image: &str, workload: Option<&Workload>) -> Vec<AuthConfig> {
+        let needs_workload = self.token_attributes.as_ref().is_some_and(|token| token.require_service_account);
+        if !self.matches(image) || (needs_workload && workload.is_none()) {
             return Vec::new();
         }
-        self.known(image).await.unwrap_or_else(|error| {
+        self.known(image, workload).await.unwrap_or_else(|error| {
             tracing::warn!(
                 error = format!("{error:#}"), provider = ?self.name, image,
                 "image credential provider failed"
@@ -104,23 +168,38 @@ impl Provider {
         })
     }
 
-    async fn known(&self, image: &str) -> anyhow::Result<Vec<AuthConfig>> {
+    async fn known(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<Vec<AuthConfig>> {
+        if workload.is_some() && self.token_attributes.iter().any(|token| token.cache_type == CacheType::Token) {
+            // Each pull has a new token, so there is nothing to reuse.
+            let answer = tokio::time::timeout(TIMEOUT, self.ask(image, workload)).await??;
+            return Ok(keyring::matching(&answer.auth.unwrap_or_default(), image));
+        }
+        let owner = workload.map(|workload| (&workload.service_account_uid, &workload.annotations));
+        let key = |scope: Scope| format!("{owner:?} {}", scope.key(image));
         let (mut answers, now) = (self.answers.lock().await, Timestamp::now());
         answers.retain(|_, (until, _)| *until > now);
         if let Some((_, known)) =
-            [Scope::Image, Scope::Registry, Scope::Global].iter().find_map(|scope| answers.get(&scope.key(image)))
+            [Scope::Image, Scope::Registry, Scope::Global].iter().find_map(|scope| answers.get(&key(*scope)))
         {
             return Ok(keyring::matching(known, image));
         }
-        let answer = tokio::time::timeout(TIMEOUT, self.ask(image)).await??;
+        let answer = tokio::time::timeout(TIMEOUT, self.ask(image, workload)).await??;
+        let mut logins = answer.auth.iter().flat_map(|auth| keyring::matching(auth, image));
+        ensure!(
+            workload.is_none_or(|workload| logins.all(|login| login.password != workload.token)),
+            "a provider that returns the ServiceAccount token as the password needs cacheType: Token"
+        );
         let until = now.checked_add(answer.cache_duration.unwrap_or(self.default_cache_duration))?;
-        let (_, known) =
-            answers.entry(answer.cache_key_type.key(image)).or_insert((until, answer.auth.unwrap_or_default()));
+        let (_, known) = answers.entry(key(answer.cache_key_type)).or_insert((until, answer.auth.unwrap_or_default()));
         Ok(keyring::matching(known, image))
     }
 
-    async fn ask(&self, image: &str) -> anyhow::Result<ProviderResponse> {
-        let request = serde_json::json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest", "image": keyring::repository(image)});
+    async fn ask(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<ProviderResponse> {
+        let mut request = serde_json::json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest", "image": keyring::repository(image)});
+        if let Some(workload) = workload {
+            request["serviceAccountToken"] = workload.token.as_str().into();
+            request["serviceAccountAnnotations"] = serde_json::json!(workload.annotations);
+        }
         let mut command = tokio::process::Command::new(&self.name);
         command.args(&self.args).envs(self.env.iter().map(|var| (&var.name, var.value.as_deref().unwrap_or_default())));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
@@ -141,6 +220,24 @@ impl Provider {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn cached_credentials_stay_with_their_service_account() {
+        let script = r#"sed 's/.*Token":"\(.\)".*/{"cacheKeyType": "Global", "auth": {"a.io": {"password": "p\1"}}}/'"#;
+        for (cache, expected) in [("ServiceAccount", "p1p1p3"), ("Token", "p1p2p3")] {
+            let provider = serde_json::json!({"name": "sh", "args": ["-c", script], "matchImages": ["a.io"],
+                "defaultCacheDuration": "1h", "apiVersion": "v", "tokenAttributes":
+                {"serviceAccountTokenAudience": "a", "requireServiceAccount": true, "cacheType": cache}});
+            let provider: Provider = serde_json::from_value(provider).expect("valid");
+            let mut passwords = String::new();
+            for (uid, token) in [("a", "1"), ("a", "2"), ("b", "3")] {
+                let pod = Workload { service_account_uid: uid.into(), token: token.into(), annotations: [].into() };
+                passwords += &provider.credentials_for("a.io/x", Some(&pod)).await[0].password;
+            }
+            assert_eq!(passwords, expected);
+            assert!(provider.credentials("a.io/x").await.is_empty());
+        }
+    }
 
     #[tokio::test]
     async fn a_program_is_asked_once_for_a_registry_and_only_for_its_own() {

@@ -12,6 +12,8 @@ use podsync::eviction;
 use podsync::shutdown::Period;
 use serde::{Deserialize, Serialize};
 
+use crate::resource_managers::{MemoryPolicy, MemoryReservation, TopologyPolicy, TopologyScope};
+
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct KubeletConfiguration {
@@ -56,6 +58,12 @@ pub struct KubeletConfiguration {
     pub kube_reserved: BTreeMap<String, String>,
     pub system_reserved: BTreeMap<String, String>,
     pub cpu_manager_policy: String,
+    pub cpu_manager_policy_options: BTreeMap<String, String>,
+    pub memory_manager_policy: MemoryPolicy,
+    pub reserved_memory: Vec<MemoryReservation>,
+    pub topology_manager_policy: TopologyPolicy,
+    pub topology_manager_policy_options: BTreeMap<String, String>,
+    pub topology_manager_scope: TopologyScope,
     #[serde(rename = "reservedSystemCPUs")]
     pub reserved_system_cpus: String,
     pub eviction_hard: BTreeMap<String, String>,
@@ -79,6 +87,7 @@ pub struct KubeletConfiguration {
     pub shutdown_grace_period_critical_pods: Duration,
     pub shutdown_grace_period_by_pod_priority: Vec<Period>,
     pub fail_swap_on: bool,
+    pub memory_swap: MemorySwap,
     pub container_log_max_size: String,
     pub container_log_max_files: u32,
     #[serde(with = "go_duration")]
@@ -93,8 +102,10 @@ pub struct KubeletConfiguration {
     pub rotate_certificates: bool,
     pub tls_min_version: String,
     pub tls_cipher_suites: Vec<String>,
+    pub tls_curve_preferences: Vec<i32>,
     pub enable_debugging_handlers: bool,
     pub enable_system_log_handler: bool,
+    pub enable_system_log_query: bool,
     pub pods_per_core: u32,
     /// All, if it is negative.
     pub node_status_max_images: i32,
@@ -102,6 +113,8 @@ pub struct KubeletConfiguration {
     pub local_storage_capacity_isolation: bool,
     #[serde(rename = "cpuCFSQuota")]
     pub cpu_cfs_quota: bool,
+    #[serde(rename = "cpuCFSQuotaPeriod", with = "go_duration")]
+    pub cpu_cfs_quota_period: Duration,
     #[serde(rename = "singleProcessOOMKill")]
     pub single_process_oom_kill: bool,
     pub oom_score_adj: i16,
@@ -112,6 +125,25 @@ pub struct KubeletConfiguration {
     pub allowed_unsafe_sysctls: Vec<String>,
     #[serde(rename = "providerID", skip_serializing_if = "Option::is_none")]
     pub provider_id: Option<String>,
+    pub feature_gates: BTreeMap<String, bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tracing: Option<traces::Config>,
+}
+
+/// The `memorySwap` field.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct MemorySwap {
+    pub swap_behavior: SwapBehavior,
+}
+
+/// Whether containers may use swap.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub enum SwapBehavior {
+    #[default]
+    NoSwap,
+    /// Burstable containers get swap in proportion to their memory requests.
+    LimitedSwap,
 }
 
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
@@ -207,6 +239,11 @@ impl KubeletConfiguration {
             .into()
     }
 
+    /// Returns whether Burstable containers may use swap.
+    pub fn limits_swap(&self) -> bool {
+        self.memory_swap.swap_behavior == SwapBehavior::LimitedSwap
+    }
+
     pub fn enforces_allocatable(&self) -> bool {
         self.cgroups_per_qos && self.enforce_node_allocatable == ["pods"]
     }
@@ -217,7 +254,8 @@ impl KubeletConfiguration {
             version.is_empty() || daemon::tls_policy::MIN_VERSIONS.contains(&version),
             "tlsMinVersion: {version:?}: must be VersionTLS12 or VersionTLS13"
         );
-        Policy::kubernetes(version, &self.tls_cipher_suites).context("tlsCipherSuites")
+        let policy = Policy::kubernetes(version, &self.tls_cipher_suites).context("tlsCipherSuites")?;
+        policy.with_curves(&self.tls_curve_preferences).context("tlsCurvePreferences")
     }
 }
 
@@ -255,6 +293,12 @@ impl Default for KubeletConfiguration {
             kube_reserved: BTreeMap::new(),
             system_reserved: BTreeMap::new(),
             cpu_manager_policy: "none".into(),
+            cpu_manager_policy_options: BTreeMap::new(),
+            memory_manager_policy: MemoryPolicy::None,
+            reserved_memory: Vec::new(),
+            topology_manager_policy: TopologyPolicy::None,
+            topology_manager_policy_options: BTreeMap::new(),
+            topology_manager_scope: TopologyScope::Container,
             reserved_system_cpus: String::new(),
             eviction_hard: eviction::defaults(),
             eviction_soft: BTreeMap::new(),
@@ -270,6 +314,7 @@ impl Default for KubeletConfiguration {
             shutdown_grace_period_critical_pods: Duration::ZERO,
             shutdown_grace_period_by_pod_priority: Vec::new(),
             fail_swap_on: true,
+            memory_swap: MemorySwap::default(),
             container_log_max_size: "10Mi".into(),
             container_log_max_files: 5,
             container_log_monitor_interval: Duration::from_secs(10),
@@ -282,13 +327,16 @@ impl Default for KubeletConfiguration {
             rotate_certificates: false,
             tls_min_version: String::new(),
             tls_cipher_suites: Vec::new(),
+            tls_curve_preferences: Vec::new(),
             enable_debugging_handlers: true,
             enable_system_log_handler: true,
+            enable_system_log_query: false,
             pods_per_core: 0,
             node_status_max_images: 50,
             merge_default_eviction_settings: false,
             local_storage_capacity_isolation: true,
             cpu_cfs_quota: true,
+            cpu_cfs_quota_period: Duration::from_millis(100),
             single_process_oom_kill: false,
             oom_score_adj: -999,
             crash_loop_back_off: CrashLoopBackOff::default(),
@@ -297,6 +345,8 @@ impl Default for KubeletConfiguration {
             register_with_taints: Vec::new(),
             allowed_unsafe_sysctls: Vec::new(),
             provider_id: None,
+            feature_gates: BTreeMap::new(),
+            tracing: None,
         }
     }
 }

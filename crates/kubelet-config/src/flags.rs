@@ -9,6 +9,7 @@ use crate::overrides::Overrides;
 #[derive(Debug, Parser)]
 #[command(name = "kubelet", version = daemon::VERSION, args_override_self = true)]
 #[command(about = "Node agent that runs the pods scheduled to this node")]
+#[command(args = crate::unsupported::flags())]
 pub struct Flags {
     /// Path to a KubeletConfiguration (kubelet.config.k8s.io/v1beta1) in YAML
     #[arg(long)]

@@ -1,5 +1,6 @@
 //! The configuration from its layers: `--config`, then the files of `--config-dir`, then the flags that stand for fields.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -7,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
-use crate::overrides::FLAGS;
+use crate::overrides::{FLAGS, Shape};
 use crate::unsupported::{self, Field};
 
 /// Relative to the file that names them.
@@ -24,6 +25,8 @@ const PATHS: [&str; 6] = [
 struct Layers {
     fields: Map<String, Value>,
     idle: Vec<String>,
+    /// Unsupported values in files, by field. A later layer can still override them.
+    refused: BTreeMap<String, anyhow::Error>,
 }
 
 /// With the fields that were given and change nothing.
@@ -35,11 +38,16 @@ pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
         let mut names = path.split('.');
         let field = names.next().unwrap_or(path);
-        all.fields.remove(*path);
+        if !matches!(shape, Shape::Switches) {
+            all.fields.remove(*path);
+        }
         let value = shape
             .value(given.map(String::as_str).collect())
             .map(|value| names.rfold(value, |inner, name| json!({name: inner})));
         value.and_then(|value| all.add(field, value)).with_context(|| format!("--{flag}"))?;
+    }
+    if let Some((_, error)) = all.refused.pop_first() {
+        return Err(error);
     }
     Ok((serde_json::from_value(all.fields.into())?, all.idle))
 }
@@ -69,14 +77,19 @@ impl Layers {
         for (field, value) in file.as_object().into_iter().flatten() {
             let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
             let place = || format!("{}:{}: {field}", path.display(), text.lines().position(names_it).unwrap_or(0) + 1);
-            self.add(field, value.clone()).with_context(place)?;
+            match unsupported::judge(field, value) {
+                Ok(_) => self.add(field, value.clone()).with_context(place)?,
+                Err(error) => drop(self.refused.insert(field.clone(), error.context(place()))),
+            }
         }
         Ok(())
     }
 
     fn add(&mut self, field: &str, mut value: Value) -> anyhow::Result<()> {
+        self.refused.remove(field);
         match unsupported::judge(field, &value)? {
             Field::Met => {}
+            Field::Idle if self.idle.iter().any(|known| known == field) => {}
             Field::Idle => self.idle.push(field.to_owned()),
             Field::Ours => {
                 quote_amounts(field, &mut value);
@@ -94,12 +107,20 @@ impl Layers {
 /// `cpu: 1` is a number to YAML.
 fn quote_amounts(field: &str, value: &mut Value) {
     let is_text = field.ends_with("Reserved")
+        || field.ends_with("PolicyOptions")
+        || field == "limits"
         || matches!(
             field,
             "evictionHard" | "evictionSoft" | "evictionMinimumReclaim" | "reservedSystemCPUs" | "containerLogMaxSize"
         );
     match value {
         Value::Number(number) if is_text => *value = number.to_string().into(),
+        Value::Bool(option) if is_text => *value = option.to_string().into(),
+        Value::Array(entries) if field == "reservedMemory" => {
+            for limits in entries.iter_mut().filter_map(|entry| entry.get_mut("limits")) {
+                quote_amounts("limits", limits);
+            }
+        }
         Value::Object(amounts) => amounts.values_mut().for_each(|amount| quote_amounts(field, amount)),
         _ => {}
     }

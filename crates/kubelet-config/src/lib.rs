@@ -8,5 +8,8 @@ pub mod flags;
 pub mod keyring;
 mod layers;
 pub mod overrides;
+pub mod resource_managers;
 pub mod settings;
 mod unsupported;
+#[cfg(test)]
+mod upstream_tests;

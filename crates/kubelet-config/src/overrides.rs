@@ -4,7 +4,8 @@ use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::Value;
 
-use Shape::{List, Number, Pairs, Switch, Text};
+use crate::resource_managers::parse_reservations;
+use Shape::{List, Number, Pairs, Reservations, Switch, Switches, Text};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shape {
@@ -14,6 +15,9 @@ pub(crate) enum Shape {
     List,
     /// With what stands between a key and its value.
     Pairs(char),
+    /// Named booleans, which are merged with those of the files.
+    Switches,
+    Reservations,
 }
 
 impl Shape {
@@ -24,6 +28,14 @@ impl Shape {
             Number => Ok(given.concat().parse::<i64>()?.into()),
             Switch => Ok(gosyntax::boolean(&given.concat()).context("use true or false")?.into()),
             List => Ok(items.collect()),
+            Reservations => Ok(serde_json::to_value(parse_reservations(&given.join(";"))?)?),
+            Switches => items
+                .map(|item| {
+                    let pair = item.split_once('=');
+                    pair.and_then(|(name, value)| Some((name.trim(), gosyntax::boolean(value.trim())?)))
+                        .with_context(|| format!("{item:?} must have the form Name=true or Name=false"))
+                })
+                .collect(),
             Pairs(sign) => items
                 .map(|item| {
                     item.split_once(sign).with_context(|| format!("{item:?} must have the form key{sign}value"))
@@ -32,8 +44,6 @@ impl Shape {
         }
     }
 }
-
-const IGNORED: &str = "Accepted for compatibility with the upstream kubelet; has no effect";
 
 /// Flag name, configuration field, value syntax and help text.
 pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
@@ -110,7 +120,14 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         "CRI socket of the container runtime, such as unix:///run/containerd/containerd.sock",
     ),
     ("cpu-cfs-quota", "cpuCFSQuota", Switch, "Enforce container CPU limits with CFS quota"),
+    ("cpu-cfs-quota-period", "cpuCFSQuotaPeriod", Text, "Period over which CPU limits are enforced, from 1ms to 1s"),
     ("cpu-manager-policy", "cpuManagerPolicy", Text, "CPU manager policy: none or static"),
+    (
+        "cpu-manager-policy-options",
+        "cpuManagerPolicyOptions",
+        Pairs('='),
+        "Options of the static CPU manager policy, such as full-pcpus-only=true",
+    ),
     (
         "enable-debugging-handlers",
         "enableDebuggingHandlers",
@@ -118,7 +135,6 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         "Serve the log, exec, attach, port-forward and other debugging endpoints",
     ),
     ("enforce-node-allocatable", "enforceNodeAllocatable", List, "Where node allocatable is enforced: pods or none"),
-    ("event-qps", "eventRecordQPS", Number, IGNORED),
     (
         "eviction-hard",
         "evictionHard",
@@ -155,10 +171,8 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         Pairs('='),
         "How long a soft threshold must be met before pods are evicted, such as memory.available=1m30s",
     ),
-    ("fail-cgroupv1", "failCgroupV1", Switch, IGNORED),
     ("fail-swap-on", "failSwapOn", Switch, "Refuse to start if swap is enabled on the node"),
-    ("feature-gates", "featureGates", Pairs('='), IGNORED),
-    ("hairpin-mode", "hairpinMode", Text, IGNORED),
+    ("feature-gates", "featureGates", Switches, "Feature gates, such as NodeSwap=true. Features cannot be switched"),
     ("healthz-bind-address", "healthzBindAddress", Text, "IP address on which the healthz endpoint listens"),
     ("healthz-port", "healthzPort", Number, "Port of the healthz endpoint"),
     (
@@ -173,17 +187,27 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         Number,
         "Disk usage percentage at which image garbage collection stops",
     ),
-    ("kube-api-burst", "kubeAPIBurst", Number, IGNORED),
-    ("kube-api-qps", "kubeAPIQPS", Number, IGNORED),
+    ("image-service-endpoint", "imageServiceEndpoint", Text, "Must be empty or equal to --container-runtime-endpoint"),
     (
         "kube-reserved",
         "kubeReserved",
         Pairs('='),
         "Resources reserved for Kubernetes components, such as cpu=200m,memory=500Mi",
     ),
-    ("kubelet-cgroups", "kubeletCgroups", Text, IGNORED),
-    ("make-iptables-util-chains", "makeIPTablesUtilChains", Switch, IGNORED),
+    (
+        "local-storage-capacity-isolation",
+        "localStorageCapacityIsolation",
+        Switch,
+        "Report and enforce ephemeral storage",
+    ),
     ("max-pods", "maxPods", Number, "Maximum number of pods on this node"),
+    ("memory-manager-policy", "memoryManagerPolicy", Text, "Memory manager policy: None or Static"),
+    (
+        "minimum-image-ttl-duration",
+        "imageMinimumGCAge",
+        Text,
+        "Minimum age of an unused image before it is garbage collected",
+    ),
     (
         "node-status-max-images",
         "nodeStatusMaxImages",
@@ -197,7 +221,6 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         "How often the kubelet computes the node status and reports changes",
     ),
     ("oom-score-adj", "oomScoreAdj", Number, "OOM score adjustment of the kubelet process, from -1000 to 1000"),
-    ("pod-infra-container-image", "podInfraContainerImage", Text, IGNORED),
     ("pod-manifest-path", "staticPodPath", Text, "Directory of static pod manifests, or a single manifest file"),
     ("pod-max-pids", "podPidsLimit", Number, "Maximum number of processes per pod, or -1 for no limit"),
     ("pods-per-core", "podsPerCore", Number, "Maximum number of pods per CPU core, or 0 for no limit"),
@@ -212,6 +235,12 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
     ("read-only-port", "readOnlyPort", Number, "Must be 0: the unauthenticated read-only port is not supported"),
     ("register-node", "registerNode", Switch, "Register the node with the API server"),
     ("reserved-cpus", "reservedSystemCPUs", Text, "CPUs reserved for system and Kubernetes daemons, such as 0-1,4"),
+    (
+        "reserved-memory",
+        "reservedMemory",
+        Reservations,
+        "Memory reserved on each NUMA node, such as 0:memory=1Gi;1:memory=2Gi",
+    ),
     ("resolv-conf", "resolvConf", Text, "Resolver file on which the DNS configuration of pods is based"),
     ("rotate-certificates", "rotateCertificates", Switch, "Renew the kubelet client certificate before it expires"),
     (
@@ -220,8 +249,6 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         Switch,
         "Request and renew the kubelet serving certificate with CertificateSigningRequests",
     ),
-    ("runtime-cgroups", "runtimeCgroups", Text, IGNORED),
-    ("runtime-request-timeout", "runtimeRequestTimeout", Text, IGNORED),
     (
         "seccomp-default",
         "seccompDefault",
@@ -229,7 +256,6 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         "Use the RuntimeDefault seccomp profile for containers that specify none",
     ),
     ("serialize-image-pulls", "serializeImagePulls", Switch, "Pull one image at a time"),
-    ("streaming-connection-idle-timeout", "streamingConnectionIdleTimeout", Text, IGNORED),
     (
         "system-reserved",
         "systemReserved",
@@ -245,7 +271,19 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
     ),
     ("tls-min-version", "tlsMinVersion", Text, "Minimum TLS version: VersionTLS12 or VersionTLS13"),
     ("tls-private-key-file", "tlsPrivateKeyFile", Text, "Private key file matching --tls-cert-file"),
-    ("volume-plugin-dir", "volumePluginDir", Text, IGNORED),
+    (
+        "topology-manager-policy",
+        "topologyManagerPolicy",
+        Text,
+        "NUMA alignment policy: none, best-effort, restricted or single-numa-node",
+    ),
+    (
+        "topology-manager-policy-options",
+        "topologyManagerPolicyOptions",
+        Pairs('='),
+        "Topology manager options, such as prefer-closest-numa-nodes=true",
+    ),
+    ("topology-manager-scope", "topologyManagerScope", Text, "Unit of NUMA alignment: container or pod"),
 ];
 
 /// Those of [`FLAGS`] that were given.
@@ -271,7 +309,8 @@ impl clap::Args for Overrides {
                 Arg::new(flag).long(flag).value_name("VALUE").help(help).help_heading("KubeletConfiguration overrides");
             match shape {
                 Switch => daemon::flags::optional_value(arg),
-                List | Pairs(_) => arg.action(ArgAction::Append).value_delimiter(','),
+                Reservations => arg.action(ArgAction::Append),
+                List | Pairs(_) | Switches => arg.action(ArgAction::Append).value_delimiter(','),
                 Text | Number => arg.allow_negative_numbers(true),
             }
         }))

@@ -16,6 +16,7 @@ use crate::credential_provider::{self, Provider};
 use crate::fields::KubeletConfiguration;
 use crate::flags::Flags;
 use crate::layers;
+use crate::resource_managers::{CpuOptions, TopologyOptions, validate_reservations};
 
 /// Everything the daemon is told, checked.
 #[derive(Debug, Clone)]
@@ -41,7 +42,8 @@ pub struct Settings {
 
 impl Settings {
     pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
-        let (mut config, idle) = layers::read(flags)?;
+        let (mut config, mut idle) = layers::read(flags)?;
+        idle.extend(remove_containerfs_thresholds(&mut config));
         if config.merge_default_eviction_settings {
             config.eviction_hard = eviction::defaults().into_iter().chain(config.eviction_hard).collect();
         }
@@ -116,6 +118,34 @@ impl Settings {
     }
 }
 
+/// As upstream, writable layers follow the thresholds of the disk that they are on. Returns the removed fields.
+fn remove_containerfs_thresholds(config: &mut KubeletConfiguration) -> Vec<String> {
+    let mut removed = Vec::new();
+    for (field, thresholds) in
+        [("evictionHard", &mut config.eviction_hard), ("evictionSoft", &mut config.eviction_soft)]
+    {
+        for signal in ["containerfs.available", "containerfs.inodesFree"] {
+            removed.extend(thresholds.remove(signal).map(|_| format!("{field}[{signal}]")));
+        }
+    }
+    removed
+}
+
+fn validate_features(config: &KubeletConfiguration) -> anyhow::Result<()> {
+    let gates: String = config.feature_gates.iter().map(|(name, value)| format!("{name}={value},")).collect();
+    daemon::gates::Gates::kubernetes_lenient(&gates, &[]).map_err(|why| anyhow!("featureGates: {why}"))?;
+    ensure!(
+        config.cpu_manager_policy == "static" || config.cpu_manager_policy_options.is_empty(),
+        "cpuManagerPolicyOptions: requires cpuManagerPolicy: static"
+    );
+    CpuOptions::parse(&config.cpu_manager_policy_options).context("cpuManagerPolicyOptions")?;
+    TopologyOptions::parse(&config.topology_manager_policy_options).context("topologyManagerPolicyOptions")?;
+    validate_reservations(&config.reserved_memory).context("reservedMemory")?;
+    let period = config.cpu_cfs_quota_period.as_micros();
+    ensure!((1_000..=1_000_000).contains(&period), "cpuCFSQuotaPeriod: must be between 1ms and 1s");
+    config.tracing.iter().try_for_each(traces::Config::validate).context("tracing")
+}
+
 fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     ensure!(config.cgroup_root.starts_with('/'), "cgroupRoot: {:?} must be an absolute path", config.cgroup_root);
     ensure!(
@@ -152,6 +182,7 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
         "imageServiceEndpoint: must be empty or equal to containerRuntimeEndpoint"
     );
     validate_reserved(config)?;
+    validate_features(config)?;
     config.tls_policy()?;
     cri_endpoint(&config.container_runtime_endpoint)?;
     thresholds(config)?;
@@ -303,7 +334,7 @@ mod tests {
             Ok(()),
         );
         check("readOnlyPort: 10255\n", Err("readOnlyPort"));
-        check("memorySwap: {swapBehavior: LimitedSwap}\n", Err("memorySwap"));
+        check("memorySwap: {swapBehavior: UnlimitedSwap}\n", Err("memorySwap"));
         check("authorization: {mode: AlwaysAllow}\n", Err("always requires authorization"));
         check("cgroupDriver: none\n", Err("systemd"));
         check("nodeStatusUpdateFrequency: soon\n", Err("soon"));

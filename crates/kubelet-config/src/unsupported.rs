@@ -1,11 +1,91 @@
-//! Upstream's fields that set nothing here. Those that tune what this kubelet does otherwise, or not at all, are taken with a
-//! warning. Those that promise something to pods or to the node's owner are taken only with values that ask for what is so.
+//! Upstream flags and configuration fields that are not implemented. Those that tune upstream's internals are accepted
+//! with a warning. Those that enable a missing feature accept only the value that disables it.
 
 use anyhow::ensure;
 use serde_json::Value;
 
+const BOOLEAN: &[&str] = &["true", "false"];
+
+const IGNORED_FLAGS: &[(&str, &[&str])] = &[
+    ("contention-profiling", BOOLEAN),
+    ("cpu-manager-reconcile-period", &[]),
+    ("event-burst", &[]),
+    ("event-qps", &[]),
+    ("fail-cgroupv1", BOOLEAN),
+    ("file-check-frequency", &[]),
+    ("hairpin-mode", &[]),
+    ("http-check-frequency", &[]),
+    ("kernel-memcg-notification", BOOLEAN),
+    ("kube-api-burst", &[]),
+    ("kube-api-content-type", &[]),
+    ("kube-api-qps", &[]),
+    ("kube-reserved-cgroup", &[]),
+    ("kubelet-cgroups", &[]),
+    ("make-iptables-util-chains", BOOLEAN),
+    ("manifest-url-header", &[]),
+    ("max-open-files", &[]),
+    ("maximum-dead-containers", &[]),
+    ("maximum-dead-containers-per-container", &[]),
+    ("minimum-container-ttl-duration", &[]),
+    ("pod-cidr", &[]),
+    ("pod-infra-container-image", &[]),
+    ("registry-burst", &[]),
+    ("registry-qps", &[]),
+    ("runtime-cgroups", &[]),
+    ("runtime-request-timeout", &[]),
+    ("streaming-connection-idle-timeout", &[]),
+    ("sync-frequency", &[]),
+    ("system-cgroups", &[]),
+    ("system-reserved-cgroup", &[]),
+    ("volume-plugin-dir", &[]),
+    ("volume-stats-agg-period", &[]),
+    // cAdvisor
+    ("application-metrics-count-limit", &[]),
+    ("boot-id-file", &[]),
+    ("container-hints", &[]),
+    ("containerd", &[]),
+    ("containerd-namespace", &[]),
+    ("enable-load-reader", BOOLEAN),
+    ("event-storage-age-limit", &[]),
+    ("event-storage-event-limit", &[]),
+    ("global-housekeeping-interval", &[]),
+    ("housekeeping-interval", &[]),
+    ("log-cadvisor-usage", BOOLEAN),
+    ("machine-id-file", &[]),
+    ("storage-driver-buffer-duration", &[]),
+    ("storage-driver-db", &[]),
+    ("storage-driver-host", &[]),
+    ("storage-driver-password", &[]),
+    ("storage-driver-secure", BOOLEAN),
+    ("storage-driver-table", &[]),
+    ("storage-driver-user", &[]),
+];
+
+const ATTACH: &str = "only the controller manager attaches volumes";
+const SERVER: &str = "the kubelet API is always served";
+const LOCK: &str = "lock files are not implemented; run the kubelet under flock(1)";
+const MANIFEST_URL: &str = "static pods are read only from staticPodPath";
+const QOS_RESERVED: &str = "the alpha feature QOSReserved is not implemented";
+const RUN_ONCE: &str = "run-once mode was removed from Kubernetes";
+
+const REFUSED_FLAGS: &[(&str, &[&str], &str)] = &[
+    ("enable-controller-attach-detach", &["true"], ATTACH),
+    ("enable-server", &["true"], SERVER),
+    ("exit-on-lock-contention", &["false"], LOCK),
+    ("experimental-allocatable-ignore-eviction", &["false"], "allocatable always excludes the eviction thresholds"),
+    ("experimental-mounter-path", &[], "volumes are mounted with the host's mount command"),
+    ("lock-file", &[], LOCK),
+    ("manifest-url", &[], MANIFEST_URL),
+    ("qos-reserved", &[], QOS_RESERVED),
+    ("runonce", &["false"], RUN_ONCE),
+];
+
+pub fn flags() -> Vec<clap::Arg> {
+    [daemon::flags::settled(IGNORED_FLAGS), daemon::flags::refused(REFUSED_FLAGS), daemon::flags::common()].concat()
+}
+
 /// Periods of polls, limits of rates, profiles, and the cgroups of daemons, which are systemd's business.
-const IDLE: [&str; 35] = [
+const IDLE: &[&str] = &[
     "configMapAndSecretChangeDetectionStrategy",
     "containerLogMaxWorkers",
     "contentType",
@@ -13,11 +93,9 @@ const IDLE: [&str; 35] = [
     "enableContentionProfiling",
     "enableDebugFlagsHandler",
     "enableProfilingHandler",
-    "enableSystemLogQuery",
     "eventBurst",
     "eventRecordQPS",
     "failCgroupV1",
-    "featureGates",
     "fileCheckFrequency",
     "hairpinMode",
     "httpCheckFrequency",
@@ -44,31 +122,18 @@ const IDLE: [&str; 35] = [
 ];
 
 /// They go with something that is refused or not there.
-const DEPENDENT: [&str; 7] = [
-    "podCIDR",
-    "showHiddenMetricsForVersion",
-    "staticPodURLHeader",
-    "topologyManagerPolicyOptions",
-    "topologyManagerScope",
-    "tracing",
-    "volumePluginDir",
-];
+const DEPENDENT: &[&str] = &["podCIDR", "showHiddenMetricsForVersion", "staticPodURLHeader", "volumePluginDir"];
 
-/// With the one value that each may have, in JSON.
-const SETTLED: [(&str, &str); 13] = [
-    ("cpuCFSQuotaPeriod", r#""100ms""#),
-    ("cpuManagerPolicyOptions", "{}"),
-    ("enableControllerAttachDetach", "true"),
-    ("enableServer", "true"),
-    ("memoryManagerPolicy", r#""None""#),
-    ("memorySwap", r#"{"swapBehavior":"NoSwap"}"#),
-    ("qosReserved", "{}"),
-    ("readOnlyPort", "0"),
-    ("reservedMemory", "[]"),
-    ("runOnce", "false"),
-    ("staticPodURL", r#""""#),
-    ("topologyManagerPolicy", r#""none""#),
-    ("userNamespaces", r#"{"idsPerPod":65536}"#),
+/// Each field with its only supported value in JSON, and the reason.
+const REFUSED_FIELDS: &[(&str, &str, &str)] = &[
+    ("enableControllerAttachDetach", "true", ATTACH),
+    ("enableServer", "true", SERVER),
+    ("memoryReservationPolicy", r#""None""#, "the alpha feature MemoryQoS is not implemented"),
+    ("qosReserved", "{}", QOS_RESERVED),
+    ("readOnlyPort", "0", "the kubelet API always requires authentication"),
+    ("runOnce", "false", RUN_ONCE),
+    ("staticPodURL", r#""""#, MANIFEST_URL),
+    ("userNamespaces", r#"{"idsPerPod":65536}"#, "user namespaces have a fixed size"),
 ];
 
 pub enum Field {
@@ -81,8 +146,8 @@ pub enum Field {
 pub fn judge(field: &str, value: &Value) -> anyhow::Result<Field> {
     let text = value.to_string();
     let is_unset = matches!(&*text, "null" | "{}" | "0" | r#""""# | r#""0s""#);
-    if let Some((_, only)) = SETTLED.iter().find(|(name, _)| *name == field) {
-        ensure!(is_unset || text == *only, "{text} is not supported; the only supported value is {only}");
+    if let Some((_, only, reason)) = REFUSED_FIELDS.iter().find(|(name, ..)| *name == field) {
+        ensure!(is_unset || text == *only, "{text} is not supported ({reason}); the only supported value is {only}");
         return Ok(Field::Met);
     }
     Ok(match IDLE.contains(&field) || DEPENDENT.contains(&field) {

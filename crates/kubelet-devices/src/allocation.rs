@@ -4,13 +4,13 @@ use cri::v1::{CdiDevice, ContainerConfig};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_common::dependencies;
 
-use crate::cpu_manager::{self, CpuManagerDeps};
-use crate::device_manager::{self, DeviceManagerDeps};
 use crate::dra::{self, DraDeps};
+use crate::topology_manager::{self, AFFINITY_ERROR, SMT_ERROR, TopologyDeps};
+use crate::{cpu_manager, device_manager, memory_manager};
 
 dependencies! {
     /// Dependencies of the allocation of all of a pod's devices.
-    pub trait AllocationDeps: CpuManagerDeps + DeviceManagerDeps + DraDeps {}
+    pub trait AllocationDeps: DraDeps + TopologyDeps {}
 }
 
 /// Has all of them made ready, unless they are. The error is the reason and the message of an event.
@@ -19,14 +19,14 @@ pub async fn prepare(
     pod: &Pod,
     for_new_sandbox: bool,
 ) -> Result<(), (&'static str, String)> {
-    device_manager::allocate(deps, pod)
-        .await
-        .map_err(|why| ("FailedAllocateDevices", format!("Allocate failed due to {why}")))?;
-    cpu_manager::allocate(deps, pod)
-        .await
-        .map_err(|why| ("FailedAllocateDevices", format!("Allocate failed due to {why}")))?;
+    topology_manager::allocate(deps, pod, for_new_sandbox).await?;
     let prepared = dra::prepare(deps, pod, for_new_sandbox).await;
     prepared.map_err(|why| ("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {why}")))
+}
+
+/// Returns whether a reason from [`prepare`] fails the pod. Other errors are retried.
+pub fn is_rejection(reason: &str) -> bool {
+    [AFFINITY_ERROR, SMT_ERROR].contains(&reason)
 }
 
 /// Gives a container that is about to be made what has been made ready for it.
@@ -37,6 +37,7 @@ pub async fn equip(
     config: &mut ContainerConfig,
 ) -> Result<(), String> {
     cpu_manager::equip(deps.settings(), deps.cpu_manager(), pod, &container.name, config);
+    memory_manager::equip(deps.settings(), pod, &container.name, config);
     device_manager::equip(deps.settings(), deps.plugins(), pod, container, config).await?;
     config.cdi_devices.extend(dra::devices(deps.settings(), pod, container).into_iter().map(|name| CdiDevice { name }));
     config.cdi_devices.sort_by(|a, b| a.name.cmp(&b.name));
@@ -46,5 +47,5 @@ pub async fn equip(
 
 /// Gives back what takes no driver for that.
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
-    device_manager::release(pod_dir).and(cpu_manager::release(pod_dir))
+    device_manager::release(pod_dir).and(cpu_manager::release(pod_dir)).and(memory_manager::release(pod_dir))
 }

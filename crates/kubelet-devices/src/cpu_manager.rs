@@ -7,16 +7,22 @@ use anyhow::{Context as _, ensure};
 use cri::v1::{
     ContainerConfig, ContainerState, LinuxContainerResources, ListContainersRequest, UpdateContainerResourcesRequest,
 };
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::deps::{HasCri, HasLocks, HasSettings};
 use kubelet_common::{accessors, dependencies};
 use kubelet_config::fields::KubeletConfiguration;
+use kubelet_config::resource_managers::CpuOptions;
 use kubelet_config::settings::Settings;
 use podsync::cpus::{self, Set, Topology};
 use podsync::{labels, pod as spec};
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
+
+use crate::numa::cpus::Layout;
+use crate::numa::hints::Hints;
+use crate::numa::{self, Mask, Step, sysfs};
 
 dependencies! {
     /// Dependencies of exclusive CPU assignment.
@@ -35,7 +41,7 @@ impl Checkpoint for CpuAssignments {
 }
 
 pub struct CpuManager {
-    topology: Topology,
+    layout: Layout,
     /// Never anybody's own, so that there are always some to share.
     reserved: Set,
     /// What the containers have been told, by id.
@@ -64,13 +70,39 @@ impl CpuManager {
             !reserved.is_empty(),
             "cpuManagerPolicy: static requires reservedSystemCPUs, or cpu in kubeReserved or systemReserved"
         );
-        Ok(Some(Self { topology, reserved, told: Default::default() }))
+        let options = CpuOptions::parse(&config.cpu_manager_policy_options)?;
+        let mut nodes = BTreeMap::new();
+        for (id, node) in sysfs::read() {
+            nodes.extend(node.cpus.into_iter().map(|cpu| (cpu, numa::bit(id))));
+        }
+        let cache = |cpu: &u32| Some((*cpu, read(format!("cpu{cpu}/cache/index3/id")).trim().parse::<u64>().ok()?));
+        let caches = online.iter().filter(|_| options.align_by_cache).filter_map(cache).collect();
+        Ok(Some(Self {
+            layout: Layout { cores: topology, nodes, caches, options },
+            reserved,
+            told: Default::default(),
+        }))
     }
 
+    /// The CPUs that can be assigned exclusively.
+    pub(crate) fn allocatable(&self) -> Set {
+        self.layout.cores.keys().filter(|cpu| !self.reserved.contains(cpu)).copied().collect()
+    }
+
+    pub(crate) fn locations(&self, cpus: &Set) -> Vec<Mask> {
+        cpus.iter().map(|cpu| self.layout.node(*cpu)).collect()
+    }
+
+    /// An empty cpuset would mean all CPUs, so even a strict reservation is shared when nothing else is left.
     fn shared(&self, settings: &Settings) -> Set {
+        let free = self.free(settings);
+        if self.layout.options.strict_reservation && !free.is_empty() { free } else { &free | &self.reserved }
+    }
+
+    fn free(&self, settings: &Settings) -> Set {
         let given = checkpoint::of_node::<CpuAssignments>(&settings.pods_dir());
         let taken: Set = given.into_iter().flat_map(|of| of.0.into_values().flatten()).collect();
-        self.topology.keys().filter(|cpu| !taken.contains(cpu) || self.reserved.contains(cpu)).copied().collect()
+        &self.allocatable() - &taken
     }
 }
 
@@ -82,18 +114,83 @@ pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
     checkpoint::remove::<CpuAssignments>(pod_dir, NAME)
 }
 
+/// Assigns exclusive CPUs without aligning them with other resources.
 pub async fn allocate(deps: &dyn CpuManagerDeps, pod: &Pod) -> Result<(), String> {
-    let Some(processors) = deps.cpu_manager().filter(|_| cpus::is_exclusive(pod)) else { return Ok(()) };
-    let (dir, _turn) = (deps.settings().pod_dir(spec::uid(pod)), deps.locks().take(CpuAssignments::FOLDER).await);
-    if checkpoint::read::<CpuAssignments>(&dir, NAME).is_none() {
-        let free = &processors.shared(deps.settings()) - &processors.reserved;
-        let given = cpus::assign(pod, &free, &processors.topology);
-        let given =
-            given.ok_or_else(|| format!("not enough cpus available to satisfy request: available={}", free.len()))?;
-        checkpoint::write(&dir, NAME, &CpuAssignments(given))?;
-        confine(deps).await;
-    }
+    let Some(mut transaction) = Transaction::begin(deps, pod).await else { return Ok(()) };
+    numa::steps(pod).into_iter().try_for_each(|step| transaction.take(step, 0))?;
+    transaction.commit(&deps.settings().pod_dir(spec::uid(pod)))?;
+    confine(deps).await;
     Ok(())
+}
+
+/// The number of exclusive CPUs of a container in a Guaranteed pod.
+pub(crate) fn count(container: &Container) -> usize {
+    cpus::whole(container).unwrap_or(0)
+}
+
+/// The allocation of one pod's CPUs. Other pods wait until it is committed or dropped.
+pub(crate) struct Transaction<'a> {
+    manager: &'a CpuManager,
+    free: Set,
+    /// The CPUs of earlier init containers.
+    reusable: Set,
+    assigned: BTreeMap<String, Set>,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl<'a> Transaction<'a> {
+    /// Returns `None` if the pod needs no exclusive CPUs or already has them.
+    pub async fn begin(deps: &'a dyn CpuManagerDeps, pod: &Pod) -> Option<Self> {
+        let manager = deps.cpu_manager().filter(|_| cpus::is_exclusive(pod))?;
+        if checkpoint::read::<CpuAssignments>(&deps.settings().pod_dir(spec::uid(pod)), NAME).is_some() {
+            return None;
+        }
+        let _lock = deps.locks().take(CpuAssignments::FOLDER).await;
+        let free = manager.layout.usable(manager.free(deps.settings()));
+        Some(Self { manager, free, reusable: Set::new(), assigned: BTreeMap::new(), _lock })
+    }
+
+    /// Fails if `full-pcpus-only` is set and a container requests part of a core.
+    pub fn check_full_cores(&self, steps: &[Step<'_>]) -> Result<(), String> {
+        let threads = self.manager.layout.granularity();
+        let partial = steps.iter().map(|step| count(step.container)).find(|count| !count.is_multiple_of(threads));
+        let Some(count) = partial else { return Ok(()) };
+        Err(format!("SMT Alignment Error: requested {count} cpus not multiple cpus per core = {threads}"))
+    }
+
+    fn available(&self) -> usize {
+        self.free.len() + self.reusable.len()
+    }
+
+    fn shortage(&self) -> String {
+        format!("not enough cpus available to satisfy request: available={}", self.available())
+    }
+
+    /// Fails if the whole machine has too few free CPUs.
+    pub fn hints(&self, steps: &[Step<'_>]) -> Result<Option<Hints>, String> {
+        let count = numa::peak(steps, |container| count(container) as u64);
+        if count > self.available() as u64 {
+            return Err(self.shortage());
+        }
+        let all = Vec::from_iter(self.manager.layout.nodes.values().copied());
+        let [free, reusable] = [&self.free, &self.reusable].map(|cpus| self.manager.locations(cpus));
+        Ok((count > 0).then(|| Hints::of_units(count, &all, &free, &reusable)))
+    }
+
+    pub fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
+        let Some(count) = cpus::whole(step.container) else { return Ok(()) };
+        let take = |count, from: &Set| self.manager.layout.take(count, from, affinity).ok_or_else(|| self.shortage());
+        let reused = take(count.min(self.reusable.len()), &self.reusable)?;
+        let cpus = &reused | &take(count - reused.len(), &self.free)?;
+        self.free = &self.free - &cpus;
+        self.reusable = if step.is_init { &self.reusable | &cpus } else { &self.reusable - &cpus };
+        self.assigned.insert(step.container.name.clone(), cpus);
+        Ok(())
+    }
+
+    pub fn commit(self, pod_dir: &std::path::Path) -> Result<(), String> {
+        checkpoint::write(pod_dir, NAME, &CpuAssignments(self.assigned))
+    }
 }
 
 pub fn equip(

@@ -1,6 +1,7 @@
 //! The devices of device plugins. A device is a pod's for as long as the pod's record says so.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cri::v1::{CdiDevice, ContainerConfig, Device, KeyValue, Mount};
@@ -12,7 +13,11 @@ use kubelet_config::settings::Settings;
 use podsync::devices::{Need, choose, needs};
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
 
+use crate::dra;
+use crate::numa::hints::Hints;
+use crate::numa::{self, Mask, Step};
 use crate::plugins::device_plugin::Plugin;
 use crate::plugins::wire::device::{
     AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
@@ -54,7 +59,7 @@ fn granted(settings: &Settings, pod: &Pod) -> Option<Vec<Grant>> {
     (grants.boot == *BOOT).then_some(grants.all)
 }
 
-/// Adds to each container's status what the plugins say of its devices (KEP-4680).
+/// Adds to each container's status what device plugins and DRA drivers say of its devices (KEP-4680).
 pub fn tell_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
     let grants = if needs(pod).is_empty() { None } else { granted(settings, pod) };
     let told = |grant: &Grant| {
@@ -68,9 +73,17 @@ pub fn tell_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &m
         ResourceStatus { name: grant.resource.clone(), resources: Some(grant.ids.iter().map(one).collect()) }
     };
     for container in status.container_statuses.iter_mut().chain(&mut status.init_container_statuses).flatten() {
-        let own = Vec::from_iter(grants.iter().flatten().filter(|grant| grant.container == container.name).map(told));
+        let mut own =
+            Vec::from_iter(grants.iter().flatten().filter(|grant| grant.container == container.name).map(told));
+        own.extend(dra::health(settings, plugins, pod, &container.name));
         container.allocated_resources_status = Some(own).filter(|own| !own.is_empty());
     }
+}
+
+/// The device IDs of a container, by resource name.
+pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Vec<(String, Vec<String>)> {
+    let own = granted(settings, pod).into_iter().flatten().filter(|grant| grant.container == container);
+    own.map(|grant| (grant.resource, grant.ids)).collect()
 }
 
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
@@ -79,49 +92,128 @@ pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
 
 /// All that the pod asks for, or nothing. Resources that no plugin has ever offered are only numbers.
 pub async fn allocate(deps: &dyn DeviceManagerDeps, pod: &Pod) -> Result<(), String> {
-    let mut needs = needs(pod);
-    let claimed = api::extended::status(pod).map_or(&[][..], |status| &status.request_mappings);
-    needs.retain(|need| claimed.iter().all(|mapping| mapping.resource_name != need.resource));
-    needs.retain(|need| deps.plugins().devices.get(need.resource).is_some());
-    if needs.is_empty() || granted(deps.settings(), pod).is_some() {
-        return Ok(());
+    let Some(mut transaction) = Transaction::begin(deps, pod).await else { return Ok(()) };
+    for step in numa::steps(pod) {
+        transaction.take(step, 0).await?;
     }
-    let _turn = deps.locks().take(Grants::FOLDER).await;
-    let others = checkpoint::of_node::<Grants>(&deps.settings().pods_dir()).into_iter().filter(|of| of.boot == *BOOT);
-    let mut taken: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    others.flat_map(|of| of.all).for_each(|grant| taken.entry(grant.resource).or_default().extend(grant.ids));
-    let (mut all, mut spare) = (Vec::new(), BTreeMap::<&str, Vec<String>>::new());
-    for need in needs {
-        let (taken, spare) =
-            (taken.entry(need.resource.to_owned()).or_default(), spare.entry(need.resource).or_default());
-        let grant = grant(deps.plugins(), &need, taken, spare).await?;
-        taken.extend(grant.ids.iter().cloned());
-        spare.retain(|id| !grant.ids.contains(id));
-        spare.extend(grant.ids.iter().filter(|_| need.is_passing).cloned());
-        all.push(grant);
-    }
-    checkpoint::write(&deps.settings().pod_dir(spec::uid(pod)), NAME, &Grants { boot: BOOT.clone(), all })
+    transaction.commit(&deps.settings().pod_dir(spec::uid(pod)))
 }
 
-async fn grant(
-    plugins: &Plugins,
-    need: &Need<'_>,
-    taken: &BTreeSet<String>,
-    spare: &[String],
-) -> Result<Grant, String> {
+/// The devices of one resource that a pod can use.
+#[derive(Default)]
+struct Stock {
+    plugin: Option<Arc<Plugin>>,
+    locations: BTreeMap<String, Mask>,
+    free: Vec<String>,
+    /// The devices of earlier init containers.
+    reusable: Vec<String>,
+}
+
+impl Stock {
+    fn location(&self, id: &str) -> Mask {
+        self.locations.get(id).copied().unwrap_or(0)
+    }
+
+    /// Returns the plugin if it is registered and has `count` devices left.
+    fn check(&self, name: &str, count: u64) -> Result<&Plugin, String> {
+        let plugin = self.plugin.as_deref().ok_or_else(|| format!("the device plugin for {name} is not registered"))?;
+        let available = (self.free.len() + self.reusable.len()) as u64;
+        (count <= available).then_some(plugin).ok_or_else(|| {
+            format!("requested number of devices unavailable for {name}. Requested: {count}, Available: {available}")
+        })
+    }
+
+    /// Returns the devices that must be used, and those from which the rest is chosen.
+    fn candidates(&self, count: usize, affinity: Mask) -> (Vec<String>, Vec<String>) {
+        let (near, far): (Vec<_>, Vec<_>) = self.free.iter().cloned().partition(|id| self.location(id) & affinity != 0);
+        if self.reusable.len() + near.len() >= count {
+            (self.reusable.clone(), near)
+        } else {
+            ([self.reusable.clone(), near].concat(), far)
+        }
+    }
+}
+
+/// The allocation of one pod's devices. Other pods wait until it is committed or dropped.
+pub(crate) struct Transaction<'a> {
+    needs: Vec<Need<'a>>,
+    stocks: BTreeMap<&'a str, Stock>,
+    grants: Vec<Grant>,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl<'a> Transaction<'a> {
+    /// Returns `None` if the pod needs no devices or already has them.
+    pub async fn begin(deps: &dyn DeviceManagerDeps, pod: &'a Pod) -> Option<Self> {
+        let (mut needs, resources) = (needs(pod), &deps.plugins().devices);
+        let claimed = api::extended::status(pod).map_or(&[][..], |status| &status.request_mappings);
+        needs.retain(|need| claimed.iter().all(|mapping| mapping.resource_name != need.resource));
+        needs.retain(|need| resources.get(need.resource).is_some());
+        if needs.is_empty() || granted(deps.settings(), pod).is_some() {
+            return None;
+        }
+        let _lock = deps.locks().take(Grants::FOLDER).await;
+        let others = checkpoint::of_node::<Grants>(&deps.settings().pods_dir());
+        let stock = |name: &str| {
+            let grants = others.iter().filter(|of| of.boot == *BOOT).flat_map(|of| &of.all);
+            let taken: BTreeSet<_> =
+                grants.filter(|grant| grant.resource == name).flat_map(|grant| &grant.ids).collect();
+            let resource = resources.get(name).unwrap_or_default();
+            let free = resource.devices.into_iter().filter(|(id, healthy)| *healthy && !taken.contains(id));
+            let free = free.map(|(id, _)| id).collect();
+            Stock { plugin: resource.plugin, locations: resources.locations(name), free, reusable: Vec::new() }
+        };
+        let stocks = needs.iter().map(|need| (need.resource, stock(need.resource))).collect();
+        Some(Self { needs, stocks, grants: Vec::new(), _lock })
+    }
+
+    /// Returns hints for each resource with devices on the NUMA nodes in `machine`. Fails if too few devices are free.
+    pub fn hints(&self, steps: &[Step<'_>], machine: Mask) -> Result<Vec<Hints>, String> {
+        let mut hints = Vec::new();
+        for (name, stock) in &self.stocks {
+            let count = numa::peak(steps, |container| {
+                let need = self.needs.iter().find(|need| need.resource == *name && need.container == container.name);
+                need.map_or(0, |need| need.count as u64)
+            });
+            stock.check(name, count)?;
+            let all = Vec::from_iter(stock.locations.values().map(|location| location & machine));
+            let locate = |ids: &[String]| Vec::from_iter(ids.iter().map(|id| stock.location(id) & machine));
+            if count > 0 && all.iter().any(|location| *location != 0) {
+                hints.push(Hints::of_units(count, &all, &locate(&stock.free), &locate(&stock.reusable)));
+            }
+        }
+        Ok(hints)
+    }
+
+    pub async fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
+        for need in &self.needs {
+            if need.container != step.container.name {
+                continue;
+            }
+            let stock = self.stocks.entry(need.resource).or_default();
+            let grant = Box::pin(grant(stock, need, affinity)).await?;
+            stock.free.retain(|id| !grant.ids.contains(id));
+            stock.reusable.retain(|id| !grant.ids.contains(id));
+            stock.reusable.extend(grant.ids.iter().filter(|_| need.is_passing).cloned());
+            self.grants.push(grant);
+        }
+        Ok(())
+    }
+
+    pub fn commit(self, pod_dir: &std::path::Path) -> Result<(), String> {
+        checkpoint::write(pod_dir, NAME, &Grants { boot: BOOT.clone(), all: self.grants })
+    }
+}
+
+async fn grant(stock: &Stock, need: &Need<'_>, affinity: Mask) -> Result<Grant, String> {
     let (name, count) = (need.resource, need.count);
-    let resource = plugins.devices.get(name).unwrap_or_default();
-    let plugin = resource.plugin.ok_or_else(|| format!("the device plugin for {name} is not registered"))?;
-    let free = resource.devices.into_iter().filter(|(id, healthy)| *healthy && !taken.contains(id));
-    let free: Vec<String> = free.map(|(id, _)| id).collect();
-    let available = spare.len() + free.len();
-    let preferred = match (spare.len() + 1..available).contains(&count) {
-        true => preferred(&plugin, count, spare, &free).await?,
+    let plugin = stock.check(name, count as u64)?;
+    let (required, optional) = stock.candidates(count, affinity);
+    let preferred = match (required.len() + 1..required.len() + optional.len()).contains(&count) {
+        true => preferred(plugin, count, &required, &optional).await?,
         false => Vec::new(),
     };
-    let ids = choose(count, spare, &free, &preferred).ok_or_else(|| {
-        format!("requested number of devices unavailable for {name}. Requested: {count}, Available: {available}")
-    })?;
+    let ids = choose(count, &required, &optional, &preferred).expect("the stock was checked");
     let asked = AllocateRequest { container_requests: vec![ContainerAllocateRequest { devices_ids: ids.clone() }] };
     let answer = call(ASK, plugin.client.clone().allocate(asked)).await?;
     let how = answer.container_responses.into_iter().next().ok_or("no containers return in allocation response")?;
@@ -189,4 +281,19 @@ fn add(how: ContainerAllocateResponse, config: &mut ContainerConfig) {
         config.annotations.entry(key).or_insert(value);
     }
     config.cdi_devices.extend(how.cdi_devices.into_iter().map(|device| CdiDevice { name: device.name }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_chooses_distant_devices_only_when_aligned_ones_run_out() {
+        let locations = BTreeMap::from([("a", 1), ("b", 2), ("c", 2), ("d", 0)].map(|(id, at)| (id.to_owned(), at)));
+        let stock = Stock { free: locations.keys().cloned().collect(), locations, ..Stock::default() };
+        for (count, affinity, expected) in [(1, 0, "/abcd"), (1, 2, "/bc"), (3, 2, "bc/ad")] {
+            let (required, optional) = stock.candidates(count, affinity);
+            assert_eq!(format!("{}/{}", required.concat(), optional.concat()), expected);
+        }
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::devices::{Named, allocation, entries, is_reserved_for, results};
 use api::extended;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceHealth, ResourceStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use kube::api::{Api, DeleteParams, ListParams};
 use kubelet_common::checkpoint::{self, BOOT, Checkpoint};
@@ -17,8 +17,10 @@ use kubelet_config::settings::Settings;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
+use crate::plugins::dra_health::UNKNOWN;
 use crate::plugins::wire::dra::{Claim, Device, NodePrepareResourcesRequest, NodeUnprepareResourcesRequest};
-use crate::plugins::{DraDriver, HasPlugins, Plugins, call};
+use crate::plugins::wire::pod_resources::{CdiDevice, ClaimResource, DynamicResource};
+use crate::plugins::{BetaDraDriver, DraDriver, HasPlugins, Plugins, call};
 
 dependencies! {
     /// Dependencies of ResourceClaim preparation.
@@ -41,6 +43,9 @@ struct ClaimState {
     drivers: BTreeSet<String>,
     /// The boot in which all drivers have prepared it, and what they answered.
     prepared: Option<(String, Vec<Device>)>,
+    /// The driver of each prepared device. Older checkpoints lack this.
+    #[serde(default)]
+    device_drivers: Vec<String>,
 }
 
 impl Checkpoint for ClaimState {
@@ -55,11 +60,35 @@ impl ClaimState {
     fn devices(&self) -> Option<&[Device]> {
         self.prepared.as_ref().filter(|(boot, _)| *boot == *BOOT).map(|(_, devices)| &devices[..])
     }
+
+    /// The prepared devices of one request or of all, each with its driver.
+    fn serving(&self, request: Option<&str>) -> Vec<(&str, &Device)> {
+        let drivers = self.device_drivers.iter().map(String::as_str).chain(std::iter::repeat(""));
+        drivers.zip(self.devices().unwrap_or_default()).filter(|(_, device)| serves(device, request)).collect()
+    }
 }
 
-fn driver(plugins: &Plugins, name: &str) -> Result<DraDriver, String> {
-    let found = plugins.dra.get(name).ok_or_else(|| format!("DRA driver {name} is not registered"))?;
-    Ok(DraDriver::clone(&found))
+/// A client for the service version that a driver supports.
+enum Driver {
+    V1(DraDriver),
+    V1Beta1(BetaDraDriver),
+}
+
+fn driver(plugins: &Plugins, name: &str) -> Result<Driver, String> {
+    let beta = || plugins.dra_v1beta1.get(name).map(Arc::unwrap_or_clone).map(Driver::V1Beta1);
+    let found = plugins.dra.get(name).map(Arc::unwrap_or_clone).map(Driver::V1).or_else(beta);
+    found.ok_or_else(|| format!("DRA driver {name} is not registered"))
+}
+
+/// Drivers may identify a claim by name, so a recreated claim waits until its predecessor is unprepared.
+fn check_predecessor(settings: &Settings, new: &ClaimState) -> Result<(), String> {
+    let is_old = |old: &ClaimState| old.namespace == new.namespace && old.name == new.name && old.uid != new.uid;
+    match checkpoint::of_node::<ClaimState>(&settings.pods_dir()).into_iter().find(is_old) {
+        Some(ClaimState { name, uid, .. }) => Err(format!(
+            "old ResourceClaim with same name {name} and different UID {uid} still exists (previous pod force-deleted?!)"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// `anew`: also what was prepared before. Whatever has ended the pod's sandbox may have undone that, under the same kernel.
@@ -72,19 +101,24 @@ pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, anew: bool) -> Result<(), St
             continue;
         }
         let Some(mut held) = look_up(deps.api(), pod, named).await? else { continue };
+        check_predecessor(deps.settings(), &held)?;
         // A pod that no driver has heard of can go without one.
         let clients = held.drivers.iter().map(|name| driver(deps.plugins(), name)).collect::<Result<Vec<_>, _>>()?;
         let _turn = deps.locks().take(&held.uid).await;
         checkpoint::write(&dir, entry, &held)?;
         let mut devices = Vec::new();
-        for mut client in clients {
+        for (name, client) in held.drivers.iter().zip(clients) {
             let asked = NodePrepareResourcesRequest { claims: held.claims() };
-            let mut answer = call(ASK, client.node_prepare_resources(asked)).await?;
+            let mut answer = match client {
+                Driver::V1(mut client) => call(ASK, client.node_prepare_resources(asked)).await?,
+                Driver::V1Beta1(mut client) => call(ASK, client.node_prepare_resources(asked)).await?,
+            };
             let answer = answer.claims.remove(&held.uid).ok_or("NodePrepareResources skipped the ResourceClaim")?;
             if !answer.error.is_empty() {
                 return Err(format!("NodePrepareResources failed for ResourceClaim {}: {}", held.name, answer.error));
             }
             devices.extend(answer.devices);
+            held.device_drivers.resize(devices.len(), name.clone());
         }
         held.prepared = Some((BOOT.clone(), devices));
         checkpoint::write(&dir, entry, &held)?;
@@ -111,22 +145,78 @@ async fn look_up(api: Option<&kube::Client>, pod: &Pod, named: Named<'_>) -> Res
     };
     let drivers = results(allocated).iter().map(|result| result.driver.clone()).collect();
     let uid = claim.metadata.uid.clone().unwrap_or_default();
-    Ok(Some(ClaimState { namespace: namespace.to_owned(), name: name.to_owned(), uid, drivers, prepared: None }))
+    Ok(Some(ClaimState {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        uid,
+        drivers,
+        prepared: None,
+        device_drivers: Vec::new(),
+    }))
 }
 
-/// The CDI names of what a container asks for: whole claims, or single requests of them.
-pub fn devices(settings: &Settings, pod: &Pod, container: &Container) -> Vec<String> {
-    let (dir, mut names) = (settings.pod_dir(spec::uid(pod)), Vec::new());
+/// The claims of a container, each with the name of its entry in the pod and the request that it is limited to.
+fn claims_of<'a>(
+    settings: &Settings,
+    pod: &'a Pod,
+    container: &'a Container,
+) -> Vec<(&'a str, Option<&'a str>, ClaimState)> {
     let claims = container.resources.iter().flat_map(|resources| resources.claims.iter().flatten());
     let mappings = extended::status(pod).into_iter().flat_map(|status| &status.request_mappings);
     let mapped =
         mappings.filter(|to| to.container_name == container.name).map(|to| (EXTENDED, Some(&*to.request_name)));
-    for (entry, request) in claims.map(|asked| (&*asked.name, asked.request.as_deref())).chain(mapped) {
-        let Some(held) = checkpoint::read::<ClaimState>(&dir, entry) else { continue };
-        let devices = held.devices().into_iter().flatten().filter(|device| serves(device, request));
-        names.extend(devices.flat_map(|device| device.cdi_device_ids.clone()));
+    let read = |(entry, request)| Some((entry, request, checkpoint::read(&settings.pod_dir(spec::uid(pod)), entry)?));
+    claims.map(|asked| (&*asked.name, asked.request.as_deref())).chain(mapped).filter_map(read).collect()
+}
+
+/// The CDI names of what a container asks for: whole claims, or single requests of them.
+pub fn devices(settings: &Settings, pod: &Pod, container: &Container) -> Vec<String> {
+    let claims = claims_of(settings, pod, container);
+    let devices = claims.iter().flat_map(|(_, request, held)| held.serving(*request));
+    devices.flat_map(|(_, device)| device.cdi_device_ids.clone()).collect()
+}
+
+/// The entries of a container's `allocatedResourcesStatus` for its claims.
+pub(crate) fn health(settings: &Settings, plugins: &Plugins, pod: &Pod, container: &str) -> Vec<ResourceStatus> {
+    let containers = spec::containers(pod).iter().chain(spec::init_containers(pod));
+    let claims = containers.filter(|found| found.name == container).flat_map(|found| claims_of(settings, pod, found));
+    let mut statuses = Vec::new();
+    for (entry, request, held) in claims.filter(|(entry, ..)| *entry != EXTENDED) {
+        let mut resources = Vec::<ResourceHealth>::new();
+        for (driver, Device { pool_name, device_name, cdi_device_ids, .. }) in held.serving(request) {
+            let reports = plugins.dra_health.get(driver);
+            let (health, message) = reports.map_or(UNKNOWN, |reports| reports.lock().get(pool_name, device_name));
+            let resource_id =
+                cdi_device_ids.first().cloned().unwrap_or_else(|| format!("{driver}/{pool_name}/{device_name}"));
+            if resources.iter().all(|known| known.resource_id != resource_id) {
+                resources.push(ResourceHealth { resource_id, health: Some(health.to_owned()), message });
+            }
+        }
+        let name = match request {
+            None | Some("") => format!("claim:{entry}"),
+            Some(request) => format!("claim:{entry}/{request}"),
+        };
+        statuses.extend((!resources.is_empty()).then_some(ResourceStatus { name, resources: Some(resources) }));
     }
-    names
+    statuses
+}
+
+/// A container's claims for the pod resources API. As upstream, each lists the devices of all its requests.
+pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &Container) -> Vec<DynamicResource> {
+    let resource = |(driver, device): (&str, &Device)| ClaimResource {
+        cdi_devices: device.cdi_device_ids.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
+        driver_name: driver.to_owned(),
+        pool_name: device.pool_name.clone(),
+        device_name: device.device_name.clone(),
+        share_id: device.share_id.clone(),
+    };
+    let mut seen = BTreeSet::new();
+    let claims = claims_of(settings, pod, container).into_iter().filter(|(entry, ..)| seen.insert(*entry));
+    Vec::from_iter(claims.map(|(.., held)| DynamicResource {
+        claim_resources: held.serving(None).into_iter().map(resource).collect(),
+        claim_name: held.name,
+        claim_namespace: held.namespace,
+    }))
 }
 
 fn serves(device: &Device, request: Option<&str>) -> bool {
@@ -148,7 +238,10 @@ pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
         let is_last = holders.iter().filter(|other| other.uid == held.uid).count() <= 1;
         for name in held.drivers.iter().filter(|_| is_last) {
             let asked = NodeUnprepareResourcesRequest { claims: held.claims() };
-            let mut answer = call(ASK, driver(deps.plugins(), name)?.node_unprepare_resources(asked)).await?;
+            let mut answer = match driver(deps.plugins(), name)? {
+                Driver::V1(mut client) => call(ASK, client.node_unprepare_resources(asked)).await?,
+                Driver::V1Beta1(mut client) => call(ASK, client.node_unprepare_resources(asked)).await?,
+            };
             let answer = answer.claims.remove(&held.uid).ok_or("NodeUnprepareResources skipped the ResourceClaim")?;
             if !answer.error.is_empty() {
                 return Err(format!("NodeUnprepareResources failed for ResourceClaim {}: {}", held.name, answer.error));
@@ -182,7 +275,7 @@ async fn withdraw(
     let here = format!("spec.nodeName={}", settings.node_name);
     let offered = slices.list(&ListParams::default().fields(&here)).await?;
     let drivers: BTreeSet<&str> = offered.iter().map(|slice| &*slice.spec.driver).collect();
-    let is_gone = |name: &&str| only.is_none_or(|only| only == *name) && plugins.dra.get(name).is_none();
+    let is_gone = |name: &&str| only.is_none_or(|only| only == *name) && driver(plugins, name).is_err();
     for name in drivers.into_iter().filter(is_gone) {
         let its = ListParams::default().fields(&format!("{here},spec.driver={name}"));
         slices.delete_collection(&DeleteParams::default(), &its).await?;
@@ -194,6 +287,15 @@ async fn withdraw(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checkpoints_without_device_names_still_load() {
+        let devices = serde_json::json!([{"request_names": [], "cdi_device_ids": ["a/b=c"]}]);
+        let old =
+            serde_json::json!({"namespace": "n", "name": "c", "uid": "u", "drivers": [], "prepared": [*BOOT, devices]});
+        let held: ClaimState = serde_json::from_slice(old.to_string().as_bytes()).expect("a checkpoint");
+        assert_eq!(held.serving(None)[0].1.cdi_device_ids, ["a/b=c"]);
+    }
 
     #[test]
     fn a_request_takes_its_alternatives_and_what_is_for_all() {

@@ -21,7 +21,9 @@ use crate::plugins::wire::csi::node_client::NodeClient;
 use crate::plugins::wire::csi::{NodeGetCapabilitiesRequest, NodeGetInfoRequest};
 use crate::plugins::wire::registration::registration_client::RegistrationClient;
 use crate::plugins::wire::registration::{InfoRequest, PluginInfo, RegistrationStatus};
-use crate::plugins::{CsiDriver, DraDriver, Plugins, call, device_plugin};
+use crate::plugins::{
+    BetaDraDriver, CsiDriver, DraDriver, NODE_INFO_TIMEOUT, Plugins, call, device_plugin, dra_health,
+};
 
 dependencies! {
     /// Dependencies of the plugin watcher.
@@ -29,8 +31,6 @@ dependencies! {
 }
 
 const ASK: Duration = Duration::from_secs(10);
-/// A driver may have to ask its cloud about the node.
-const ASK_NODE: Duration = Duration::from_secs(120);
 /// A socket is there before anybody listens.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MOST: Duration = Duration::from_secs(120);
@@ -128,6 +128,8 @@ async fn welcome(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Send
     drop(asking);
     if info.r#type == "DevicePlugin" {
         device_plugin::follow(deps.settings(), deps.plugins(), &info.name, endpoint(&info, &socket)).await;
+    } else if info.r#type == "DRAPlugin" {
+        dra_health::follow(deps.plugins(), &info.name, &socket, endpoint(&info, &socket)).await;
     }
 }
 
@@ -169,9 +171,13 @@ async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(),
             is_named().and(speaks("1.x", |version| version.trim_start_matches('v').starts_with("1.")))?;
             plugins.csi.add(&info.name, socket, Arc::new(meet(NodeClient::new(channel)).await?));
         }
-        "DRAPlugin" => {
-            is_named().and(speaks("v1.DRAPlugin", |version| version == "v1.DRAPlugin"))?;
+        "DRAPlugin" if info.supported_versions.iter().any(|version| version == "v1.DRAPlugin") => {
+            is_named()?;
             plugins.dra.add(&info.name, socket, Arc::new(DraDriver::new(channel)));
+        }
+        "DRAPlugin" => {
+            is_named().and(speaks("v1.DRAPlugin or v1beta1.DRAPlugin", |version| version == "v1beta1.DRAPlugin"))?;
+            plugins.dra_v1beta1.add(&info.name, socket, Arc::new(BetaDraDriver::new(channel)));
         }
         "DevicePlugin" => {
             device_plugin::check_name(&info.name).and(speaks("v1beta1", |version| version == "v1beta1"))?
@@ -182,7 +188,7 @@ async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(),
 }
 
 async fn meet(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDriver, String> {
-    let info = call(ASK_NODE, client.node_get_info(NodeGetInfoRequest {})).await?;
+    let info = call(NODE_INFO_TIMEOUT, client.node_get_info(NodeGetInfoRequest {})).await?;
     if info.node_id.is_empty() {
         return Err("the CSI driver returned an empty node ID from NodeGetInfo".to_owned());
     }
@@ -193,7 +199,9 @@ async fn meet(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDr
 
 fn forget(deps: &Arc<dyn WatcherDeps>, socket: &Path) {
     deps.plugins().csi.remove(socket);
-    if let Some(name) = deps.plugins().dra.remove(socket) {
+    if let Some(name) = deps.plugins().dra.remove(socket).or_else(|| deps.plugins().dra_v1beta1.remove(socket)) {
+        deps.plugins().dra_health.remove(socket);
+        deps.plugins().health_changes.notify_one();
         tokio::spawn(dra::withdraw_slices(deps.clone(), Some(name)));
     }
     deps.plugins().changed();

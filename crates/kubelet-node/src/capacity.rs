@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
-use k8s_openapi::api::core::v1::NodeSystemInfo;
+use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_common::machine::Machine;
 use kubelet_config::settings::Settings;
@@ -14,11 +14,12 @@ use podsync::resources::HUGE_PAGES;
 
 type List = BTreeMap<String, Quantity>;
 
-fn memory_bytes() -> anyhow::Result<i64> {
+/// Reads a size from `/proc/meminfo`, in bytes.
+fn meminfo(field: &str) -> anyhow::Result<i64> {
     let text = std::fs::read_to_string("/proc/meminfo").context("failed to read /proc/meminfo")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:")).context("no MemTotal in /proc/meminfo")?;
-    let kib: i64 = line.trim().trim_end_matches(" kB").trim().parse().context("invalid MemTotal in /proc/meminfo")?;
-    Ok(kib * 1024)
+    let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<i64>().ok());
+    Ok(kib.with_context(|| format!("no valid {field} in /proc/meminfo"))? * 1024)
 }
 
 fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
@@ -32,7 +33,7 @@ pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
     ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
     let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
-    let memory_bytes = memory_bytes()?;
+    let memory_bytes = meminfo("MemTotal")?;
     let mut capacity: List = [
         ("cpu", quantity::from_milli(i64::try_from(cpus).unwrap_or(i64::MAX) * 1000)),
         ("memory", quantity::from_bytes(memory_bytes)),
@@ -135,6 +136,9 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
         os_image: pretty.to_owned(),
         system_uuid: if uuid.is_empty() { machine_id.clone() } else { uuid },
         machine_id,
-        swap: None,
+        swap: meminfo("SwapTotal")
+            .ok()
+            .filter(|bytes| *bytes > 0)
+            .map(|bytes| NodeSwapStatus { capacity: Some(bytes) }),
     }
 }

@@ -52,8 +52,12 @@ async fn list(api: &Api<CSINode>, node: &Node, wanted: Vec<CSINodeDriver>) -> ku
         (new.metadata.name, new.metadata.owner_references, new.spec.drivers) = (Some(name.to_owned()), owners, wanted);
         return api.create(&post, &new).await.map(drop);
     };
-    // An entry cannot be changed, only taken out and put in again.
-    let is_outdated = |old: &CSINodeDriver| wanted.iter().any(|new| new.name == old.name && new != old);
+    // Only `allocatable` is mutable. For other changes an entry is removed and added again.
+    let is_outdated = |old: &CSINodeDriver| {
+        wanted
+            .iter()
+            .any(|new| new.name == old.name && (new.node_id != old.node_id || new.topology_keys != old.topology_keys))
+    };
     if known.spec.drivers.iter().any(is_outdated) {
         known.spec.drivers.retain(|old| !is_outdated(old));
         known = api.replace(name, &post, &known).await?;

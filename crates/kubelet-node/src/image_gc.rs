@@ -37,7 +37,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: Cancellatio
             // Also to learn what is in use.
             let level = pressure::image_disk(deps.cri()).await;
             let wanted = level.map_or(0, |l| image_gc::wanted(l.capacity, l.available, high, low));
-            let freed = collect(&*deps, &pods, wanted).await;
+            let freed = traces::Span::root("Images/GarbageCollect").run(Box::pin(collect(&*deps, &pods, wanted))).await;
             if freed < wanted {
                 let text = format!(
                     "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."

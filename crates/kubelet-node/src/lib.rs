@@ -4,6 +4,7 @@
 
 pub mod capacity;
 pub mod certificates;
+pub mod csi_limits;
 mod csi_node;
 pub mod eviction;
 pub mod image_gc;

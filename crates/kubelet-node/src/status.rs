@@ -93,6 +93,10 @@ pub fn patch(status: &NodeStatus) -> serde_json::Value {
     if let Some(list) = patch.pointer_mut("/status/addresses").and_then(serde_json::Value::as_array_mut) {
         list.push(serde_json::json!({"$patch": "replace"}));
     }
+    if status.node_info.as_ref().is_some_and(|info| info.swap.is_none()) {
+        // Removes the capacity after `swapoff`.
+        patch["status"]["nodeInfo"]["swap"] = serde_json::Value::Null;
+    }
     patch
 }
 

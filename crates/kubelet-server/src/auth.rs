@@ -97,6 +97,8 @@ impl Attributes {
             "checkpoint" => vec!["checkpoint"],
             "pods" | "runningpods" => vec!["pods", "proxy"],
             "healthz" | "livez" | "readyz" => vec!["healthz", "proxy"],
+            "statusz" => vec!["statusz"],
+            "flagz" => vec!["configz"],
             "configz" => vec!["configz", "proxy"],
             _ => vec!["proxy"],
         };
@@ -262,6 +264,8 @@ mod tests {
         check(Method::GET, "/containerLogs/ns/p/c", "get", &["proxy"]);
         check(Method::GET, "/healthz", "get", &["healthz", "proxy"]);
         check(Method::GET, "/configz", "get", &["configz", "proxy"]);
+        check(Method::GET, "/statusz", "get", &["statusz"]);
+        check(Method::POST, "/checkpoint/ns/p/c", "create", &["checkpoint"]);
         check(Method::GET, "/logs/syslog", "get", &["log"]);
         check(Method::GET, "/unheard-of", "get", &["proxy"]);
     }

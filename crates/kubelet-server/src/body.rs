@@ -25,6 +25,11 @@ impl From<Bytes> for Body {
 }
 
 impl Body {
+    pub(crate) fn with_trailer_frame(data: Bytes, trailers: http::HeaderMap) -> Body {
+        let frames = [Frame::data(data), Frame::trailers(trailers)].map(Ok);
+        Body(StreamBody::new(tokio_stream::iter(frames)).boxed_unsync())
+    }
+
     /// What is sent into the channel, until its sender is dropped.
     pub fn stream(chunks: mpsc::Receiver<Bytes>) -> Body {
         let frames = ReceiverStream::new(chunks).map(|chunk| Ok(Frame::data(chunk)));

@@ -4,9 +4,12 @@
 
 pub mod auth;
 pub mod body;
+mod checkpoint;
+mod log_query;
 pub mod logs;
 pub mod metrics;
 pub mod node_logs;
+pub mod pod_resources;
 pub mod pods;
 pub mod request;
 pub mod server;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::CommandFactory as _;
 use daemon::CancellationToken;
 use daemon::health::Health;
 use daemon::places::Places;
@@ -12,16 +13,19 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kubelet_config::flags::Flags;
 use kubelet_pods::manager::Pods;
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+use traces::{Caller, Provider, Span};
 
 use crate::auth::{Attributes, Authenticator, ClientCertificate};
 use crate::body::{self, Body, text};
+use crate::request::Query;
 use crate::stats::StatsDeps;
-use crate::{logs, metrics, node_logs, pods, streams, tls};
+use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls};
 
 /// Connections on which nothing has been allowed yet. The others have no common bound, which one tenant's followers of logs
 /// could use up through the API server.
@@ -35,12 +39,23 @@ pub struct Server {
     deps: Arc<dyn StatsDeps>,
     pods: Arc<Pods>,
     health: Health,
+    /// Kept apart from `health`, which the unauthenticated healthz port also serves.
+    z_pages: Health,
     authenticator: Authenticator,
+    tracing: Option<Provider>,
 }
 
 impl Server {
     pub fn new(deps: Arc<dyn StatsDeps>, pods: Arc<Pods>, health: Health, authenticator: Authenticator) -> Server {
-        Server { deps, pods, health, authenticator }
+        let z_pages = Health::new();
+        daemon::z_pages::register(&z_pages, "kubelet", Flags::command);
+        Server { deps, pods, health, z_pages, authenticator, tracing: None }
+    }
+
+    /// Records a span for each authorized request, continuing the caller's trace.
+    #[must_use]
+    pub fn traced(self, tracing: Option<Provider>) -> Server {
+        Server { tracing, ..self }
     }
 
     pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
@@ -111,7 +126,10 @@ impl Server {
             return response;
         }
         known.cancel();
-        self.route(request).await
+        let span = self.tracing.as_ref().map(|provider| span(provider, &request)).unwrap_or_default();
+        let response = span.run(Box::pin(self.route(request))).await;
+        span.set_number("http.response.status_code", response.status().as_u16().into());
+        response
     }
 
     async fn route(&self, request: Request<Incoming>) -> Response<Body> {
@@ -121,6 +139,7 @@ impl Server {
         let config = &self.deps.settings().config;
         match parts.as_slice() {
             ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz" | "runningpods", ..]
+            | ["checkpoint" | "flagz" | "statusz", ..]
                 if !config.enable_debugging_handlers =>
             {
                 text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.\n")
@@ -131,6 +150,14 @@ impl Server {
             ["pods"] if read => pods::list(&self.pods),
             ["runningpods"] if read => Box::pin(pods::running(self.deps.cri())).await,
             ["configz"] if read => body::json(&json!({"kubeletconfig": self.deps.settings().config})),
+            ["checkpoint", namespace, pod, container] if *request.method() == Method::POST => {
+                let (query, target) = (Query::of(request.uri()), [*namespace, *pod, *container]);
+                Box::pin(checkpoint::serve(self.deps.settings(), self.deps.cri(), &self.pods, target, &query)).await
+            }
+            ["checkpoint", _, _, _] => text(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed"),
+            ["logs", ..] if read && config.enable_system_log_query => {
+                Box::pin(log_query::serve(Path::new(node_logs::ROOT), &path, &Query::of(request.uri()))).await
+            }
             ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
             ["containerLogs", namespace, pod, container] if read => {
                 logs::serve(self.deps.settings(), &self.pods, &request, namespace, pod, container).await
@@ -145,8 +172,9 @@ impl Server {
             }
             ["metrics"] if read => Box::pin(metrics::own(&self.deps, &self.pods, &self.health)).await,
             ["metrics", "probes"] if read => metrics::probes(&self.pods),
-            ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] if read => {
-                match self.health.respond(&path, request.uri().query().unwrap_or_default()) {
+            ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] | ["flagz" | "statusz"] if read => {
+                let pages = if matches!(parts[0], "flagz" | "statusz") { &self.z_pages } else { &self.health };
+                match pages.respond(&path, request.uri().query().unwrap_or_default()) {
                     Some((status, kind, page)) => body::page(status, kind, page),
                     None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
                 }
@@ -154,6 +182,14 @@ impl Server {
             _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
     }
+}
+
+/// The query is left out: it holds the command of an `exec`.
+fn span(provider: &Provider, request: &Request<Incoming>) -> Span {
+    let path = request.uri().path();
+    let route = path.match_indices('/').nth(1).map_or(path, |(end, _)| &path[..end]);
+    let span = provider.server(route, request.headers(), Caller::Trusted, Duration::ZERO);
+    span.with("http.request.method", request.method()).with("url.path", path)
 }
 
 /// A follower of a quiet log, or a shell, would stay for ever when its peer's machine has gone.

@@ -18,16 +18,16 @@ use kubelet_common::object_cache::ObjectCache;
 use kubelet_config::settings::Settings;
 use kubelet_devices::plugin_watcher::Watcher;
 use kubelet_devices::plugins::device_plugin;
-use kubelet_devices::{cpu_manager, dra};
+use kubelet_devices::{cpu_manager, dra, topology_manager};
 use kubelet_node::certificates::{self, Role, bootstrap};
-use kubelet_node::{capacity, eviction, image_gc, kernel, lease, register, shutdown};
+use kubelet_node::{capacity, csi_limits, eviction, image_gc, kernel, lease, register, shutdown};
 use kubelet_pods::manager::Pods;
 use kubelet_pods::worker::WorkerDeps;
 use kubelet_pods::{admission, pleg, static_pods};
 use kubelet_runtime::cgroups::Cgroups;
 use kubelet_runtime::images::Images;
 use kubelet_server::auth::Authenticator;
-use kubelet_server::{server, tls};
+use kubelet_server::{pod_resources, server, tls};
 use kubelet_volumes::token::Tokens;
 use kubelet_volumes::{directory, propagation};
 use tokio::net::{TcpListener, UnixListener};
@@ -43,6 +43,16 @@ pub struct App {
     health_listener: Option<TcpListener>,
     tls: tls::Tls,
     plugins: (Watcher, UnixListener),
+    pod_resources: UnixListener,
+    tracing: Option<traces::Provider>,
+}
+
+fn start_tracing(settings: &Settings) -> anyhow::Result<Option<traces::Provider>> {
+    let Some(config) = &settings.config.tracing else { return Ok(None) };
+    let resource = [("service.name", "kubelet"), ("host.name", settings.node_name.as_str())];
+    let provider = traces::Provider::start(config, &resource).context("tracing")?;
+    provider.install();
+    Ok(Some(provider))
 }
 
 /// Everything that can fail does so here, before anything runs.
@@ -57,7 +67,10 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         kernel::check()?;
     }
     let machine = capacity::machine(&settings)?;
+    let plugins = topology_manager::discover(&settings)?;
+    let tracing = start_tracing(&settings)?;
     let health = Health::new();
+    health.metrics().register(|registry| plugins.metrics().register(registry));
     client::metrics::register(health.metrics());
     let metrics = health.metrics().register(metrics::Metrics::new);
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
@@ -80,10 +93,10 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         Informer::builder(services, watcher::Config::default()).start(token.clone())
     });
     let ctx = Arc::new(Context {
-        images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings),
+        images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings).with_api(api.clone()),
         tokens: Tokens::new(api.clone()),
         node: Default::default(),
-        plugins: Default::default(),
+        plugins,
         turns: Default::default(),
         is_shutting_down: Default::default(),
         processors: cpu_manager::CpuManager::new(config)?,
@@ -101,7 +114,8 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         machine,
     });
     let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx.settings, &ctx.plugins)?);
-    Ok(App { plugins, ctx, pods: Arc::default(), health, api_listener, health_listener, tls })
+    let pod_resources = pod_resources::bind(&ctx.settings)?;
+    Ok(App { plugins, pod_resources, tracing, ctx, pods: Arc::default(), health, api_listener, health_listener, tls })
 }
 
 /// Without any of them the node would be Ready, and deaf.
@@ -127,7 +141,7 @@ impl App {
         }
         let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
         let server = server::Server::new(self.ctx.clone(), self.pods.clone(), self.health.clone(), authenticator);
-        tasks.spawn(server.run(self.api_listener, self.tls, token.clone()));
+        tasks.spawn(server.traced(self.tracing.clone()).run(self.api_listener, self.tls, token.clone()));
         start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
         // First: a mirror whose static pod is not known is removed.
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {
@@ -135,6 +149,8 @@ impl App {
             tasks.spawn(token.clone().run_until_cancelled_owned(following));
         }
         let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
+        let pod_resources = pod_resources::run(self.ctx.clone(), self.pods.clone(), self.pod_resources);
+        tasks.spawn(token.clone().run_until_cancelled_owned(pod_resources));
         let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
         tasks.spawn(pleg::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
@@ -168,6 +184,9 @@ impl App {
         daemon::notify::stopping();
         tasks.0.close();
         tasks.0.wait().await;
+        if let Some(provider) = self.tracing {
+            provider.shutdown().await;
+        }
     }
 }
 
@@ -181,7 +200,8 @@ async fn start_plugins(
     let mut changes = ctx.plugins.changes();
     watcher.settle().await;
     let (ctx, pods) = (ctx.clone(), pods.clone());
-    let all = futures::future::join4(
+    let all = futures::future::join5(
+        follow_device_health(ctx.clone(), pods.clone()),
         watcher.run(),
         device_plugin::run(ctx.clone(), socket),
         dra::withdraw_slices(ctx.clone(), None),
@@ -197,6 +217,15 @@ async fn start_plugins(
         },
     );
     tasks.spawn(token.clone().run_until_cancelled_owned(all));
+}
+
+/// Has pods with ResourceClaims update their status when a DRA driver reports a change.
+async fn follow_device_health(ctx: Arc<Context>, pods: Arc<Pods>) {
+    let has_claims = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.resource_claims.is_some());
+    loop {
+        ctx.plugins.health_changed().await;
+        pods.all().iter().filter(|entry| has_claims(&entry.desired().pod)).for_each(|entry| entry.wake());
+    }
 }
 
 /// A change of the node's own object.
@@ -232,6 +261,7 @@ fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &Loops, token: &Cancel
     for role in [Role::Server, Role::Client].into_iter().filter(|role| role.is_renewed(&ctx.settings)) {
         tasks.spawn(token.clone().run_until_cancelled_owned(certificates::run(ctx.clone(), client.clone(), role)));
     }
+    tasks.spawn(token.clone().run_until_cancelled_owned(csi_limits::run(ctx.clone(), client.clone(), token.clone())));
     tasks.spawn(lease::run(ctx.clone(), client.clone(), token.clone()));
     let (watched, waiting) = (Arc::downgrade(ctx), pods.clone());
     let nodes = watcher::Config::default().fields(&format!("metadata.name={name}"));

@@ -18,8 +18,9 @@ use tokio::net::UnixListener;
 use tonic::transport::Channel;
 
 use super::wire::device::device_plugin_client::DevicePluginClient;
-use super::wire::device::{DevicePluginOptions, Empty, RegisterRequest};
+use super::wire::device::{Device, DevicePluginOptions, Empty, RegisterRequest};
 use super::{HasPlugins, Plugins, call, registration_socket};
+use crate::numa::{self, Mask};
 
 dependencies! {
     /// Dependencies of device plugin registration.
@@ -46,22 +47,30 @@ pub struct Resource {
 }
 
 #[derive(Default)]
-pub struct Resources(Mutex<BTreeMap<String, Resource>>);
+pub struct Resources {
+    by_name: Mutex<BTreeMap<String, Resource>>,
+    locations: Mutex<BTreeMap<String, BTreeMap<String, Mask>>>,
+}
 
 impl Resources {
     pub fn get(&self, name: &str) -> Option<Resource> {
-        self.0.lock().get(name).cloned()
+        self.by_name.lock().get(name).cloned()
+    }
+
+    /// The NUMA nodes of each device of a resource.
+    pub(crate) fn locations(&self, name: &str) -> BTreeMap<String, Mask> {
+        self.locations.lock().get(name).cloned().unwrap_or_default()
     }
 
     /// By name: how many devices there are, and how many of them are healthy.
     pub fn counts(&self) -> BTreeMap<String, (usize, usize)> {
         let count = |of: &Resource| (of.devices.len(), of.devices.values().filter(|healthy| **healthy).count());
-        self.0.lock().iter().map(|(name, resource)| (name.clone(), count(resource))).collect()
+        self.by_name.lock().iter().map(|(name, resource)| (name.clone(), count(resource))).collect()
     }
 
     /// Unless another plugin has taken the resource over.
     fn change(&self, name: &str, by: &Arc<Plugin>, change: impl FnOnce(&mut Resource)) {
-        let mut all = self.0.lock();
+        let mut all = self.by_name.lock();
         all.get_mut(name).filter(|of| of.plugin.as_ref().is_some_and(|own| Arc::ptr_eq(own, by))).map(change);
     }
 }
@@ -80,7 +89,7 @@ pub fn bind(settings: &Settings, plugins: &Plugins) -> anyhow::Result<UnixListen
     }
     let names = std::fs::read_to_string(dir.join(NAMES)).unwrap_or_default();
     let names = names.lines().filter(|name| check_name(name).is_ok());
-    plugins.devices.0.lock().extend(names.map(|name| (name.to_owned(), Resource::default())));
+    plugins.devices.by_name.lock().extend(names.map(|name| (name.to_owned(), Resource::default())));
     // By way of the open directory: the path of a socket may have 107 bytes, that of the root directory more.
     let open = std::fs::File::open(&dir)?;
     let short = format!("/proc/self/fd/{}/kubelet.sock", std::os::fd::AsRawFd::as_raw_fd(&open));
@@ -135,9 +144,18 @@ pub async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: 
     let Ok(lists) = Box::pin(client.list_and_watch(Empty {})).await else { return };
     let mut lists = lists.into_inner();
     while let Ok(Some(list)) = lists.message().await {
+        let locations = list.devices.iter().map(|device| (device.id.clone(), location(device))).collect();
         let devices = list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-        following.change(|resource| resource.devices = devices);
+        following.change(|resource| {
+            resource.devices = devices;
+            plugins.devices.locations.lock().insert(name.to_owned(), locations);
+        });
     }
+}
+
+fn location(device: &Device) -> Mask {
+    let nodes = device.topology.iter().flat_map(|topology| &topology.nodes);
+    numa::union(nodes.filter_map(|node| u32::try_from(node.id).ok()).map(numa::bit))
 }
 
 struct Connection<'a> {
@@ -149,7 +167,7 @@ struct Connection<'a> {
 impl<'a> Connection<'a> {
     fn begin(settings: &Settings, plugins: &'a Plugins, name: &'a str, plugin: Arc<Plugin>) -> Self {
         tracing::info!(resource = name, "device plugin registered");
-        let mut all = plugins.devices.0.lock();
+        let mut all = plugins.devices.by_name.lock();
         all.entry(name.to_owned()).or_default().plugin = Some(plugin.clone());
         if let Err(error) =
             std::fs::write(dir(settings).join(NAMES), all.keys().cloned().collect::<Vec<_>>().join("\n"))

@@ -3,6 +3,7 @@
 //! Here is how they make themselves known, and which are there. What is asked of them is in `volumes` and `devices`.
 
 pub mod device_plugin;
+pub(crate) mod dra_health;
 mod registration_socket;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +13,14 @@ use std::time::Duration;
 
 use kubelet_common::accessors;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tonic::transport::Channel;
+
+use crate::metrics::Metrics;
+use crate::numa;
+
+/// A CSI driver may have to query its cloud provider.
+pub(crate) const NODE_INFO_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The wire types.
 #[allow(clippy::derive_partial_eq_without_eq, missing_docs)]
@@ -26,6 +33,17 @@ pub mod wire {
     }
     pub mod dra {
         tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1");
+    }
+    // The generated v1beta1 client finds its messages under this name.
+    use dra as v1;
+    pub mod dra_v1beta1 {
+        tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1beta1");
+    }
+    pub mod dra_health {
+        tonic::include_proto!("v1alpha1");
+    }
+    pub mod pod_resources {
+        tonic::include_proto!("v1");
     }
     pub mod device {
         tonic::include_proto!("v1beta1");
@@ -43,6 +61,7 @@ pub struct CsiDriver {
 }
 
 pub type DraDriver = wire::dra::dra_plugin_client::DraPluginClient<Channel>;
+pub(crate) type BetaDraDriver = wire::dra_v1beta1::dra_plugin_client::DraPluginClient<Channel>;
 
 /// Plugins by name, each with the socket that it came by. While one is being replaced there are two: the newer is asked.
 pub struct Registry<T>(Mutex<Vec<(String, PathBuf, Arc<T>)>>);
@@ -79,11 +98,46 @@ pub struct Plugins {
     pub csi: Registry<CsiDriver>,
     pub dra: Registry<DraDriver>,
     pub devices: device_plugin::Resources,
+    pub(crate) dra_v1beta1: Registry<BetaDraDriver>,
+    pub(crate) dra_health: Registry<Mutex<dra_health::Reports>>,
+    pub(crate) health_changes: Notify,
+    pub(crate) numa: numa::Machine,
+    metrics: Metrics,
     /// Counts whenever a plugin comes, goes, or has other devices.
     changes: watch::Sender<u64>,
 }
 
 impl Plugins {
+    pub(crate) fn on(numa: numa::Machine) -> Self {
+        Self { numa, ..Self::default() }
+    }
+
+    /// Returns the counters of the resource managers.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Waits until the health of a DRA device changes. Only one task may wait.
+    pub async fn health_changed(&self) {
+        self.health_changes.notified().await;
+    }
+
+    /// Repeats `NodeGetInfo`, so that the CSINode follows a driver's volume limit. Failures are logged.
+    pub async fn refresh_csi_info(&self, name: &str) {
+        let Some(old) = self.csi.get(name) else { return };
+        let mut client = old.client.clone();
+        let limit = match call(NODE_INFO_TIMEOUT, client.node_get_info(wire::csi::NodeGetInfoRequest {})).await {
+            Ok(info) if info.max_volumes_per_node == old.info.max_volumes_per_node => return,
+            Ok(info) => info.max_volumes_per_node,
+            Err(error) => return tracing::warn!(error, driver = name, "failed to refresh the CSI volume limit"),
+        };
+        if let Some((.., driver)) = self.csi.0.lock().iter_mut().find(|(.., driver)| Arc::ptr_eq(driver, &old)) {
+            let info = wire::csi::NodeGetInfoResponse { max_volumes_per_node: limit, ..old.info.clone() };
+            *driver = Arc::new(CsiDriver { client, info, abilities: old.abilities.clone() });
+        }
+        self.changed();
+    }
+
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

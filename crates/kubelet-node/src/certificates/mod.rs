@@ -100,7 +100,10 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
         retry = if role == Role::Client && renewed.is_err() { retry.min(LOOK_AGAIN) } else { retry };
         match renewed.and_then(|()| if role == Role::Client { bootstrap::adopt(deps.settings()) } else { Ok(()) }) {
             Ok(()) => tracing::info!(?role, "kubelet certificate renewed"),
-            Err(error) => tracing::warn!(?role, error = format!("{error:#}"), "failed to renew kubelet certificate"),
+            Err(error) => {
+                kubelet_common::metrics::certificate_renewal_failed(role == Role::Server);
+                tracing::warn!(?role, error = format!("{error:#}"), "failed to renew kubelet certificate");
+            }
         }
         // Also after a success: a signer whose own time runs out issues what is due at once.
         tokio::time::sleep(retry).await;

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use super::survival::task_pid;
 use crate::cluster::{Background, Cluster, PATIENCE, contains, eventually};
 
-const ONE_DEVICE: &str = "apiVersion: resource.k8s.io/v1
+pub const ONE_DEVICE: &str = "apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata: {name: gpu}
 spec:
@@ -62,7 +62,7 @@ spec: {{storageClassName: '', volumeName: {name}, {both}, resources: {{requests:
 }
 
 /// `uses` goes into its container, `more` into its spec.
-fn pod(name: &str, uses: &str, more: &str) -> String {
+pub fn pod(name: &str, uses: &str, more: &str) -> String {
     let containers = "containers: [{name: shell, image: 'busybox:1.36', command: [sleep, infinity], USES}]";
     let containers = containers.replace("USES", uses);
     format!(
@@ -79,7 +79,7 @@ pub fn plugin(c: &Cluster, kind: &str) -> anyhow::Result<Background> {
     Ok(plugin)
 }
 
-fn runs(c: &Cluster, pod: &str) -> anyhow::Result<()> {
+pub fn runs(c: &Cluster, pod: &str) -> anyhow::Result<()> {
     c.await_json(&format!("pod {pod}"), "{.status.phase}", "Running")
 }
 

@@ -1,4 +1,7 @@
-"""only_cri.py FROM TO [events]: a runtime that speaks CRI and nothing else, by passing that on to containerd."""
+"""only_cri.py FROM TO [events]: a runtime that speaks CRI and nothing else, by passing that on to containerd.
+
+Checkpoint requests and OTLP exports are printed and acknowledged. Calls with a trace context are logged.
+"""
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -23,6 +26,14 @@ class Passing(grpc.GenericRpcHandler):
             except grpc.RpcError as error:
                 context.abort(error.code(), error.details())
 
+        def record(request, context):
+            print(call.method, request, flush=True)
+            return b""
+
+        if "traceparent" in dict(call.invocation_metadata):
+            print(f"traced {call.method}", flush=True)
+        if call.method.endswith(("/CheckpointContainer", "TraceService/Export")):
+            return grpc.unary_unary_rpc_method_handler(record)
         if call.method.endswith("/GetContainerEvents"):
             return grpc.unary_stream_rpc_method_handler(streamed) if "events" in sys.argv[3:] else None
         return grpc.unary_unary_rpc_method_handler(once) if call.method.startswith("/runtime.v1.") else None

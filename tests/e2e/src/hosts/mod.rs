@@ -9,6 +9,7 @@ mod living;
 mod load;
 mod machine;
 mod machines;
+mod numa;
 mod secrecy;
 mod trouble;
 mod walk;
@@ -62,12 +63,14 @@ pub const ALL: &[Case] = cases![
     families::two_families_with_ipv6_first,
     habits::habits_found_a_cluster_on_an_external_etcd,
     habits::habits_switch_addons_and_restore,
+    habits::built_ins_yield_to_add_ons_across_upgrades,
 ];
 
 pub const MACHINE: &[Case] = cases![
     machine::a_local_cluster_runs_beside_docker_and_resolved,
     machine::debian_becomes_a_cluster_by_one_command,
     machine::pods_live_on_its_kernel,
+    numa::pods_are_aligned_to_numa_nodes_and_use_swap,
     machine::volumes_are_mounted_by_nfs,
     machine::a_worker_joins_and_the_machine_loses_power,
     machine::systemd_keeps_the_cgroups_of_a_hardened_cluster,

@@ -1,0 +1,145 @@
+//! Pins the memory and huge pages of Guaranteed pods to NUMA nodes, under `memoryManagerPolicy: Static`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use cri::v1::ContainerConfig;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_config::resource_managers::MemoryPolicy;
+use kubelet_config::settings::Settings;
+use podsync::eviction::Signal;
+use podsync::qos::{self, Qos};
+use podsync::resize::Wish;
+use podsync::resources::HUGE_PAGES;
+use podsync::{Reason, cpus, pod as spec, quantity};
+use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
+
+use crate::numa::hints::Hints;
+use crate::numa::memory::{Amounts, Block, Capacity, MEMORY, Pool};
+use crate::numa::sysfs::Node;
+use crate::numa::{self, Mask, Step};
+
+const NAME: &str = "all";
+const NO_ROOM: &str = "no NUMA nodes with enough memory available";
+
+#[derive(Deserialize, Serialize)]
+struct Blocks(Vec<Block>);
+
+impl Checkpoint for Blocks {
+    const FOLDER: &str = "memory";
+}
+
+fn is_enabled(settings: &Settings) -> bool {
+    settings.config.memory_manager_policy == MemoryPolicy::Static
+}
+
+/// As upstream, pods with pod-level resources are not pinned.
+fn applies(settings: &Settings, pod: &Pod) -> bool {
+    let pod_level = pod.spec.iter().flat_map(|spec| &spec.resources);
+    is_enabled(settings)
+        && qos::class(pod) == Qos::Guaranteed
+        && pod_level.flat_map(|resources| resources.requests.iter().chain(&resources.limits)).all(BTreeMap::is_empty)
+}
+
+/// Subtracts `reservedMemory`, which must add up to what node allocatable leaves out. Empty under the `None` policy.
+pub(crate) fn capacity(settings: &Settings, nodes: &BTreeMap<u32, Node>) -> anyhow::Result<Capacity> {
+    if !is_enabled(settings) {
+        return Ok(Capacity::new());
+    }
+    let config = &settings.config;
+    let bytes = |text: &String| quantity::value(&Quantity(text.clone())).unsigned_abs();
+    let mut capacity: Capacity = nodes.iter().map(|(id, node)| (*id, node.memory.clone())).collect();
+    let threshold = settings.eviction.kept(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
+    let daemons = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get(MEMORY));
+    let expected = daemons.map(bytes).fold(threshold, u64::saturating_add);
+    let mut total = 0;
+    for reservation in &config.reserved_memory {
+        let id = reservation.numa_node;
+        let node = capacity.get_mut(&id).with_context(|| format!("NUMA node {id} does not exist on this machine"))?;
+        for (name, text) in &reservation.limits {
+            ensure!(name == MEMORY, "{name} cannot be reserved, because node allocatable includes all huge pages");
+            let left = node.entry(name.clone()).or_default();
+            *left = left.checked_sub(bytes(text)).with_context(|| format!("NUMA node {id} has less than {text}"))?;
+            total += bytes(text);
+        }
+    }
+    ensure!(
+        total == expected && total > 0,
+        "the total of {total} bytes must be positive and equal the {expected} bytes of memory in kubeReserved, \
+         systemReserved and evictionHard"
+    );
+    Ok(capacity)
+}
+
+/// A request defaults to its limit.
+fn request(container: &Container) -> Amounts {
+    let lists = container.resources.iter().flat_map(|resources| resources.limits.iter().chain(&resources.requests));
+    let memory = lists.flatten().filter(|(name, _)| *name == MEMORY || name.starts_with(HUGE_PAGES));
+    memory.map(|(name, amount)| (name.clone(), quantity::value(amount).unsigned_abs())).collect()
+}
+
+/// Returns the reason to refuse a resize that would change pinned memory.
+pub fn refuse_resize(settings: &Settings, wish: &Wish) -> Option<Reason> {
+    let requests = |pod: &Pod| Vec::from_iter(numa::steps(pod).iter().map(|step| request(step.container)));
+    let message = r#"Resize is infeasible for Guaranteed Pods alongside Memory Manager policy "Static""#;
+    (applies(settings, &wish.kept) && requests(&wish.kept) != requests(&wish.asked))
+        .then(|| Reason::new("Infeasible", message))
+}
+
+pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Option<Block> {
+    let dir = is_enabled(settings).then(|| settings.pod_dir(spec::uid(pod)))?;
+    checkpoint::read::<Blocks>(&dir, NAME)?.0.into_iter().find(|block| block.container == container)
+}
+
+pub(crate) fn equip(settings: &Settings, pod: &Pod, container: &str, config: &mut ContainerConfig) {
+    let resources = config.linux.as_mut().and_then(|linux| linux.resources.as_mut());
+    if let Some((block, resources)) = assigned(settings, pod, container).zip(resources) {
+        resources.cpuset_mems = cpus::format(&numa::nodes(block.nodes).collect());
+    }
+}
+
+pub(crate) fn release(pod_dir: &Path) -> Result<(), String> {
+    checkpoint::remove::<Blocks>(pod_dir, NAME)
+}
+
+/// The allocation of one pod's memory. Other pods wait until it is committed or dropped.
+pub(crate) struct Transaction<'a> {
+    pool: Pool<'a>,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl<'a> Transaction<'a> {
+    /// Returns `None` if the pod needs no pinned memory or already has it.
+    pub async fn begin(settings: &Settings, locks: &KeyedMutex, capacity: &'a Capacity, pod: &Pod) -> Option<Self> {
+        if !applies(settings, pod) || checkpoint::read::<Blocks>(&settings.pod_dir(spec::uid(pod)), NAME).is_some() {
+            return None;
+        }
+        let _lock = locks.take(Blocks::FOLDER).await;
+        let others = checkpoint::of_node::<Blocks>(&settings.pods_dir()).into_iter().map(|blocks| blocks.0).collect();
+        Some(Self { pool: Pool { capacity, others, own: Vec::new() }, _lock })
+    }
+
+    /// Fails if the whole machine has too little free memory.
+    pub fn hints(&self, steps: &[Step<'_>]) -> Result<Hints, String> {
+        let names: BTreeSet<_> = steps.iter().flat_map(|step| request(step.container).into_keys()).collect();
+        let peak = |name: &str| numa::peak(steps, |container| request(container).remove(name).unwrap_or(0));
+        let total = names.iter().map(|name| (name.clone(), peak(name))).collect();
+        if self.pool.has_room(&total, Mask::MAX) { Ok(self.pool.hints(&total)) } else { Err(NO_ROOM.to_owned()) }
+    }
+
+    pub fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
+        let amounts = request(step.container);
+        let nodes = self.pool.choose(&amounts, affinity).ok_or(NO_ROOM)?;
+        self.pool.own.push(Block { container: step.container.name.clone(), nodes, amounts, is_init: step.is_init });
+        Ok(())
+    }
+
+    pub fn commit(self, pod_dir: &Path) -> Result<(), String> {
+        checkpoint::write(pod_dir, NAME, &Blocks(self.pool.own))
+    }
+}
