@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail, ensure};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Config, Proxy};
+use crate::config::{BuiltIn, Config, Proxy};
 use crate::ports::Ports;
 use crate::{catalog, host};
 
@@ -216,6 +216,11 @@ impl Cluster {
     /// False for a control-plane-only cluster.
     pub fn has_nodes(&self) -> bool {
         self.nodes > 0
+    }
+
+    /// Whether a built-in is enabled. The load balancer needs kube-podnet, which announces its addresses.
+    pub fn has(&self, built_in: BuiltIn) -> bool {
+        !self.settings.disable.contains(&built_in) && (built_in != BuiltIn::LoadBalancer || self.has(BuiltIn::Podnet))
     }
 
     /// A `coxswain` command line for this cluster, for use in messages.

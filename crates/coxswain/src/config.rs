@@ -4,7 +4,7 @@ mod flags;
 mod mount;
 mod port;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -55,6 +55,18 @@ pub struct Config {
     pub registries: BTreeMap<String, Registry>,
     pub proxy: Proxy,
     pub extra_args: BTreeMap<String, Vec<String>>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub disable: BTreeSet<BuiltIn>,
+}
+
+/// A built-in component that can be disabled in favour of an add-on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum BuiltIn {
+    Dns,
+    Metrics,
+    Podnet,
+    LoadBalancer,
 }
 
 /// How nodes reach one image registry or mirror.
@@ -208,6 +220,7 @@ mod tests {
         for (text, cause) in [
             ("nodez: 2", "unknown field `nodez`"),
             ("nodes:\u{a0}2", "line 1 has a non-breaking space"),
+            ("disable: [coredns]", "unknown variant `coredns`"),
             ("nodes: 0", "must be 1 to 100"),
             ("nodes: 1\n---\nnodes: 2", "2 YAML documents"),
             ("nodeSubnet: 10.0.0.0/8", "must be a /24"),

@@ -148,6 +148,8 @@ pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     }
     ip(&format!("link set {link} master {bridge} up"))?;
     crate::namespaces::in_network(ns, || {
+        // CNI plugins such as Flannel expect this from the node.
+        fs::write(IP_FORWARD, "1").context("failed to set net.ipv4.ip_forward")?;
         ip("link set lo up")?;
         ip(&format!("address replace {}/24 dev eth0", node.address))?;
         ip("link set eth0 up")?;

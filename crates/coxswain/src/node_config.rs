@@ -8,6 +8,7 @@ use anyhow::Context;
 use kubeadm::files::{self, PRIVATE, PUBLIC};
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, DOMAIN, Node, REGISTRY};
+use crate::config::BuiltIn;
 use crate::registries;
 
 /// Named by containerd's and every kubelet's own default; ours is imported under this name.
@@ -100,6 +101,9 @@ pub fn write(cluster: &Cluster, node: &Node, layout: &Layout) -> anyhow::Result<
     let on_host = Layout::on_host(node);
     for dir in on_host.dirs() {
         fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
+    }
+    if !cluster.has(BuiltIn::Podnet) {
+        files::remove(on_host.cni_conf.join("10-coxswain.conflist"))?;
     }
     write_registries(cluster, &on_host.registries)?;
     let config = containerd(node, layout) + &registries::auth_toml(&cluster.settings.registries);

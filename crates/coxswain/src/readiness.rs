@@ -9,6 +9,7 @@ use kubeadm::rest::{each, has_condition};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, SERVICE_ADDRESS};
+use crate::config::BuiltIn;
 use crate::{namespaces, network, supervisor, unit};
 
 const DNS_TIMEOUT: Duration = Duration::from_millis(200);
@@ -53,7 +54,8 @@ pub fn node(cluster: &Cluster, node: &Node, booted: Option<Timestamp>) -> anyhow
         let object = api.get(&format!("/api/v1/nodes/{name}"))?;
         let ready = each(&object["status"]["conditions"]).find(|condition| condition["type"] == "Ready");
         let reason = ready.and_then(|ready| ready["message"].as_str()).unwrap_or("it has not reported its status");
-        ensure!(has_condition(&object, "Ready"), "{name} is not Ready: {reason}");
+        // Without kube-podnet, a node is not Ready until the user installs a CNI plugin.
+        ensure!(has_condition(&object, "Ready") || !cluster.has(BuiltIn::Podnet), "{name} is not Ready: {reason}");
         ensure!(object["spec"]["podCIDR"].is_string(), "{name} has no pod CIDR");
         let port = object["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64().unwrap_or(10250);
         ensure!(
@@ -63,6 +65,10 @@ pub fn node(cluster: &Cluster, node: &Node, booted: Option<Timestamp>) -> anyhow
         Ok(object)
     })?;
     network::route_pods(node, object["spec"]["podCIDR"].as_str().unwrap_or_default())?;
+    if !cluster.has(BuiltIn::Podnet) && cluster.nodes().first() == Some(node) {
+        // Another plugin may assign addresses outside the nodes' pod CIDRs.
+        network::route_pods(node, &cluster.pod_cidr().to_string())?;
+    }
     Ok(pressures(&object))
 }
 
@@ -73,6 +79,10 @@ fn pressures(node: &Value) -> Vec<&'static str> {
 /// Waits until kube-dns answers, directly and through its Service from the first node.
 pub fn dns(cluster: &Cluster) -> anyhow::Result<()> {
     until(cluster, || query(cluster.address()))?;
+    // A broken DNS add-on must not keep the cluster from starting, or it could not be repaired.
+    if !kubeadm::built_ins::Dns::fetch(&cluster.api()?)?.is_built_in_only() {
+        return Ok(());
+    }
     let node = cluster.nodes().into_iter().next().context("the cluster has no node")?;
     until(cluster, || namespaces::in_network(&node.netns, || query(DNS_SERVICE_ADDRESS))).with_context(|| {
         format!(

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use kubeadm::certs::{self, Renew};
 
 use crate::cluster::{Cluster, Node};
+use crate::config::BuiltIn;
 use crate::node_config::{self, Layout};
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
@@ -39,6 +40,9 @@ pub fn cluster(cluster: &mut Cluster, development: Option<&Development<'_>>) -> 
     kubeadm::files::remove(cluster.dir.join(UNFINISHED))?;
     let (name, seconds) = (&cluster.name, steps.elapsed().as_secs_f64());
     eprintln!("\nCluster {name} is ready after {seconds:.1} s. Its data and logs are in {}.", cluster.dir.display());
+    if cluster.has_nodes() && !cluster.has(BuiltIn::Podnet) {
+        eprintln!("kube-podnet is disabled, so nodes need a CNI plugin for {} to be Ready.", cluster.pod_cidr());
+    }
     if cluster.has_nodes() && cluster.environment_proxy.https.as_ref().is_some_and(|url| !url.is_empty()) {
         eprintln!("HTTPS_PROXY is set, so kubectl needs {} in NO_PROXY.", cluster.address());
     }
@@ -126,7 +130,8 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
         })
     })?;
     let logs = [of_all("kubelet"), of_all("kube-podnet")].concat();
-    let pressures = steps.step("wait for the nodes to be Ready", cluster, &logs, || {
+    let name = if cluster.has(BuiltIn::Podnet) { "wait for the nodes to be Ready" } else { "wait for the kubelets" };
+    let pressures = steps.step(name, cluster, &logs, || {
         let ready = |node: &Node| readiness::node(cluster, node, booted.contains(&node).then_some(started));
         nodes.iter().map(ready).collect::<anyhow::Result<Vec<_>>>()
     })?;

@@ -1,6 +1,7 @@
-//! The supervisor: one process per cluster that restarts crashed daemons and rotates their logs.
+//! The supervisor: one process per cluster that restarts crashed daemons and rotates their logs. It also withdraws
+//! built-ins that an add-on has replaced.
 //!
-//! It keeps no state that matters, and acts only while it holds the cluster's lock, so commands need not talk to it.
+//! It keeps no state that matters, and restarts daemons only under the cluster's lock, so commands need not talk to it.
 
 use std::collections::HashMap;
 use std::fs;
@@ -11,7 +12,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
 use crate::cluster::{Cluster, RECORD};
-use crate::{unit, units};
+use crate::{addons, unit, units};
 
 /// The supervisor's unit name.
 pub const UNIT: &str = "supervisor";
@@ -44,6 +45,9 @@ fn log(message: &str) {
 
 /// Supervises until the process is stopped or the cluster's directory is deleted.
 pub(crate) fn run(cluster: &Cluster) {
+    if cluster.has_nodes() {
+        addons::watch(cluster, log);
+    }
     let (mut backoffs, mut processes) = (HashMap::new(), HashMap::new());
     while !matches!(cluster.dir.join(RECORD).try_exists(), Ok(false)) {
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status.pid().is_some()) {}

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, SERVICE_CIDR, Store};
+use crate::config::BuiltIn;
 use crate::forward;
 use crate::host::which;
 use crate::node_config::Layout;
@@ -40,7 +41,8 @@ pub fn supervisor(cluster: &Cluster) -> Unit {
 /// The units that run on the host beside the control plane.
 pub fn addons(cluster: &Cluster) -> Vec<Unit> {
     if cluster.has_nodes() {
-        return vec![dns(cluster), metrics(cluster)];
+        // kube-dns runs even without its Service, because nodes may need it to reach the host's resolver.
+        return [dns(cluster)].into_iter().chain(cluster.has(BuiltIn::Metrics).then(|| metrics(cluster))).collect();
     }
     let hollow = host_unit(cluster, "hollow").flag("kubeconfig", cluster.dir.join("super-admin.conf"));
     Vec::from_iter((cluster.hollow_nodes > 0).then(|| hollow.flag("nodes", cluster.hollow_nodes.to_string())))
@@ -56,9 +58,19 @@ pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
 }
 
 /// The Kubernetes daemons of a node.
-pub fn node_daemons(cluster: &Cluster, node: &Node) -> [Unit; 3] {
+pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let layout = Layout::standard();
-    [kubelet(cluster, node, &layout), proxy(cluster, node), podnet(cluster, node, &layout)]
+    let mut all = vec![kubelet(cluster, node, &layout), proxy(cluster, node)];
+    all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node, &layout)));
+    all
+}
+
+fn with_address_pool(cluster: &Cluster, unit: Unit) -> Unit {
+    if cluster.has(BuiltIn::LoadBalancer) {
+        unit.flag("load-balancer-addresses", cluster.balancer_addresses())
+    } else {
+        unit
+    }
 }
 
 /// The members of the store.
@@ -146,12 +158,11 @@ fn elected(cluster: &Cluster, unit: Unit) -> Unit {
 
 pub fn controller_manager(cluster: &Cluster) -> Unit {
     let pki = cluster.pki();
-    elected(cluster, host_unit(cluster, "kube-controller-manager"))
+    elected(cluster, with_address_pool(cluster, host_unit(cluster, "kube-controller-manager")))
         .flag("kubeconfig", cluster.dir.join("controller-manager.conf"))
         .flag("authentication-kubeconfig", cluster.dir.join("controller-manager.conf"))
         .flag("secure-port", cluster.ports().controller_manager.to_string())
         .flag("use-service-account-credentials", "true")
-        .flag("load-balancer-addresses", cluster.balancer_addresses())
         .flag("controllers", "*,bootstrap-signer-controller,token-cleaner-controller")
         .flag("bind-address", cluster.address().to_string())
         .flag("tls-cert-file", pki.join("controller-manager.crt"))
@@ -247,12 +258,11 @@ pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
 }
 
 pub fn podnet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
-    node_unit(cluster, node, "kube-podnet")
+    with_address_pool(cluster, node_unit(cluster, node, "kube-podnet"))
         .flag("kubeconfig", cluster.dir.join("kube-podnet.conf"))
         .flag("node-kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
         .flag("node-name", &node.name)
         .flag("cluster-cidr", cluster.pod_cidr().to_string())
-        .flag("load-balancer-addresses", cluster.balancer_addresses())
         .flag("cni-conf-dir", &layout.cni_conf)
         .flag("cni-state-dir", &layout.cni_state)
         .flag("metrics-bind-address", format!("{}:10244", node.address))

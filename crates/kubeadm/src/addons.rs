@@ -4,11 +4,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
+use crate::built_ins::{self, Disabled, Dns};
 use crate::config::{Host, Servers, documents};
 use crate::rest::Api;
 
 pub const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
-const DNS_SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices/kube-dns";
 const MANIFESTS: [&str; 5] = [
     include_str!("../../../deploy/kubeadm/rbac.yaml"),
     include_str!("../../../deploy/addons/rbac.yaml"),
@@ -25,6 +25,7 @@ fn objects(host: &Host, bundle: &str) -> Vec<Value> {
     let mut all: Vec<Value> =
         documents(&text).iter().map(|one| daemon::config::yaml(one).expect("our own YAML")).collect();
     all.retain(|object| !host.cluster.dns.is_off() || object["metadata"]["name"] != "kube-dns");
+    all.retain(|object| !host.cluster.metrics.is_off() || object["metadata"]["name"] != "kube-metrics");
     all.push(cluster_info(&host.server(&Servers::new()), bundle));
     all
 }
@@ -42,11 +43,9 @@ pub fn cluster_info(server: &str, bundle: &str) -> Value {
 
 /// The StorageClass is a beginning, which the administrator may change or remove.
 pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Result<()> {
-    if host.cluster.dns.is_off() {
-        api.delete(DNS_SLICE)?;
-    }
     let is_wanted = |object: &Value| object["kind"] != "EndpointSlice" && (is_new || object["kind"] != "StorageClass");
-    objects(host, bundle).into_iter().filter(is_wanted).try_for_each(|object| api.apply(&object).map(drop))
+    let disabled = Disabled { dns: host.cluster.dns.is_off(), metrics: host.cluster.metrics.is_off() };
+    built_ins::apply(api, &Vec::from_iter(objects(host, bundle).into_iter().filter(is_wanted)), disabled)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,13 +69,17 @@ pub fn follow_servers(api: &Api, host: &Host, dns: Option<Readiness>) -> anyhow:
     for mut slice in objects(host, "").into_iter().filter(|object| object["kind"] == "EndpointSlice") {
         slice["endpoints"] = servers["endpoints"].clone();
         if slice["metadata"]["name"] == "kube-dns" {
-            let mut before = api.find(DNS_SLICE)?.unwrap_or_default();
+            let live = Dns::fetch(api)?;
+            if !live.wants_slice() {
+                continue;
+            }
+            let mut before = live.slice().cloned().unwrap_or_default();
             set_readiness(&mut slice, &before, host, dns);
             slice["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].take();
         }
         api.apply(&slice)?;
     }
-    Ok(())
+    built_ins::reconcile(api)
 }
 
 fn set_readiness(slice: &mut Value, before: &Value, host: &Host, dns: Option<Readiness>) {

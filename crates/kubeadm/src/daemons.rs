@@ -42,7 +42,12 @@ const ALL: [Daemon; 10] = [
         port: 53,
         flags: dns,
     },
-    Daemon { name: "kube-metrics", runs_on: |host| host.is_control_plane, port: 4443, flags: metrics },
+    Daemon {
+        name: "kube-metrics",
+        runs_on: |host| host.is_control_plane && !host.cluster.metrics.is_off(),
+        port: 4443,
+        flags: metrics,
+    },
 ];
 
 pub fn of(host: &Host) -> impl Iterator<Item = &'static Daemon> {

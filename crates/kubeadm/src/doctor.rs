@@ -466,7 +466,8 @@ fn servers(host: &Host) -> anyhow::Result<String> {
 fn reach(host: &Host) -> anyhow::Result<String> {
     let mut all = Vec::new();
     for (name, server) in Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name()) {
-        let used = [(53, !host.cluster.dns.is_off()), (2380, host.has_store()), (4443, host.is_control_plane)];
+        let has_metrics = host.is_control_plane && !host.cluster.metrics.is_off();
+        let used = [(53, !host.cluster.dns.is_off()), (2380, host.has_store()), (4443, has_metrics)];
         all.extend(used.iter().filter(|(_, is)| *is).map(|(port, _)| (name.clone(), (server.ip(), *port).into())));
     }
     if host.is_control_plane {

@@ -6,6 +6,7 @@
 mod addons;
 mod backup;
 mod belongings;
+pub mod built_ins;
 pub mod certs;
 pub mod cli;
 pub mod cni;
@@ -33,3 +34,4 @@ pub mod system;
 mod token;
 
 pub use config::documents as yaml_documents;
+pub use config::stored::render as stored_configuration;

@@ -174,6 +174,12 @@ impl Plan {
         plan.then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
+    /// Removes the pod network if `new` disables it: its CNI configuration would take precedence over most others.
+    pub fn retire(old: &Host, new: &Host) -> Self {
+        let is_retired = new.cluster.podnet.is_off() && !old.cluster.podnet.is_off();
+        Self::default().then("switch", is_retired.then_some(Step::CleanUpAfter("kube-podnet")))
+    }
+
     pub fn take_back(host: &Host, left: &str) -> Self {
         Self::default().then("upload-config", host.is_control_plane.then(|| Step::TakeBackConfig(left.to_owned())))
     }
@@ -181,6 +187,7 @@ impl Plan {
     pub fn upgraded(host: &Host, uploads: bool) -> Self {
         Self::default()
             .then("upload-config", (host.is_control_plane && uploads).then_some(Step::UploadConfig))
+            .then("upload-config", host.is_control_plane.then_some(Step::UpgradeConfigFormat))
             .then("addon", host.is_control_plane.then_some(Step::Addons(false)))
             .then("cleanup", [Step::Prune])
     }

@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::config::{Host, Servers};
+use crate::config::{Host, Servers, stored};
 use crate::files::{self, PRIVATE};
 use crate::paths;
 use crate::rest::Api;
@@ -119,13 +119,23 @@ fn configuration(host: &Host) -> Value {
         .into_iter()
         .zip([&json!(host.cluster), &host.kubelet, &host.proxy])
         .filter(|(_, document)| !document.is_null())
-        .map(|(kind, document)| (kind, format!("{document:#}")))
+        .map(|(kind, document)| (kind, stored::render(document)))
         .collect()
 }
 
 /// Of a ConfigMap's data; null for one that it lacks, which is how a patch removes it.
 fn documents(data: &Value) -> Value {
-    KINDS.into_iter().map(|kind| (kind, data[kind].clone())).collect()
+    KINDS.into_iter().map(|kind| (kind, data[kind].as_str().map(stored::upgrade))).collect()
+}
+
+/// Rewrites the stored documents in this release's format, without changing their settings.
+pub fn upgrade_format(api: &Api) -> anyhow::Result<()> {
+    let Some(map) = api.find(PATH)? else { return Ok(()) };
+    let data = documents(&map["data"]);
+    if KINDS.iter().any(|kind| data[kind] != map["data"][kind]) {
+        api.merge(PATH, &json!({"metadata": {"resourceVersion": map["metadata"]["resourceVersion"]}, "data": data}))?;
+    }
+    Ok(())
 }
 
 /// Where a host notes what it has replaced when it came to run a release, and by what.
@@ -148,7 +158,7 @@ fn replace(api: &Api, before: &Value, after: &Value) -> anyhow::Result<()> {
 /// Undoes what was uploaded with that release, unless it has been changed since.
 pub fn take_back(api: &Api, release: &str) -> anyhow::Result<()> {
     let Some(noted) = files::read(&note(release))? else { return Ok(()) };
-    let [before, after]: [Value; 2] = serde_json::from_str(&noted)?;
+    let [before, after] = serde_json::from_str::<[Value; 2]>(&noted)?.map(|data| documents(&data));
     if documents(&api.get(PATH)?["data"]) == after { replace(api, &after, &before) } else { Ok(()) }
 }
 

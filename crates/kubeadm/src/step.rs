@@ -57,6 +57,7 @@ pub enum Step {
     /// With whether to do so over what there is.
     FoundCluster(bool),
     UploadConfig,
+    UpgradeConfigFormat,
     /// With the release that is left.
     TakeBackConfig(String),
     /// With whether the cluster is new.
@@ -70,6 +71,8 @@ pub enum Step {
     RemoveNode(String),
     RemovePods,
     RemoveRules,
+    /// Removes what a disabled network daemon left on the host.
+    CleanUpAfter(&'static str),
     Remove(Vec<&'static str>),
     /// What goes wrong is told, and the rest is done.
     Try(Box<Step>),
@@ -108,6 +111,8 @@ impl std::fmt::Display for Step {
             Self::FoundCluster(_) | Self::UploadConfig => {
                 write!(f, "upload the configuration to ConfigMap kube-system/kubeadm-config")
             }
+            Self::UpgradeConfigFormat => write!(f, "update the format of ConfigMap kube-system/kubeadm-config"),
+            Self::CleanUpAfter(daemon) => write!(f, "remove the network configuration of {daemon}, which is disabled"),
             Self::TakeBackConfig(_) => write!(f, "revert the configuration in kubeadm-config if this node uploaded it"),
             Self::Addons(_) => write!(f, "apply RBAC rules, cluster-info, and the DNS and metrics Services"),
             Self::Announce => write!(f, "register this API server in ConfigMap kube-system/kubeadm-config"),
@@ -175,6 +180,8 @@ impl Step {
                 asked(&|api| if *anew || api.find(shared::PATH)?.is_none() { shared::found(api, host) } else { Ok(()) })
             }
             Self::UploadConfig => asked(&|api| shared::upload(api, host)),
+            Self::UpgradeConfigFormat => asked(&shared::upgrade_format),
+            Self::CleanUpAfter(daemon) => clean_up(daemon),
             Self::TakeBackConfig(left) => asked(&|api| shared::take_back(api, left)),
             Self::Addons(is_new) => asked(&|api| addons::apply(api, host, &files::text(paths::CA)?, *is_new)),
             Self::Announce => asked(&|api| shared::set_server(api, host.name(), Some(host.address()))),

@@ -25,14 +25,20 @@ const NAME: &str = "kube-metrics";
 pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     let client = client::connect(&flags.kubeconfig, NAME)?;
     let collector = Collector::new(client::connect_anywhere(&flags.kubeconfig, NAME)?);
-    let metrics = Arc::new(Metrics { client, collector });
+    let metrics = Arc::new(Metrics { client: client.clone(), collector });
     let health = Health::new();
     health.resource(move |path, query| {
         let metrics = metrics.clone();
         Box::pin(async move { metrics.answer(&path, &query).await })
     });
     let names = flags.requestheader_allowed_names;
-    health.review_with(move |shown, _| Box::pin(std::future::ready(review(&names, &shown))));
+    health.review_with(move |shown, path| match shown {
+        // Tokens are for scrapers only. Requests for the API must pass the API server's authorization.
+        Credential::Token(token) if matches!(path.as_str(), "/metrics" | "/metrics/slis") => {
+            Box::pin(review_scraper(client.clone(), token, path))
+        }
+        shown => Box::pin(std::future::ready(review(&names, &shown))),
+    });
     let certificate = ReloadingCert::load(&flags.tls_cert_file, &flags.tls_private_key_file)?;
     let clients = ClientAuth::Optional(&flags.requestheader_client_ca_file);
     let tls = server_config(certificate, clients, &["h2", "http/1.1"])?;
@@ -41,6 +47,13 @@ pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     health::serve(listener, Some(Arc::new(tls)), health, token).await;
     daemon::notify::stopping();
     Ok(())
+}
+
+async fn review_scraper(client: client::kube::Client, token: String, path: String) -> StatusCode {
+    client::delegation::review_token(client, token, path).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "delegated authentication or authorization request to the API server failed");
+        StatusCode::INTERNAL_SERVER_ERROR
+    })
 }
 
 /// The handshake has seen to the certificate's authority.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use ipnet::Ipv4Net;
 
-use super::{Config, Mount, Port, Proxy};
+use super::{BuiltIn, Config, Mount, Port, Proxy};
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Flags {
@@ -59,6 +59,9 @@ pub struct Flags {
     /// The /16 for pod addresses [default: 10.244.0.0/16, or another that is free]
     #[arg(long, value_name = "CIDR")]
     pub pod_subnet: Option<Ipv4Net>,
+    /// Comma-separated built-ins to leave out, so that add-ons can replace them. Without a value, enables all again
+    #[arg(long, value_name = "BUILT_INS", value_enum, value_delimiter = ',', num_args = 0..=1)]
+    pub disable: Option<Vec<BuiltIn>>,
     /// Do not restart components that exit, until the next `up`
     #[arg(long)]
     pub no_restart: bool,
@@ -83,6 +86,9 @@ impl Flags {
         config.pod_subnet = flags.pod_subnet.or(config.pod_subnet);
         config.proxy =
             Proxy { http: flags.http_proxy, https: flags.https_proxy, no_proxy: flags.no_proxy }.or(config.proxy);
+        if let Some(disable) = flags.disable {
+            config.disable = disable.into_iter().collect();
+        }
         if !flags.port.is_empty() {
             config.ports = flags.port;
         }

@@ -97,6 +97,7 @@ pub fn switch_off(cluster: &mut config::Cluster, phase: &str) -> bool {
         "addon/kube-proxy" => &mut cluster.proxy,
         "addon/coredns" | "addon/kube-dns" => &mut cluster.dns,
         "addon/kube-podnet" => &mut cluster.podnet,
+        "addon/kube-metrics" => &mut cluster.metrics,
         _ => return false,
     };
     addon.disabled = Some(true);

@@ -175,11 +175,13 @@ fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
         release::behind(PREVIOUS).context("no previous release to roll back to: this host has not been upgraded")?;
     let old = release::host(&name)?;
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
-    let plans = [Plan::switch(&old, None, &name), Plan::take_back(&old, &left), Plan::upgraded(&old, false)];
+    // The release that is left may be unreadable, which must not prevent the rollback.
+    let retire = release::host(&left).map(|left| Plan::retire(&left, &old)).unwrap_or_default();
+    let plans = [Plan::switch(&old, None, &name), retire, Plan::take_back(&old, &left), Plan::upgraded(&old, false)];
     if dry_run {
         return plans.iter().try_for_each(|plan| plan.run(&old, true));
     }
-    let [switch, take_back, last] = plans;
+    let [switch, retire, take_back, last] = plans;
     if release::left().is_none() {
         files::remove(shared::note(&name))?;
     }
@@ -190,6 +192,7 @@ fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
              then run this command again"
         )
     })?;
+    retire.run(&old, false)?;
     take_back.run(&old, false)?;
     release::point(PREVIOUS, &left)?;
     files::remove(LEFT)?;
@@ -201,7 +204,7 @@ fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result
     let left = Some(from.to_owned()).filter(|from| from != to);
     let plan = Plan::switch(new, left.clone(), to);
     if dry_run {
-        return plan.run(new, true);
+        return plan.run(new, true).and(Plan::retire(&release::host(from)?, new).run(new, true));
     }
     let (old, before) = (release::host(from)?, release::behind(PREVIOUS).filter(|before| before != from));
     // The host may have run that release once before.
@@ -220,5 +223,6 @@ fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result
         files::remove(LEFT)?;
         return Err(error.context(format!("upgrade failed and was rolled back to {from}")));
     }
+    Plan::retire(&old, new).run(new, false)?;
     files::remove(LEFT)
 }

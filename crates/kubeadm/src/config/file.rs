@@ -65,9 +65,12 @@ impl Host {
 impl Cluster {
     /// An add-on that was skipped at `init` stays off unless a file says that it is not.
     fn after(mut self, before: &Self) -> Self {
-        for (new, old) in
-            [(&mut self.dns, &before.dns), (&mut self.proxy, &before.proxy), (&mut self.podnet, &before.podnet)]
-        {
+        for (new, old) in [
+            (&mut self.dns, &before.dns),
+            (&mut self.proxy, &before.proxy),
+            (&mut self.podnet, &before.podnet),
+            (&mut self.metrics, &before.metrics),
+        ] {
             new.disabled = new.disabled.or(old.disabled).filter(|is_off| *is_off);
         }
         self

@@ -3,6 +3,7 @@
 mod file;
 mod foreign;
 mod sections;
+pub mod stored;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

@@ -53,6 +53,9 @@ section!(Cluster {
     /// Ours alone: without it another CNI plugin has to make the pods' network.
     #[serde(skip_serializing_if = "is_default")]
     podnet: Addon = Addon::default(),
+    /// kube-metrics. Upstream does not have this field.
+    #[serde(skip_serializing_if = "is_default")]
+    metrics: Addon = Addon::default(),
 } besides kubernetes_version, image_repository, certificates_dir, encryption_algorithm, feature_gates);
 
 section!(Addon { disabled: Option<bool> = None } besides image_repository, image_tag);

@@ -26,7 +26,7 @@ use crate::daemons::{self, KEEPER, KEEPER_PORT};
 use crate::rest::{Api, SIGNING_REQUESTS};
 use crate::shared::{self, Shared};
 use crate::system::{self, RUNTIME};
-use crate::{addons, files, paths, rotation, sealed};
+use crate::{addons, built_ins, files, paths, rotation, sealed};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(300);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -108,11 +108,11 @@ impl Keeper {
         if self.host.is_control_plane {
             paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
+            paths.extend(built_ins::watches());
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
             let wake = wake.clone();
             readiness::probe(&self.host, self.dns.clone(), move || wake.try_send(()).unwrap_or_default());
-            paths.push(named("/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices", "kube-dns"));
         }
         for path in paths {
             let (host, wake) = (self.host.clone(), wake.clone());

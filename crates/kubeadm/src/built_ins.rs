@@ -1,0 +1,206 @@
+//! Makes the built-in DNS, metrics API and default StorageClass yield to the add-ons that replace them.
+//!
+//! A replacement is recognized from the cluster's objects, so it survives restarts, upgrades and restores.
+//! kubeadm and local clusters share this module.
+
+use serde_json::{Value, json};
+
+use crate::rest::{Api, each};
+
+const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
+const DNS_SLICES: &str = "labelSelector=kubernetes.io/service-name%3Dkube-dns";
+const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
+const METRICS_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1beta1.metrics.k8s.io";
+/// Earlier releases created this role, whose name metrics-server and prometheus-adapter use too.
+const OLD_READER: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregated-metrics-reader";
+const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+const IS_DEFAULT_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
+/// Marks the built-in StorageClass while another class is the default in its place.
+const YIELDED: &str = "addons.coxswain.io/default-class-yielded";
+
+/// The built-ins that the administrator has disabled.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Disabled {
+    pub dns: bool,
+    pub metrics: bool,
+}
+
+/// Applies the objects of the built-ins, except those that are replaced, and deletes those that are disabled.
+///
+/// Objects that an add-on has taken over are never changed or deleted.
+pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result<()> {
+    let dns_service = objects.iter().find(|one| one["kind"] == "Service" && one["metadata"]["name"] == "kube-dns");
+    let serves_dns = match dns_service.filter(|_| !disabled.dns) {
+        Some(service) => !is_dns_address_taken(api, service)?,
+        None => false,
+    };
+    let metrics_api = api.find(METRICS_API)?;
+    let owns_metrics_api = metrics_api.is_none_or(|live| live["spec"]["service"]["name"] == "kube-metrics");
+    for object in objects {
+        let is_wanted = match object["metadata"]["name"].as_str() {
+            Some("kube-dns") => serves_dns,
+            Some("kube-metrics") => !disabled.metrics,
+            Some("v1beta1.metrics.k8s.io") => !disabled.metrics && owns_metrics_api,
+            _ => true,
+        };
+        if is_wanted {
+            api.apply(object)?;
+        }
+    }
+    let mut obsolete = Vec::new();
+    if disabled.dns {
+        let dns = Dns::fetch(api)?;
+        obsolete.extend(dns.slice().map(|_| format!("{SLICES}/kube-dns")));
+        obsolete.extend(dns.is_built_in_only().then(|| format!("{SERVICES}/kube-dns")));
+    }
+    if disabled.metrics {
+        obsolete.extend(owns_metrics_api.then(|| METRICS_API.to_owned()));
+        obsolete.extend([SERVICES, SLICES].map(|list| format!("{list}/kube-metrics")));
+    }
+    obsolete.extend(api.find(OLD_READER)?.filter(is_old_reader).map(|_| OLD_READER.to_owned()));
+    obsolete.iter().try_for_each(|path| api.delete(path).map(drop))?;
+    reconcile(api)
+}
+
+/// Whether an add-on's Service has the name or the cluster IP of the built-in DNS Service.
+fn is_dns_address_taken(api: &Api, wanted: &Value) -> anyhow::Result<bool> {
+    let address = wanted["spec"]["clusterIP"].as_str().unwrap_or_default();
+    Ok(match api.find(&format!("{SERVICES}/kube-dns"))? {
+        Some(live) => has_selector(&live) || live["spec"]["clusterIP"] != address,
+        None => !api.list(&format!("/api/v1/services?fieldSelector=spec.clusterIP%3D{address}"))?.is_empty(),
+    })
+}
+
+fn has_selector(service: &Value) -> bool {
+    service["spec"]["selector"].as_object().is_some_and(|selector| !selector.is_empty())
+}
+
+/// The add-ons' versions of the role have further labels, and list pods first.
+fn is_old_reader(role: &Value) -> bool {
+    let rule =
+        json!({"apiGroups": ["metrics.k8s.io"], "resources": ["nodes", "pods"], "verbs": ["get", "list", "watch"]});
+    role["rules"] == json!([rule]) && role["metadata"]["labels"].as_object().is_some_and(|labels| labels.len() == 3)
+}
+
+/// The watch requests whose events call for [`reconcile`].
+pub fn watches() -> [String; 3] {
+    let watch = "watch=true&timeoutSeconds=1800";
+    [
+        format!("{SERVICES}?{watch}&fieldSelector=metadata.name%3Dkube-dns"),
+        format!("{SLICES}?{watch}&{DNS_SLICES}"),
+        format!("{CLASSES}?{watch}"),
+    ]
+}
+
+/// Withdraws the built-in DNS endpoints and default StorageClass if an add-on has replaced them.
+pub fn reconcile(api: &Api) -> anyhow::Result<()> {
+    let dns = Dns::fetch(api)?;
+    if dns.slice().is_some() && !dns.wants_slice() {
+        api.delete(&format!("{SLICES}/kube-dns"))?;
+        tracing::info!("removed the endpoints of kube-dns, because its Service was replaced or deleted");
+    }
+    if let Some(patch) = default_class_patch(&api.list(CLASSES)?) {
+        api.merge(&format!("{CLASSES}/local"), &patch)?;
+    }
+    Ok(())
+}
+
+/// The Service `kube-system/kube-dns` and its EndpointSlices.
+#[derive(Debug)]
+pub struct Dns {
+    service: Option<Value>,
+    slices: Vec<Value>,
+}
+
+fn is_built_in(slice: &Value) -> bool {
+    slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] == "addons.coxswain.io"
+}
+
+impl Dns {
+    /// Reads the objects from the cluster.
+    pub fn fetch(api: &Api) -> anyhow::Result<Self> {
+        // In this order, a Service and slice that are being created never look like a slice without a Service.
+        let slices = api.list(&format!("{SLICES}?{DNS_SLICES}"))?;
+        Ok(Self { service: api.find(&format!("{SERVICES}/kube-dns"))?, slices })
+    }
+
+    /// Whether the Service exists and leads to nothing but the built-in server.
+    pub fn is_built_in_only(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| !has_selector(service)) && self.slices.iter().all(is_built_in)
+    }
+
+    /// The slice that lists the built-in servers.
+    pub(crate) fn slice(&self) -> Option<&Value> {
+        self.slices.iter().find(|slice| is_built_in(slice))
+    }
+
+    /// Whether that slice should exist. After an add-on adds a selector, it stays until the first pod is ready.
+    pub(crate) fn wants_slice(&self) -> bool {
+        let Some(service) = &self.service else { return false };
+        let mut pods =
+            self.slices.iter().filter(|slice| !is_built_in(slice)).flat_map(|slice| each(&slice["endpoints"]));
+        !has_selector(service) || (self.slice().is_some() && pods.all(|pod| pod["conditions"]["ready"] == false))
+    }
+}
+
+/// The merge patch that makes the built-in class give up the default to a newer class, or take it back.
+fn default_class_patch(classes: &[Value]) -> Option<Value> {
+    let is_ours = |class: &Value| class["metadata"]["name"] == "local" && class["provisioner"] == "coxswain.io/local";
+    let has = |class: &Value, annotation: &str| class["metadata"]["annotations"][annotation] == "true";
+    let ours = classes.iter().find(|class| is_ours(class))?;
+    let is_replaced = classes.iter().any(|class| {
+        !is_ours(class)
+            && (has(class, IS_DEFAULT) || has(class, IS_DEFAULT_BETA))
+            && class["metadata"]["creationTimestamp"].as_str() >= ours["metadata"]["creationTimestamp"].as_str()
+    });
+    let annotations = match is_replaced {
+        true if has(ours, IS_DEFAULT) => json!({IS_DEFAULT: "false", YIELDED: "true"}),
+        false if has(ours, YIELDED) => json!({IS_DEFAULT: "true", YIELDED: null}),
+        _ => return None,
+    };
+    Some(json!({"metadata": {"resourceVersion": ours["metadata"]["resourceVersion"], "annotations": annotations}}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dns_serves_until_a_replacement_is_ready_and_does_not_return() {
+        let ours = || json!({"metadata": {"labels": {"endpointslice.kubernetes.io/managed-by": "addons.coxswain.io"}}});
+        let pods = |ready: bool| json!({"endpoints": [{"conditions": {"ready": ready}}]});
+        let selecting = || Some(json!({"spec": {"selector": {"k8s-app": "kube-dns"}}}));
+        for (service, slices, wants_slice, is_built_in_only) in [
+            (Some(json!({})), vec![], true, true),
+            (Some(json!({})), vec![ours(), pods(true)], true, false),
+            (selecting(), vec![ours(), pods(false)], true, false),
+            (selecting(), vec![ours(), pods(true)], false, false),
+            (selecting(), vec![pods(false)], false, false),
+            (None, vec![ours()], false, false),
+        ] {
+            let dns = Dns { service, slices };
+            assert_eq!((dns.wants_slice(), dns.is_built_in_only()), (wants_slice, is_built_in_only), "{dns:?}");
+        }
+    }
+
+    #[test]
+    fn the_default_class_returns_only_if_it_had_yielded() {
+        let class = |name: &str, year: &str, annotation: &str| {
+            let metadata = json!({"name": name, "creationTimestamp": year, "annotations": {annotation: "true"}});
+            json!({"metadata": metadata, "provisioner": "coxswain.io/local"})
+        };
+        for (ours, year, theirs, expected) in [
+            (IS_DEFAULT, "2026", IS_DEFAULT, Some("false")),
+            (IS_DEFAULT, "2027", IS_DEFAULT_BETA, Some("false")),
+            (IS_DEFAULT, "2025", IS_DEFAULT, None),
+            (IS_DEFAULT, "2027", "other", None),
+            (YIELDED, "2027", IS_DEFAULT, None),
+            (YIELDED, "2027", "other", Some("true")),
+            ("other", "2027", "other", None),
+        ] {
+            let patch = default_class_patch(&[class("local", "2026", ours), class("csi", year, theirs)]);
+            assert_eq!(patch.unwrap_or_default()["metadata"]["annotations"][IS_DEFAULT].as_str(), expected);
+        }
+    }
+}
