@@ -11,43 +11,25 @@ use anyhow::{Context, bail, ensure};
 use apiserver_admission::config::AdmissionFlags;
 use apiserver_auth::authn::{self, request_header, service_account};
 use apiserver_auth::authz;
+use apiserver_model::egress::Egress;
 use apiserver_request::audit;
 use apiserver_storage::cache::encodings;
 use apiserver_storage::store;
-use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser};
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
-use crate::serving_tls;
+use crate::{browser_headers, serving_tls, upstream_flags};
 
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
-/// docs/migration.md says what is so instead.
-const SETTLED: &[(&str, &[&str])] = &[
-    ("apiserver-count", &[]),
-    ("audit-log-format", &["json"]),
-    ("audit-log-truncate-max-batch-size", &[]),
-    ("audit-log-version", &["audit.k8s.io/v1"]),
-    ("audit-webhook-version", &["audit.k8s.io/v1"]),
-    ("contention-profiling", &["false"]),
-    ("enable-aggregator-routing", &["true"]),
-    ("enable-garbage-collector", &["true"]),
-    ("enable-logs-handler", &["false"]),
-    ("enable-priority-and-fairness", &["true"]),
-    ("endpoint-reconciler-type", &["lease"]),
-    ("profiling", &["false"]),
-    ("service-account-lookup", &["true"]),
-    ("storage-backend", &["etcd3"]),
-    ("storage-media-type", &["application/json"]),
-    ("watch-cache", &["true"]),
-];
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kube-apiserver", version = daemon::VERSION, args_override_self = true, about = "The Kubernetes API server")]
-#[command(args = daemon::flags::settled(SETTLED))]
+#[command(args = upstream_flags::args())]
 pub struct Flags {
     #[command(flatten)]
     pub log: daemon::LogArgs,
@@ -139,7 +121,7 @@ pub struct Flags {
     #[command(flatten)]
     pub admission: AdmissionFlags,
     /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
-    #[arg(long, default_value = "", value_parser = |text: &str| Gates::parse(text, &[GENERIC_WORKLOAD]))]
+    #[arg(long, default_value = "", value_parser = |text: &str| Gates::kubernetes(text, &[GENERIC_WORKLOAD]))]
     pub feature_gates: Gates,
     /// API versions to enable or disable. Only scheduling.k8s.io/v1alpha2 (Workloads and PodGroups) can be changed;
     /// setting it to true requires the GenericWorkload feature gate
@@ -177,8 +159,51 @@ pub struct Flags {
     /// How long to wait for in-flight requests at shutdown
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub shutdown_grace_period: Duration,
+    #[command(flatten)]
+    pub options: Options,
     #[arg(skip)]
     texts: BTreeMap<String, String>,
+}
+
+/// Flags that the server uses as they are given.
+#[derive(Clone, Debug, Args)]
+pub struct Options {
+    /// EgressSelectorConfiguration file that routes outgoing connections through Konnectivity or HTTP CONNECT proxies
+    #[arg(long)]
+    egress_selector_config_file: Option<PathBuf>,
+    /// TracingConfiguration file that enables OpenTelemetry tracing
+    #[arg(long)]
+    pub(crate) tracing_config_file: Option<PathBuf>,
+    /// Timeout of the etcd health check. Liveness and readiness share one check, which uses the longer timeout
+    #[arg(long, default_value = "2s", value_parser = duration)]
+    etcd_healthcheck_timeout: Duration,
+    /// Timeout of the etcd readiness check; see --etcd-healthcheck-timeout
+    #[arg(long, default_value = "2s", value_parser = duration)]
+    etcd_readycheck_timeout: Duration,
+    /// How long after startup /livez ignores unfinished startup steps
+    #[arg(long, default_value = "0", value_parser = duration)]
+    pub(crate) livez_grace_period: Duration,
+    /// Bind --secure-port with SO_REUSEPORT, so that several API servers can share it
+    #[arg(long, default_value_t = false, boolean())]
+    pub permit_port_sharing: bool,
+    /// Keep listening while in-flight requests drain at shutdown, and reject new ones with HTTP 429 and Retry-After
+    #[arg(long, default_value_t = false, boolean())]
+    pub(crate) shutdown_send_retry_after: bool,
+    #[command(flatten)]
+    pub(crate) browser_headers: browser_headers::Flags,
+}
+
+impl Options {
+    pub(crate) fn egress(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Egress> {
+        let Some(file) = &self.egress_selector_config_file else { return Ok(Egress::default()) };
+        Egress::load(file, metrics).context("failed to load --egress-selector-config-file")
+    }
+
+    /// A timeout of zero selects the default.
+    pub(crate) fn etcd_check_timeout(&self) -> Duration {
+        let or_default = |timeout: Duration| if timeout.is_zero() { Duration::from_secs(2) } else { timeout };
+        or_default(self.etcd_healthcheck_timeout).max(or_default(self.etcd_readycheck_timeout))
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -220,6 +245,7 @@ pub struct Config {
     pub min_watch_timeout: Duration,
     pub shutdown_delay: Duration,
     pub grace_period: Duration,
+    pub options: Options,
     /// Every flag as it was given, or its default. Secrets are in files, never in flags.
     pub flags: BTreeMap<String, String>,
 }
@@ -281,6 +307,7 @@ impl Flags {
             min_watch_timeout: Duration::from_secs(self.min_request_timeout.get().into()),
             shutdown_delay: self.shutdown_delay_duration,
             grace_period: self.shutdown_grace_period,
+            options: self.options,
             flags: self.texts,
         })
     }
@@ -413,7 +440,11 @@ mod tests {
             assert!(got.contains(expected), "{extra:?}: {got}");
         };
         check(&["--authorization-mode=AlwaysAllow", "--advertise-address=10.0.0.1"], "AlwaysAllow is not supported");
-        check(&["--profiling"], "[possible values: false]");
+        check(&["--enable-logs-handler"], "/var/log is not served");
+        check(&["--service-account-signing-endpoint=@signer"], "cannot be used with");
+        check(&["--cors-allowed-origins=example.com"], "must anchor");
+        check(&["--strict-transport-security-directives=max-age=x"], "max-age=SECONDS");
+        check(&["--disable-admission-plugins=Typo"], "unknown admission plugin");
         check(&["--advertise-address=10.0.0.1", "--goaway-chance=0.5"], "between 0 and 0.02");
         check(&["--service-account-max-token-expiration=1m"], "between 1 hour");
         for (ranges, expected) in [
@@ -424,7 +455,7 @@ mod tests {
             check(&["--advertise-address=10.0.0.1", &format!("--service-cluster-ip-range={ranges}")], expected);
         }
         check(&["--service-node-port-range=5"], "invalid port range");
-        check(&["--token-auth-file=x"], "unexpected argument");
+        check(&["--token-auth-file=x"], "static tokens never expire");
         check(&["--advertise-address=10.0.0.1", "--requestheader-client-ca-file=/dev/null"], "username-headers");
         check(&["--advertise-address=10.0.0.1", "--etcd-prefix=/"], "--etcd-prefix");
     }

@@ -2,17 +2,22 @@
 //!
 //! This crate may depend on every layer, and no layer may depend on it. See `docs/design/api-server.md`.
 
+mod browser_headers;
 mod compat;
 pub mod config;
 pub mod filters;
+mod log_check;
 pub mod memory_limit;
 pub mod preauth;
+mod request_tracing;
 pub mod routes;
 pub mod serve;
 pub mod server;
 pub mod server_metrics;
 pub mod serving_tls;
+mod startup;
 pub mod state;
 pub mod state_collector;
+mod upstream_flags;
 
 pub use compat::*;

@@ -1,10 +1,12 @@
 //! `kube-apiserver`: flags, telemetry, build, run, drain.
 
+use std::net::SocketAddr;
+
 use anyhow::Context as _;
 use apiserver::config::Flags;
 use apiserver::server::Server;
 use tikv_jemallocator::Jemalloc;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use zeroizing_alloc::ZeroAlloc;
 
 // A write decodes, copies and encodes its object many times over: docs/design/build.md.
@@ -25,8 +27,20 @@ async fn serve(flags: Flags) -> anyhow::Result<()> {
     apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
     let config = flags.validate()?;
     let stop = daemon::shutdown::token()?;
-    let address = config.bind;
-    let server = Server::build(config, stop).await?;
-    let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+    let (address, shares_port) = (config.bind, config.options.permit_port_sharing);
+    // Building can wait for an external token signer.
+    let built = stop.run_until_cancelled(Box::pin(Server::build(config, stop.clone()))).await;
+    let Some(server) = built.transpose()? else { return Ok(()) };
+    let listener = listen(address, shares_port).with_context(|| format!("cannot listen on {address}"))?;
     server.run(listener).await
+}
+
+fn listen(address: SocketAddr, shares_port: bool) -> std::io::Result<TcpListener> {
+    /// The same as that of `TcpListener::bind`.
+    const BACKLOG: u32 = 128;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(shares_port)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }

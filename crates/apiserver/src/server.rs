@@ -10,12 +10,12 @@ use apiserver_admission::resource_quota::evaluator::QuotaEvaluator;
 use apiserver_auth::authn::request_header::FrontProxies;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
-use apiserver_extensions::aggregation::{self, Aggregated, authentication};
-use apiserver_extensions::crd;
+use apiserver_extensions::aggregation::Aggregated;
 use apiserver_model::catalog::Catalog;
+use apiserver_model::egress::Network;
 use apiserver_model::webhook::Clients;
 use apiserver_request::flow_control::{Flow, SeatLimits};
-use apiserver_rest::bootstrap::{control_plane, flow_control, identity_lease, rbac};
+use apiserver_rest::bootstrap::control_plane;
 use apiserver_rest::proxy::{AnyCertificate, Backend};
 use apiserver_rest::write::allocation::{ServiceAllocator, cluster_ips};
 use apiserver_storage::cache::Caches;
@@ -35,12 +35,12 @@ use crate::config::Config;
 use crate::filters::Chain;
 use crate::memory_limit::MemoryLimit;
 use crate::preauth::PreAuth;
-use crate::serve;
 use crate::server_metrics::Metrics;
+use crate::startup::Startup;
 use crate::state::Api;
 use crate::state_collector::StateCollector;
+use crate::{request_tracing, serve};
 
-const BOOTSTRAP_RETRY: Duration = Duration::from_secs(1);
 /// How often the store is asked whether it is there, for the health checks.
 const STORE_CHECK: Duration = Duration::from_secs(5);
 const FRESH_CHECK: Duration = Duration::from_secs(10);
@@ -61,12 +61,12 @@ pub struct Server {
 #[derive(Default)]
 struct Checks {
     store: Mutex<Option<String>>,
-    bootstrapped: Mutex<bool>,
+    startup: Startup,
 }
 
 impl Server {
     /// Needs a runtime; binds nothing.
-    pub async fn build(config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
+    pub async fn build(mut config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
@@ -80,14 +80,16 @@ impl Server {
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
         let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
         let health = Health::new();
-        let store =
-            Store::connect(&config.store, &catalog, health.metrics()).await.context("failed to set up etcd storage")?;
+        let egress = config.options.egress(health.metrics())?;
+        let control_plane = egress.dialer(Network::ControlPlane);
+        let store = Store::connect_via(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
+        let store = store.context("failed to set up etcd storage")?;
         let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone());
-        let tokens = Tokens::load(&config.accounts, caches.clone(), health.metrics());
+        let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), health.metrics())).await;
         let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
-        let authorizer = Authorizer::new(&caches, &config.authorization, health.metrics())
+        let authorizer = Authorizer::new_via(&caches, &config.authorization, health.metrics(), control_plane.clone())
             .context("failed to set up authorization")?;
-        let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics());
+        let authenticator = config.authentication.build_via(tokens.clone(), &caches, health.metrics(), egress.clone());
         let registered = DynamicConfig::new(&caches).context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
         let metrics = Metrics::register(health.metrics());
@@ -98,8 +100,12 @@ impl Server {
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
         let flow = Flow::new(config.max_reads + config.max_writes);
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
-        let auditor = config.audit.build(health.metrics()).context("failed to set up audit logging")?;
+        let auditor =
+            config.audit.build_via(health.metrics(), &control_plane).context("failed to set up audit logging")?;
         let authenticator = authenticator.context("failed to set up authentication")?;
+        let tracer =
+            config.options.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
+        let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
         let api = Arc::new_cyclic(|this| Api {
             this: this.clone(),
             flow,
@@ -115,11 +121,12 @@ impl Server {
             authorizer,
             tokens,
             services,
-            backend,
+            backend: backend.via(egress.dialer(Network::Cluster)),
+            tracer,
             health,
             turns: KeyedMutex::default(),
             registered,
-            webhooks: Clients::default(),
+            webhooks: Clients::via(egress),
             ledger: QuotaEvaluator::default(),
             aggregated: Aggregated::new(identity),
             metrics,
@@ -138,7 +145,7 @@ impl Server {
     pub async fn run(mut self, listener: TcpListener) -> anyhow::Result<()> {
         let api = self.api;
         self.tasks.spawn(watch_store(api.clone(), self.started.clone()));
-        self.tasks.spawn(start(api.clone(), self.started.clone()));
+        self.tasks.spawn(self.started.startup.clone().run(api.clone()));
         let chain = Arc::new(Chain {
             api: api.clone(),
             clients: self.clients,
@@ -157,6 +164,9 @@ impl Server {
         daemon::notify::stopping();
         if let Some(auditor) = &api.auditor {
             auditor.flush().await;
+        }
+        if let Some(tracer) = &api.tracer {
+            tracer.shutdown().await;
         }
         self.tasks.shutdown().await;
         served
@@ -192,9 +202,9 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     let known = started.clone();
     api.health.live("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
     let known = started.clone();
-    api.health.ready("poststarthook/rbac/bootstrap-roles", move || {
-        if *known.bootstrapped.lock() { Ok(()) } else { Err("not finished".to_owned()) }
-    });
+    api.health.ready("etcd-readiness", move || known.store.lock().clone().map_or(Ok(()), Err));
+    started.startup.register(&api.health, api.config.options.livez_grace_period);
+    crate::log_check::register(&api.health);
     let caches = api.caches.clone();
     api.health.ready("informer-sync", move || {
         caches.check_following()?;
@@ -211,7 +221,10 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
 }
 
 async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
-    let probe = || async { api.store.probe().await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string()) };
+    let timeout = api.config.options.etcd_check_timeout();
+    let probe = || async {
+        api.store.probe_within(timeout).await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string())
+    };
     tokio::select! {
         () = api.stop.cancelled() => {}
         never = ask(probe, &started.store) => match never {},
@@ -238,47 +251,6 @@ where
         *known.lock() = failed;
         tokio::time::sleep(pause).await;
     }
-}
-
-/// Fills an empty cluster and keeps what the server itself keeps.
-async fn start(api: Arc<Api>, started: Arc<Checks>) {
-    api.caches.wait_loaded().await;
-    api.aggregated.refresh(&*api);
-    while let Err(error) = bootstrap(&api).await {
-        tracing::warn!(%error, "failed to create the cluster's default objects at startup; retrying");
-        tokio::select! {
-            () = api.stop.cancelled() => return,
-            () = tokio::time::sleep(BOOTSTRAP_RETRY) => {}
-        }
-    }
-    // Before clients come: another service could be given its address. What fails is tried again, and told, below.
-    let _ = control_plane::reconcile(&*api).await;
-    let (served, customs) = tokio::sync::oneshot::channel();
-    let customs_kept = crd::keep(api.clone(), served, api.stop.clone());
-    let ready = async {
-        // Custom resources that were there before are there from the start; an error means that the server ends.
-        let _ = customs.await;
-        *started.bootstrapped.lock() = true;
-        tracing::info!(port = api.config.bind.port(), "API server is ready");
-        daemon::notify::ready();
-    };
-    let stop = api.stop.clone();
-    tokio::join!(
-        customs_kept,
-        flow_control::keep(&*api, &api.flow, stop.clone()),
-        ready,
-        aggregation::keep(api.clone(), stop.clone()),
-        authentication::keep(&*api, &api.config.client_ca, api.config.front_proxies.as_ref(), stop.clone()),
-        control_plane::keep(&*api, api.leaving.clone()),
-        identity_lease::keep(&*api, stop.clone()),
-        control_plane::keep_addresses(&*api, stop)
-    );
-}
-
-async fn bootstrap(api: &Api) -> Result<(), api::ApiError> {
-    flow_control::bootstrap(api).await?;
-    control_plane::bootstrap(api).await?;
-    rbac::bootstrap(api).await
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use apiserver_model::config_file::read;
 use clap::Args;
+use daemon::flags::BooleanArg as _;
 use daemon::tls::{self, ClientAuth, ReloadingCert};
 use daemon::trust::ClientTrust;
 use jiff::Timestamp;
@@ -37,6 +38,9 @@ pub struct Flags {
     /// startup. May be repeated
     #[arg(long, value_name = "CERT,KEY[:NAME,...]")]
     tls_sni_cert_key: Vec<String>,
+    /// Serve only HTTP/1.1
+    #[arg(long, default_value_t = false, boolean())]
+    pub(crate) disable_http2_serving: bool,
     #[command(flatten)]
     spoken: daemon::tls_policy::Args,
 }
@@ -55,7 +59,8 @@ impl Flags {
         for given in &self.tls_sni_cert_key {
             all.add(given).with_context(|| format!("invalid --tls-sni-cert-key={given}"))?;
         }
-        Ok(tls::server_config_under(&policy, Arc::new(all), ClientAuth::Requested(clients), &["h2", "http/1.1"])?)
+        let alpn: &[&str] = if self.disable_http2_serving { &["http/1.1"] } else { &["h2", "http/1.1"] };
+        Ok(tls::server_config_under(&policy, Arc::new(all), ClientAuth::Requested(clients), alpn)?)
     }
 }
 

@@ -66,6 +66,7 @@ pub struct Api {
     pub memory: MemoryLimit,
     pub health: Health,
     pub metrics: Metrics,
+    pub(crate) tracer: Option<traces::Provider>,
     pub turns: KeyedMutex,
     pub registered: DynamicConfig,
     pub webhooks: Clients,

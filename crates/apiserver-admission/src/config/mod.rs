@@ -47,6 +47,9 @@ pub enum PluginId {
     AlwaysPullImages,
     EventRateLimit,
     DenyServiceExternalIPs,
+    // On by default upstream, but active only with feature gates that cannot be enabled here.
+    ClusterTrustBundleAttest,
+    JobValidation,
 }
 
 impl PluginId {
@@ -64,8 +67,8 @@ pub struct AdmissionFlags {
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS")]
     enable_admission_plugins: Vec<PluginId>,
     /// Admission plugins to disable. Accepts the same names as --enable-admission-plugins
-    #[arg(long, value_delimiter = ',', value_name = "PLUGINS", hide_possible_values = true)]
-    disable_admission_plugins: Vec<PluginId>,
+    #[arg(long, value_delimiter = ',', value_name = "PLUGINS", value_parser = disabled_plugin)]
+    disable_admission_plugins: Vec<Option<PluginId>>,
     /// AdmissionConfiguration file with PodSecurity defaults and exemptions, EventRateLimit limits and admission
     /// webhook credentials
     #[arg(long)]
@@ -78,6 +81,24 @@ pub struct AdmissionFlags {
     pub(crate) default_unreachable_toleration_seconds: i64,
     #[arg(skip)]
     pub(crate) settings: Arc<Settings>,
+}
+
+/// Returns `None` for an optional upstream plugin that is not implemented, and so is always disabled.
+fn disabled_plugin(name: &str) -> Result<Option<PluginId>, &'static str> {
+    const MISSING: [&str; 10] = [
+        "AlwaysAdmit",
+        "AlwaysDeny",
+        "ExtendedResourceToleration",
+        "ImagePolicyWebhook",
+        "LimitPodHardAntiAffinityTopology",
+        "NamespaceAutoProvision",
+        "NamespaceExists",
+        "OwnerReferencesPermissionEnforcement",
+        "PodNodeSelector",
+        "PodTolerationRestriction",
+    ];
+    let plugin = PluginId::from_str(name, false).ok();
+    if plugin.is_some() || MISSING.contains(&name) { Ok(plugin) } else { Err("unknown admission plugin") }
 }
 
 impl AdmissionFlags {
@@ -99,6 +120,6 @@ impl AdmissionFlags {
     pub fn is_on(&self, plugin: PluginId) -> bool {
         let is_default = !OFF_BY_DEFAULT.contains(&plugin);
         (is_default || self.enable_admission_plugins.contains(&plugin))
-            && !self.disable_admission_plugins.contains(&plugin)
+            && !self.disable_admission_plugins.contains(&Some(plugin))
     }
 }

@@ -6,7 +6,7 @@ use api::ApiError;
 use apiserver_model::webhook::Endpoint;
 use apiserver_model::{match_conditions, patch_operations};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhook;
-use schema::cel::{Expression, Scope};
+use schema::cel::{Expression, MATCH_CONDITIONS_COST_BUDGET, Scope};
 use serde_json::{Value, json};
 
 use super::matching::Criteria;
@@ -88,7 +88,9 @@ impl Webhook {
         let answer = match &self.conditions {
             Ok(conditions) if conditions.is_empty() => return Ok(Some(version)),
             Ok(conditions) => match subject.variables(objects, version).await {
-                Ok(variables) => match_conditions::hold(conditions, &variables),
+                Ok(variables) => {
+                    match_conditions::hold(conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))
+                }
                 Err(error) => Err(error.to_string()),
             },
             Err(why) => Err(why.clone()),
@@ -210,7 +212,9 @@ impl Webhook {
         let settings = &subject.api.admission_flags().settings;
         let users = if mutating { &settings.for_mutating } else { &settings.for_validating };
         let left = subject.request.deadline.map(|end| end.saturating_duration_since(Instant::now()));
-        let answer = endpoint.post(subject.api, users, body, self.timeout, left).await;
+        let span = traces::Span::child(if mutating { "Call mutating webhook" } else { "Call validating webhook" });
+        let span = span.with("webhook", &self.name).with("UID", &uid);
+        let answer = span.run(endpoint.post(subject.api, users, body, self.timeout, left)).await;
         let answer = answer.map_err(|e| Failure::Call(format!("failed to call webhook: {e}")))?;
         let answer = review::decode(&answer, spoken, &uid, mutating)
             .map_err(|e| Failure::Call(format!("received invalid webhook response: {e}")))?;

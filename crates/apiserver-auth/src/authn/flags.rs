@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use apiserver_model::config_file::Reloadable;
+use apiserver_model::egress::{Egress, Network};
 use apiserver_storage::cache::Caches;
 use clap::Args;
 use daemon::flags::BooleanArg as _;
@@ -13,6 +14,7 @@ use gosyntax::duration::parse as duration;
 use serde_json::{Value, json};
 
 use super::Authenticator;
+use super::jwks_metrics::JwksCollector;
 use super::service_account::Tokens;
 use super::structured::{FlagSettings, Structured};
 use super::webhook::Webhook;
@@ -78,15 +80,31 @@ impl Flags {
         caches: &Arc<Caches>,
         metrics: &daemon::metrics::Metrics,
     ) -> anyhow::Result<Authenticator> {
+        self.build_via(tokens, caches, metrics, Egress::default())
+    }
+
+    /// Like [`Flags::build`], reaching the webhook and the JWT issuers through egress selectors.
+    pub fn build_via(
+        &self,
+        tokens: Arc<Tokens>,
+        caches: &Arc<Caches>,
+        metrics: &daemon::metrics::Metrics,
+        egress: Egress,
+    ) -> anyhow::Result<Authenticator> {
+        let dialer = egress.dialer(Network::ControlPlane);
         let (algorithms, own) = (self.oidc_signing_algs.clone(), tokens.issuers().to_vec());
-        let flags = FlagSettings { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own };
+        let flags = FlagSettings { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own, egress };
         let structured = match &self.authentication_config {
             Some(path) => Reloadable::file(path, metrics, Structured::reader(flags))?,
             None => Reloadable::fixed(Structured::of_flags(&flags)?),
         };
+        let structured = Arc::new(structured);
+        metrics.register(|all| all.register_collector(Box::new(JwksCollector(Arc::downgrade(&structured)))));
         let (version, life) = (&self.authentication_token_webhook_version, self.authentication_token_webhook_cache_ttl);
-        let webhook =
-            self.authentication_token_webhook_config_file.as_ref().map(|file| Webhook::new(file, version, life));
+        let webhook = self
+            .authentication_token_webhook_config_file
+            .as_ref()
+            .map(|file| Webhook::new(file, version, life, &dialer));
         let bootstrap = self.enable_bootstrap_token_auth.then(|| caches.clone());
         Ok(Authenticator { tokens, bootstrap, structured, webhook: webhook.transpose()? })
     }

@@ -4,14 +4,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use apiserver_model::egress::{Dialer, Egress, Network};
+use apiserver_model::metrics::sha256;
 use apiserver_model::user::User;
 use apiserver_model::webhook::Remote;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
+use jiff::Timestamp;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -47,6 +51,7 @@ struct Place {
     certificate_authority: String,
     audiences: Vec<String>,
     audience_match_policy: Option<String>,
+    egress_selector_type: Option<String>,
 }
 
 pub struct Issuer {
@@ -65,6 +70,15 @@ struct Source {
     keys: ArcSwap<Keys>,
     /// When the issuer was last asked.
     asked: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    last_fetches: Mutex<LastFetches>,
+}
+
+/// When an issuer's keys were last fetched.
+#[derive(Clone, Default)]
+pub struct LastFetches {
+    /// With the hash of the key set.
+    pub success: Option<(Timestamp, String)>,
+    pub failure: Option<Timestamp>,
 }
 
 #[derive(Default)]
@@ -81,8 +95,14 @@ pub fn named_by(token: &str) -> Option<String> {
 
 impl Issuer {
     /// Without `algorithms`, all are taken. `own` are the issuers of service account tokens.
-    pub fn new(given: JwtAuthenticator, algorithms: &[String], own: &[String]) -> anyhow::Result<Self> {
-        let Place { url, discovery_url, certificate_authority, audiences, audience_match_policy } = given.issuer;
+    pub fn new(
+        given: JwtAuthenticator,
+        algorithms: &[String],
+        own: &[String],
+        egress: &Egress,
+    ) -> anyhow::Result<Self> {
+        let Place { url, discovery_url, certificate_authority, audiences, audience_match_policy, egress_selector_type } =
+            given.issuer;
         let discovery =
             discovery_url.unwrap_or_else(|| format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')));
         ensure!(url.starts_with("https://") && discovery.starts_with("https://"), "issuer: URL scheme must be https");
@@ -99,8 +119,17 @@ impl Issuer {
         );
         let taken =
             ALGORITHMS.iter().filter(|name| algorithms.is_empty() || algorithms.iter().any(|given| given == *name));
-        let remote = Remote::anybody(&certificate_authority, TIMEOUT).context("issuer.certificateAuthority")?;
-        let source = Source { issuer: url.clone(), discovery, remote, keys: ArcSwap::default(), asked: Arc::default() };
+        let dialer = dialer(&egress_selector_type.unwrap_or_default(), egress).context("issuer.egressSelectorType")?;
+        let remote =
+            Remote::anybody_via(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
+        let source = Source {
+            issuer: url.clone(),
+            discovery,
+            remote,
+            keys: ArcSwap::default(),
+            asked: Arc::default(),
+            last_fetches: Mutex::default(),
+        };
         Ok(Self {
             url,
             source: source.into(),
@@ -108,6 +137,10 @@ impl Issuer {
             algorithms: taken.filter_map(|name| name.parse().ok()).collect(),
             mapping: Mapping::new(given.claim_validation_rules, given.claim_mappings, given.user_validation_rules)?,
         })
+    }
+
+    pub fn last_fetches(&self) -> LastFetches {
+        self.source.last_fetches.lock().clone()
     }
 
     pub async fn user(&self, token: &str) -> Result<User, String> {
@@ -157,6 +190,16 @@ impl Issuer {
     }
 }
 
+fn dialer(selector: &str, egress: &Egress) -> anyhow::Result<Dialer> {
+    let network = match selector {
+        "" => return Ok(Dialer::default()),
+        "controlplane" => Network::ControlPlane,
+        "cluster" => Network::Cluster,
+        _ => bail!("must be controlplane or cluster"),
+    };
+    egress.configured(network).with_context(|| format!("{selector} is not in --egress-selector-config-file"))
+}
+
 /// These are looked at only when the signature holds.
 fn is_of_claims(fault: &ErrorKind) -> bool {
     matches!(
@@ -180,6 +223,7 @@ impl Source {
             match this.fetch().await {
                 Ok(keys) => this.keys.store(keys.into()),
                 Err(error) => {
+                    this.last_fetches.lock().failure = Some(Timestamp::now());
                     tracing::warn!(issuer = this.issuer, error, "failed to fetch signing keys (JWKS) of OIDC issuer")
                 }
             }
@@ -191,13 +235,17 @@ impl Source {
         let found = self.remote.get(&self.discovery).await?;
         let place =
             found["jwks_uri"].as_str().filter(|url| url.starts_with("https://") && found["issuer"] == *self.issuer);
-        let set =
-            self.remote.get(place.ok_or("discovery document has a different issuer or no https jwks_uri")?).await?;
+        let body = self
+            .remote
+            .get_bytes(place.ok_or("discovery document has a different issuer or no https jwks_uri")?)
+            .await?;
+        let set: Value = serde_json::from_slice(&body).unwrap_or_default();
         let signing =
             set["keys"].as_array().ok_or("JWKS has no \"keys\" array")?.iter().filter(|key| key["use"] != "enc");
         let usable = signing.filter_map(|key| Jwk::deserialize(key).ok());
         let all =
             usable.filter_map(|key| Some((key.common.key_id.clone(), DecodingKey::from_jwk(&key).ok()?))).collect();
+        self.last_fetches.lock().success = Some((Timestamp::now(), sha256(&body)));
         Ok(Keys { all, fetched: Some(Instant::now()) })
     }
 }
@@ -205,6 +253,11 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_egress_selector_must_be_configured() {
+        assert_eq!(["", "cluster", "etcd"].map(|name| dialer(name, &Egress::default()).is_ok()), [true, false, false]);
+    }
 
     #[tokio::test]
     async fn keys_are_fetched_also_for_a_client_that_hangs_up() {
@@ -215,7 +268,8 @@ mod tests {
             "issuer": {"url": url, "audiences": ["k8s"], "certificateAuthority": ca},
             "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
         });
-        let issuer = Issuer::new(serde_json::from_value(given).expect("read"), &[], &[]).expect("an issuer");
+        let issuer =
+            Issuer::new(serde_json::from_value(given).expect("read"), &[], &[], &Egress::default()).expect("an issuer");
         let token = base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"ES256"}"#) + ".e30.AA";
         assert!(futures::FutureExt::now_or_never(issuer.user(&token)).is_none());
         assert!(issuer.source.asked.try_lock().is_err(), "others can wait for it");

@@ -6,6 +6,7 @@ pub mod expired;
 mod flags;
 pub mod impersonation;
 mod issuer;
+mod jwks_metrics;
 pub mod legacy_token;
 mod mapping;
 pub mod request_header;
@@ -42,7 +43,7 @@ pub struct Authenticator {
     tokens: Arc<Tokens>,
     /// Where bootstrap tokens are, if they count.
     bootstrap: Option<Arc<Caches>>,
-    structured: Reloadable<Structured>,
+    structured: Arc<Reloadable<Structured>>,
     webhook: Option<webhook::Webhook>,
 }
 

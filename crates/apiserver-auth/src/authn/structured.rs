@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context as _, ensure};
 use apiserver_model::config_file::{Configuration, VERSIONS};
+use apiserver_model::egress::Egress;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -55,6 +56,7 @@ pub struct FlagSettings {
     pub anonymous: Option<bool>,
     /// The issuers of service account tokens.
     pub own: Vec<String>,
+    pub egress: Egress,
 }
 
 impl Structured {
@@ -79,7 +81,7 @@ impl Structured {
             all.anonymous = given;
         }
         for (nth, given) in file.jwt.into_iter().enumerate() {
-            let issuer = Issuer::new(given, &[], &flags.own).with_context(|| format!("jwt[{nth}]"))?;
+            let issuer = Issuer::new(given, &[], &flags.own, &flags.egress).with_context(|| format!("jwt[{nth}]"))?;
             ensure!(
                 all.issuers.iter().all(|other| other.url != issuer.url),
                 "jwt[{nth}]: duplicate issuer URL {}",
@@ -90,9 +92,9 @@ impl Structured {
         Ok(all)
     }
 
-    pub fn of_flags(FlagSettings { oidc, algorithms, anonymous, own }: &FlagSettings) -> anyhow::Result<Self> {
+    pub fn of_flags(FlagSettings { oidc, algorithms, anonymous, own, egress }: &FlagSettings) -> anyhow::Result<Self> {
         let issuer = oidc.clone().map(|given| {
-            Issuer::new(serde_json::from_value(given)?, algorithms, own).context("invalid --oidc-* flags")
+            Issuer::new(serde_json::from_value(given)?, algorithms, own, egress).context("invalid --oidc-* flags")
         });
         let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };
         Ok(Self { issuers: Vec::from_iter(issuer.transpose()?), anonymous })

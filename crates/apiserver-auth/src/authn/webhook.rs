@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use apiserver_model::egress::Dialer;
 use apiserver_model::object::strings;
 use apiserver_model::user::User;
 use apiserver_model::webhook::{Remote, ResponseCache};
@@ -21,9 +22,14 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub fn new(kubeconfig: &Path, version: &str, life: Duration) -> anyhow::Result<Self> {
+    pub fn new(kubeconfig: &Path, version: &str, life: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
         let version = format!("authentication.k8s.io/{version}");
-        Ok(Self { remote: Remote::webhook(kubeconfig, TIMEOUT)?, version, life, answers: ResponseCache::default() })
+        Ok(Self {
+            remote: Remote::webhook_via(kubeconfig, TIMEOUT, dialer)?,
+            version,
+            life,
+            answers: ResponseCache::default(),
+        })
     }
 
     pub async fn review(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use apiserver_model::config_file::{Configuration, Reloadable, VERSIONS};
+use apiserver_model::egress::Dialer;
 use clap::Args;
 use gosyntax::duration::parse as duration;
 use serde::Deserialize;
@@ -84,29 +85,36 @@ impl Flags {
     }
 
     /// Needs a runtime.
-    pub(super) fn links(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Reloadable<Chain>> {
+    pub(super) fn links(
+        &self,
+        metrics: &daemon::metrics::Metrics,
+        dialer: Dialer,
+    ) -> anyhow::Result<Reloadable<Chain>> {
         if let Some(path) = &self.authorization_config {
-            return Reloadable::file(path, metrics, read);
+            return Reloadable::file(path, metrics, move |path| read(path, &dialer));
         }
         let lives =
             [self.authorization_webhook_cache_authorized_ttl, self.authorization_webhook_cache_unauthorized_ttl];
         let link = |mode: &String| match (mode.as_str(), &self.authorization_webhook_config_file) {
             ("Node", _) => Ok(Link::Node),
-            ("Webhook", Some(file)) => {
-                Ok(Link::Webhook(Box::new(Webhook::of_flags(file, &self.authorization_webhook_version, lives)?)))
-            }
+            ("Webhook", Some(file)) => Ok(Link::Webhook(Box::new(Webhook::of_flags(
+                file,
+                &self.authorization_webhook_version,
+                lives,
+                &dialer,
+            )?))),
             _ => Ok(Link::Rbac),
         };
         self.authorization_mode.iter().map(link).collect::<anyhow::Result<_>>().map(Chain).map(Reloadable::fixed)
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<Chain> {
+fn read(path: &Path, dialer: &Dialer) -> anyhow::Result<Chain> {
     let file: File = daemon::config::load_any(path, VERSIONS, "AuthorizationConfiguration")?;
     let link = |AuthorizerConfig { r#type, name, webhook }| match (r#type.as_str(), webhook) {
         ("Node", None) => Ok(Link::Node),
         ("RBAC", None) => Ok(Link::Rbac),
-        ("Webhook", Some(given)) => Ok(Link::Webhook(Box::new(Webhook::new(given).context(name)?))),
+        ("Webhook", Some(given)) => Ok(Link::Webhook(Box::new(Webhook::new(given, dialer).context(name)?))),
         _ => bail!(
             "authorizer {name}: type must be Node, RBAC or Webhook, and webhook must be set for type Webhook only"
         ),

@@ -16,6 +16,7 @@ use api::ApiError;
 use apiserver_model::authz::{Attributes, Authorize, Decision};
 use apiserver_model::blocking;
 use apiserver_model::config_file::Reloadable;
+use apiserver_model::egress::Dialer;
 use apiserver_model::user::{MASTERS, User};
 use apiserver_storage::cache::{Cache, Caches};
 use arc_swap::ArcSwap;
@@ -41,6 +42,16 @@ pub struct Authorizer {
 impl Authorizer {
     /// Needs a runtime.
     pub fn new(caches: &Arc<Caches>, flags: &Flags, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Self> {
+        Self::new_via(caches, flags, metrics, Dialer::default())
+    }
+
+    /// Like [`Authorizer::new`], reaching webhooks with an egress dialer.
+    pub fn new_via(
+        caches: &Arc<Caches>,
+        flags: &Flags,
+        metrics: &daemon::metrics::Metrics,
+        dialer: Dialer,
+    ) -> anyhow::Result<Self> {
         const LACKS: &str = "internal error: kinds required for authorization are not registered";
         let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(LACKS) };
         let sources = Sources {
@@ -50,7 +61,13 @@ impl Authorizer {
             cluster_role_bindings: cache("clusterrolebindings")?,
         };
         let nodes = Arc::new(Nodes::new(caches).context(LACKS)?);
-        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links: flags.links(metrics)? })
+        Ok(Self {
+            sources,
+            index: ArcSwap::default(),
+            rebuilding: Mutex::new(()),
+            nodes,
+            links: flags.links(metrics, dialer)?,
+        })
     }
 
     /// The index of what the caches hold now; a change of any RBAC object makes the next question rebuild it.

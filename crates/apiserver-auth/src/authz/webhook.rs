@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::selector::{FieldSelector, Operator, Requirement, Selector, Term};
 use apiserver_model::authz::{Attributes, Decision};
+use apiserver_model::egress::Dialer;
 use apiserver_model::match_conditions;
 use apiserver_model::user::User;
 use apiserver_model::webhook::{Remote, ResponseCache};
@@ -67,8 +68,8 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub fn of_flags(kubeconfig: &Path, version: &str, lives: [Duration; 2]) -> anyhow::Result<Self> {
-        Ok(Self::plain(Remote::webhook(kubeconfig, MAX_TIMEOUT)?, version, lives))
+    pub fn of_flags(kubeconfig: &Path, version: &str, lives: [Duration; 2], dialer: &Dialer) -> anyhow::Result<Self> {
+        Ok(Self::plain(Remote::webhook_via(kubeconfig, MAX_TIMEOUT, dialer)?, version, lives))
     }
 
     fn plain(remote: Remote, version: &str, lives: [Duration; 2]) -> Self {
@@ -76,11 +77,12 @@ impl Webhook {
         Self { remote, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
     }
 
-    pub fn new(given: WebhookConfig) -> anyhow::Result<Self> {
+    pub fn new(given: WebhookConfig, dialer: &Dialer) -> anyhow::Result<Self> {
         let timeout = given.timeout.filter(|timeout| !timeout.is_zero() && *timeout <= MAX_TIMEOUT);
         let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
         let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;
-        let remote = Remote::webhook(&file, timeout.context("timeout must be greater than 0s and at most 30s")?)?;
+        let remote =
+            Remote::webhook_via(&file, timeout.context("timeout must be greater than 0s and at most 30s")?, dialer)?;
         let version = given.subject_access_review_version;
         ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");

@@ -13,7 +13,6 @@ use http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -22,10 +21,12 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 
 use super::{Address, Error, Users};
+use crate::config_file::SYSTEM_ROOTS;
+use crate::egress::{Dialer, Egress, Network};
 
-/// Trusted authorities, expected name, and the certificates that are shown.
-type Key = (String, String, Option<Vec<CertificateDer<'static>>>);
-type Https = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+/// The network, the CA bundle, the expected server name and the client certificates.
+type Key = (Network, String, String, Option<Vec<CertificateDer<'static>>>);
+type Https = Client<HttpsConnector<Dialer>, Full<Bytes>>;
 
 /// More clients than this are not kept; those that are in use are made again.
 const MAX_CLIENTS: usize = 256;
@@ -35,49 +36,57 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_ANSWER: usize = 4 << 20;
 /// What a webhook says when it fails is quoted up to here.
 const MAX_QUOTED: usize = 2048;
-/// Where distributions keep the authorities that the system trusts.
-const SYSTEM_ROOTS: &[&str] = &[
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 #[derive(Default)]
-pub struct Clients(Mutex<HashMap<Key, Https>>);
+pub struct Clients {
+    pool: Mutex<HashMap<Key, Https>>,
+    egress: Egress,
+}
 
 impl Clients {
+    /// Returns clients that reach Services through the cluster network, and URLs through the control plane network.
+    pub fn via(egress: Egress) -> Self {
+        Self { pool: Mutex::default(), egress }
+    }
+
     /// `ca` is PEM in base64.
     pub(super) async fn post(&self, ca: &str, to: &Address, users: &Users, body: Vec<u8>) -> Result<Bytes, Error> {
         let failed = |cause: String| Error::Call { url: to.url.clone(), cause };
         let authority = to.url.trim_start_matches("https://").split(['/', '?']).next().unwrap_or_default();
         let user = users.of(authority);
-        let client = self.client(ca, &to.name, user.and_then(|user| user.identity.as_ref())).map_err(failed)?;
+        let client = self.client(ca, to, user.and_then(|user| user.identity.as_ref())).map_err(failed)?;
         let mut request = Request::post(&to.target);
         if let Some(token) = user.and_then(|user| user.token.as_ref()) {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let request = request
+        let mut request = request
             .header(header::HOST, authority)
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
             .header(header::ACCEPT, HeaderValue::from_static("application/json, */*"))
             .header(header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"))
             .body(Full::from(body))
             .map_err(|e| failed(e.to_string()))?;
-        let answer = client.request(request).await.map_err(|e| failed(causes(&e)))?;
+        traces::inject(request.headers_mut());
+        let answer = client.request(request).await;
+        crate::metrics::record_client_request(
+            authority,
+            "POST",
+            answer.as_ref().ok().map(|answer| answer.status().as_u16()),
+        );
+        let answer = answer.map_err(|e| failed(causes(&e)))?;
         let status = answer.status();
         let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| failed(e.to_string()))?;
         let body = body.to_bytes();
         if status.is_success() { Ok(body) } else { Err(Error::Answer(refusal(status, &body))) }
     }
 
-    fn client(&self, ca: &str, name: &str, own: Option<&CertifiedKey>) -> Result<Https, String> {
-        let key = (ca.to_owned(), name.to_owned(), own.map(|own| own.cert.clone()));
-        if let Some(known) = self.0.lock().get(&key) {
+    fn client(&self, ca: &str, to: &Address, own: Option<&CertifiedKey>) -> Result<Https, String> {
+        let key = (to.network, ca.to_owned(), to.name.clone(), own.map(|own| own.cert.clone()));
+        if let Some(known) = self.pool.lock().get(&key) {
             return Ok(known.clone());
         }
-        let made = make(ca, name, own)?;
-        let mut clients = self.0.lock();
+        let made = make(ca, &to.name, own, self.egress.dialer(to.network))?;
+        let mut clients = self.pool.lock();
         if clients.len() >= MAX_CLIENTS {
             clients.clear();
         }
@@ -97,19 +106,16 @@ pub(super) fn tls(servers: Arc<Servers>, own: Option<CertifiedKey>) -> Result<Cl
     })
 }
 
-fn make(ca: &str, name: &str, own: Option<&CertifiedKey>) -> Result<Https, String> {
+fn make(ca: &str, name: &str, own: Option<&CertifiedKey>, dialer: Dialer) -> Result<Https, String> {
     let tls = tls(verifier(&decoded(ca)?)?, own.cloned()).map_err(|e| e.to_string())?;
     let name = ServerName::try_from(name.to_owned()).map_err(|e| e.to_string())?;
-    let mut http = HttpConnector::new();
-    http.enforce_http(false);
-    http.set_nodelay(true);
     // HTTP/1.1, so that calls at the same time spread over the endpoints of a service.
     let https = HttpsConnectorBuilder::new()
         .with_tls_config(tls)
         .https_only()
         .with_server_name_resolver(FixedServerNameResolver::new(name))
         .enable_http1()
-        .wrap_connector(http);
+        .wrap_connector(dialer);
     Ok(Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)

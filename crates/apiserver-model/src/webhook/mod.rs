@@ -15,6 +15,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::Value;
+use traces::Span;
+
+use crate::egress::Network;
 
 pub use self::client::{Clients, verifier};
 pub use self::remote::{Remote, ResponseCache};
@@ -83,6 +86,7 @@ struct Address {
     target: String,
     /// Whose certificate is expected.
     name: String,
+    network: Network,
 }
 
 impl Endpoint {
@@ -108,11 +112,14 @@ impl Endpoint {
         let resolve = |of: &Service, port| api.resolve_service(&of.namespace, &of.name, port);
         let address = self.address(seconds, resolve)?;
         let ca = self.ca_bundle.as_deref().unwrap_or_default();
-        let asked = api.webhook_clients().post(ca, &address, users, body);
-        match tokio::time::timeout(timeout, asked).await {
+        let span = Span::client("HTTP POST").with("url.full", &address.url);
+        let asked = span.run(api.webhook_clients().post(ca, &address, users, body));
+        let answer = match tokio::time::timeout(timeout, asked).await {
             Ok(answer) => answer,
             Err(_) => Err(Error::Call { url: address.url, cause: "context deadline exceeded".to_owned() }),
-        }
+        };
+        // The error can quote the response, and so a Secret.
+        answer.inspect_err(|_| span.fail(&"the webhook call failed"))
     }
 
     fn address(
@@ -126,7 +133,7 @@ impl Endpoint {
             let scheme_end = url.find("://").unwrap_or(0);
             url[..scheme_end].make_ascii_lowercase();
             let name = host(&url).to_owned();
-            return Ok(Address { target: url.clone(), url, name });
+            return Ok(Address { target: url.clone(), url, name, network: Network::ControlPlane });
         };
         let port = service.port.unwrap_or(443);
         let path = service.path.as_deref().unwrap_or_default().trim_start_matches('/');
@@ -135,7 +142,7 @@ impl Endpoint {
         let resolved = resolve(service, port);
         let (host, port) = resolved.map_err(|e| Error::Call { url: url.clone(), cause: e.to_string() })?;
         let host = if host.contains(':') { format!("[{host}]") } else { host };
-        Ok(Address { target: timed(&format!("https://{host}:{port}/{path}")), url, name })
+        Ok(Address { target: timed(&format!("https://{host}:{port}/{path}")), url, name, network: Network::Cluster })
     }
 }
 

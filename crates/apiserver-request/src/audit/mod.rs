@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use apiserver_model::egress::Dialer;
 use apiserver_model::webhook::Remote;
 use clap::{Args, ValueEnum};
 use daemon::flags::BooleanArg as _;
@@ -93,7 +94,7 @@ pub struct Flags {
     #[arg(long, default_value = "30s", value_parser = duration)]
     audit_webhook_batch_max_wait: Duration,
     /// How long to wait before the first retry of a failed audit webhook request
-    #[arg(long, default_value = "10s", value_parser = duration)]
+    #[arg(long, alias = "audit-webhook-batch-initial-backoff", default_value = "10s", value_parser = duration)]
     audit_webhook_initial_backoff: Duration,
     /// Limit the rate of batches sent to the audit webhook. Applies only in batch mode
     #[arg(long, default_value_t = true, boolean())]
@@ -155,6 +156,11 @@ impl Receipt {
 impl Flags {
     /// Needs a runtime.
     pub fn build(&self, metrics: &Metrics) -> anyhow::Result<Option<Arc<Auditor>>> {
+        self.build_via(metrics, &Dialer::default())
+    }
+
+    /// Like [`Flags::build`], reaching the webhook with an egress dialer.
+    pub fn build_via(&self, metrics: &Metrics, dialer: &Dialer) -> anyhow::Result<Option<Arc<Auditor>>> {
         let Some(policy) = self.audit_policy_file.as_deref().map(Policy::read).transpose()? else { return Ok(None) };
         let (bytes, backups) = (u64::from(self.audit_log_maxsize) << 20, self.audit_log_maxbackup);
         let limits = Limits { bytes, backups, days: self.audit_log_maxage, packs: self.audit_log_compress };
@@ -189,7 +195,7 @@ impl Flags {
             );
         });
         if let Some(file) = &self.audit_webhook_config_file {
-            let sender = self.sender(file, auditor.lost("webhook"))?;
+            let sender = self.sender(file, dialer, auditor.lost("webhook"))?;
             let (queue, waiting) = mpsc::channel(self.audit_webhook_batch_buffer_size.get().try_into()?);
             auditor.tasks.spawn(sender.run(waiting, auditor.stop.clone()));
             auditor.webhook = Some((queue, Arc::new(Semaphore::new(WAITING_BYTES))));
@@ -197,7 +203,7 @@ impl Flags {
         Ok(Some(Arc::new(auditor)))
     }
 
-    fn sender(&self, file: &Path, lost: Counter) -> anyhow::Result<webhook::Sender> {
+    fn sender(&self, file: &Path, dialer: &Dialer, lost: Counter) -> anyhow::Result<webhook::Sender> {
         let is_awaited = self.audit_webhook_mode != Mode::Batch;
         let qps = self.audit_webhook_batch_throttle_qps;
         let is_throttled = self.audit_webhook_batch_throttle_enable && !is_awaited;
@@ -208,7 +214,7 @@ impl Flags {
             "--audit-webhook-truncate-max-batch-size must be at least --audit-webhook-truncate-max-event-size",
         )?;
         Ok(webhook::Sender {
-            remote: Remote::webhook(file, WEBHOOK_TIMEOUT)?,
+            remote: Remote::webhook_via(file, WEBHOOK_TIMEOUT, dialer)?,
             max_size: self.audit_webhook_batch_max_size.get(),
             full_bytes: room.min(webhook::BATCH_BYTES),
             max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::ApiError;
+use apiserver_model::egress::Dialer;
 use apiserver_model::http::reply::{Body, BoxError};
 use bytes::Bytes;
 use http::{Request, Response};
@@ -18,7 +19,6 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 pub use self::forward::{get, page, refusal, reply, stream, tunnel};
@@ -56,15 +56,22 @@ pub enum Security {
 pub struct Backend {
     kubelet: Arc<ClientConfig>,
     unverified: Arc<ClientConfig>,
+    dialer: Dialer,
 }
 
 impl Backend {
     pub fn new(kubelet: Arc<ClientConfig>, unverified: Arc<ClientConfig>) -> Self {
-        Self { kubelet, unverified }
+        Self { kubelet, unverified, dialer: Dialer::default() }
+    }
+
+    /// Opens all connections with an egress dialer.
+    #[must_use]
+    pub fn via(self, dialer: Dialer) -> Self {
+        Self { dialer, ..self }
     }
 
     /// Sends one request over a connection of its own.
-    pub async fn send(&self, to: &Destination, request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+    pub async fn send(&self, to: &Destination, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
         let unreachable = |error: String| {
             let why = format!("dial tcp {}: {error}", to.authority());
             match to.security {
@@ -72,12 +79,14 @@ impl Backend {
                 _ => ApiError::new(503, "ServiceUnavailable", format!("error trying to reach service: {why}")),
             }
         };
-        let connecting = TcpStream::connect((to.host.as_str(), to.port));
+        if matches!(to.security, Security::Kubelet | Security::Verified(..)) {
+            traces::inject(request.headers_mut());
+        }
+        let connecting = self.dialer.dial(&to.host, to.port);
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
             .await
             .map_err(|_| unreachable("i/o timeout".to_owned()))?
             .map_err(|e| unreachable(e.to_string()))?;
-        let _ = stream.set_nodelay(true);
         let own_name = || ServerName::try_from(to.host.clone()).map_err(|e| unreachable(e.to_string()));
         let (config, name) = match &to.security {
             Security::Plain => return exchange(stream, request).await,

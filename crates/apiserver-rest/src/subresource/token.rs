@@ -59,7 +59,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     token["spec"]["audiences"] = audiences.clone().into();
     dynamic::ask_for_verdict(&call.transient(), Operation::Create, &token, options.dry_run).await?;
     let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
-    let (signed, seconds) = issue(call, private, audiences, seconds)?;
+    let (signed, seconds) = issue(call, private, audiences, seconds).await?;
     let expires = request.now + SignedDuration::from_secs(seconds);
     token["spec"]["expirationSeconds"] = seconds.into();
     identify(&mut token, &info.namespace, &info.name, &account.uid);
@@ -79,7 +79,12 @@ fn identify(token: &mut Value, namespace: &str, name: &str, uid: &str) {
 }
 
 /// The token, and for how many seconds it is said to hold.
-fn issue(call: &Call<'_>, mut private: Private, audiences: Vec<String>, asked: i64) -> Result<(String, i64), ApiError> {
+async fn issue(
+    call: &Call<'_>,
+    mut private: Private,
+    audiences: Vec<String>,
+    asked: i64,
+) -> Result<(String, i64), ApiError> {
     let Call { api, request, .. } = *call;
     let granted = api.rest_options().accounts.granted_seconds(asked);
     if granted < asked {
@@ -89,7 +94,7 @@ fn issue(call: &Call<'_>, mut private: Private, audiences: Vec<String>, asked: i
     let dies_with_pod = private.pod.is_some() && audiences.iter().all(|one| api.tokens().audiences().contains(one));
     let extended = api.rest_options().accounts.extended_seconds(granted).filter(|_| dies_with_pod);
     private.warnafter = extended.map(|_| request.now.as_second() + granted);
-    let signed = api.tokens().sign(private, audiences, request.now, extended.unwrap_or(granted));
+    let signed = api.tokens().issue(private, audiences, request.now, extended.unwrap_or(granted)).await;
     let (signed, id) = signed.map_err(ApiError::internal)?;
     // By which its later requests are found in the log.
     request

@@ -5,22 +5,23 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
 use daemon::tls::ReloadingCert;
 use daemon::watch_file::Watch;
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
-use super::Config;
+use super::{Config, tunneled};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
 
-pub async fn open(config: &Config) -> anyhow::Result<Arc<ArcSwap<Client>>> {
+pub async fn open(config: &Config, dialer: Dialer) -> anyhow::Result<Arc<ArcSwap<Client>>> {
     let watch = config.ca.is_some().then(|| Watch::new(files(config).map(PathBuf::as_path))).transpose();
     let seen = public(config);
-    let client = Arc::new(ArcSwap::from_pointee(connect(config).await?));
+    let client = Arc::new(ArcSwap::from_pointee(connect(config, &dialer).await?));
     if let Some(watch) = watch.context("cannot watch the etcd certificate files")? {
-        tokio::spawn(follow(config.clone(), seen, Arc::downgrade(&client), watch));
+        tokio::spawn(follow(config.clone(), dialer, seen, Arc::downgrade(&client), watch));
     }
     Ok(client)
 }
@@ -34,7 +35,7 @@ fn public(config: &Config) -> Vec<Option<Vec<u8>>> {
     files(config).take(2).map(|file| std::fs::read(file).ok()).collect()
 }
 
-async fn connect(config: &Config) -> anyhow::Result<Client> {
+async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("cannot read {}", file.display()));
     let mut options = ConnectOptions::new()
         .with_connect_timeout(CONNECT_TIMEOUT)
@@ -49,14 +50,23 @@ async fn connect(config: &Config) -> anyhow::Result<Client> {
         }
         options = options.with_tls(tls);
     }
+    if !dialer.is_direct() {
+        return tunneled::connect(&config.servers, options, dialer).await;
+    }
     Ok(Client::connect(&config.servers, Some(options)).await?)
 }
 
-async fn follow(config: Config, mut seen: Vec<Option<Vec<u8>>>, client: Weak<ArcSwap<Client>>, mut watch: Watch) {
+async fn follow(
+    config: Config,
+    dialer: Dialer,
+    mut seen: Vec<Option<Vec<u8>>>,
+    client: Weak<ArcSwap<Client>>,
+    mut watch: Watch,
+) {
     while watch.changed().await.is_ok() {
         let (Some(client), now) = (client.upgrade(), public(&config)) else { return };
         if now != seen {
-            match connect(&config).await {
+            match connect(&config, &dialer).await {
                 Ok(new) => {
                     client.store(Arc::new(new));
                     seen = now;

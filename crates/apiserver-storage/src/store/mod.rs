@@ -8,6 +8,7 @@ mod connection;
 mod encryption;
 mod lease;
 mod retry;
+mod tunneled;
 mod upstream_format;
 mod watch;
 
@@ -17,10 +18,12 @@ use std::time::Duration;
 
 use api::ApiError;
 use apiserver_model::catalog::Catalog;
+use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
 use etcd_client::{
     Client, Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
 };
+use traces::Span;
 
 use self::encryption::Encryption;
 use self::retry::persist;
@@ -164,9 +167,20 @@ impl Store {
         catalog: &Catalog,
         metrics: &daemon::metrics::Metrics,
     ) -> anyhow::Result<Self> {
+        Self::connect_via(config, catalog, metrics, Dialer::default()).await
+    }
+
+    /// Like [`Store::connect`], reaching etcd with an egress dialer.
+    pub async fn connect_via(
+        config: &Config,
+        catalog: &Catalog,
+        metrics: &daemon::metrics::Metrics,
+        dialer: Dialer,
+    ) -> anyhow::Result<Self> {
         let prefix = format!("/{}", config.prefix.trim_matches('/'));
         let encryption = Arc::new(Encryption::new(config, &prefix, catalog, metrics)?);
-        let (client, foreign) = (connection::open(config).await?, Arc::new(UpstreamDecoder::new(&prefix, catalog)));
+        let (client, foreign) =
+            (connection::open(config, dialer).await?, Arc::new(UpstreamDecoder::new(&prefix, catalog)));
         Ok(Self { client, prefix, leases: lease::Leases::default(), foreign, encryption })
     }
 
@@ -198,7 +212,12 @@ impl Store {
 
     /// Whether the store answers, at the first try.
     pub async fn probe(&self) -> Result<(), Error> {
-        let answer = tokio::time::timeout(PROBE_TIMEOUT, self.ask_revision()).await.map_err(|_| Error::Timeout)?;
+        self.probe_within(PROBE_TIMEOUT).await
+    }
+
+    /// Like [`Store::probe`], with a custom timeout.
+    pub async fn probe_within(&self, timeout: Duration) -> Result<(), Error> {
+        let answer = tokio::time::timeout(timeout, self.ask_revision()).await.map_err(|_| Error::Timeout)?;
         answer.map(drop).map_err(Error::Read)
     }
 
@@ -258,6 +277,7 @@ impl Store {
     }
 
     async fn range(&self, key: &str, options: Option<GetOptions>) -> Result<GetResponse, etcd_client::Error> {
+        let _span = Span::client("etcdserverpb.KV/Range").with("key", key);
         self.kv().get(key, options).await
     }
 
@@ -329,6 +349,7 @@ impl Store {
     }
 
     async fn swap(&self, swap: Swap<'_>) -> Result<Written, Error> {
+        let _span = Span::client("etcdserverpb.KV/Txn").with("key", swap.key);
         let mut tries = 0;
         let answer = persist(Error::Write, |attempt| {
             tries = attempt + 1;

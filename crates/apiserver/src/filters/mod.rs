@@ -29,10 +29,11 @@ use http::{HeaderValue, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use traces::Span;
 
 use crate::server_metrics::requests::Series;
 use crate::state::Api;
-use crate::{preauth, routes};
+use crate::{preauth, request_tracing, routes};
 
 /// How long a request waits for a server that has only just started.
 const STARTING: Duration = Duration::from_secs(5);
@@ -93,6 +94,27 @@ fn audited(response: Response<Sent>, trail: Option<Box<AuditContext>>, goes_on: 
     }
 }
 
+/// The span of a request. It starts late, because sampling depends on the authenticated user.
+struct Trace {
+    received: Instant,
+    span: Option<Span>,
+}
+
+impl Trace {
+    fn span(&mut self, api: &Api, request: &Request) -> &Span {
+        self.span.get_or_insert_with(|| request_tracing::start(api.tracer.as_ref(), request, self.received))
+    }
+}
+
+/// Keeps a sampled span open until the response is sent.
+fn traced(response: Response<Sent>, span: &Span) -> Response<Sent> {
+    if !span.is_sampled() {
+        return response;
+    }
+    request_tracing::record_status(span, response.status());
+    response.map(|body| holding(body, span.clone()))
+}
+
 impl Chain {
     /// Answers a request of a connection whose client showed this certificate.
     pub async fn serve(
@@ -106,7 +128,8 @@ impl Chain {
         let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
         let audit_id = audit_id(&incoming);
         let mut request = Request::new(incoming, caller, info, query, audit_id);
-        let mut result = self.with_timeout(&mut request, certificate).await;
+        let mut trace = Trace { received: started, span: None };
+        let mut result = self.with_timeout(&mut request, certificate, &mut trace).await;
         request.audit(|trail| trail.answered(&mut result));
         // Anybody can have a long refusal, and must not keep others out by not reading it.
         let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
@@ -132,6 +155,7 @@ impl Chain {
             audited(response, request.take_trail(), request.info.is_long_running() && !is_refused);
         // What is done is answered, whatever becomes of its event.
         receipt.wait().await;
+        let response = traced(response, trace.span(&self.api, &request));
         self.counted(request, response, started)
     }
 
@@ -162,13 +186,18 @@ impl Chain {
         error
     }
 
-    async fn with_timeout(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
+    async fn with_timeout(
+        &self,
+        request: &mut Request,
+        certificate: Certified<'_>,
+        trace: &mut Trace,
+    ) -> Result<Reply, ApiError> {
         let _counted = self.api.metrics.requests.inflight(&request.info);
         asked_timeout(request).inspect_err(|_| drop(request.begin_audit(self.api.auditor.as_ref(), None)))?;
         let timeout = self.timeout(request);
         request.deadline = Some(Instant::now() + timeout);
         let timeout = time_to_begin(&request.info, timeout);
-        let handled = self.filter_chain(request, certificate);
+        let handled = self.filter_chain(request, certificate, trace);
         // The answer of a watch or stream begins at once; its length is its own affair.
         match tokio::time::timeout(timeout, handled).await {
             Ok(result) => result,
@@ -182,17 +211,26 @@ impl Chain {
     }
 
     /// Runs the filter chain in order. The first filter that fails ends the request.
-    async fn filter_chain(&self, request: &mut Request, certificate: Certified<'_>) -> Result<Reply, ApiError> {
+    async fn filter_chain(
+        &self,
+        request: &mut Request,
+        certificate: Certified<'_>,
+        trace: &mut Trace,
+    ) -> Result<Reply, ApiError> {
         let accept = Accept::parse(&request.headers, &request.query, self.offer(&request.info));
         // Refusals, too, are written as the client likes to read them.
         request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
         self.wait_for_caches(request).await?;
         self.authenticate_and_audit(request, certificate).await?;
-        self.catch_up(request, certificate).await?;
-        self.impersonate(request).await?;
-        self.flow_control(request).await?;
-        self.authorize(request).await?;
-        self.dispatch(request, accept).await
+        let span = trace.span(&self.api, request);
+        span.run(async {
+            self.catch_up(request, certificate).await?;
+            self.impersonate(request).await?;
+            Span::child("priorityandfairness").run(self.flow_control(request)).await?;
+            Span::child("authorization").run(self.authorize(request)).await?;
+            self.dispatch(request, accept).await
+        })
+        .await
     }
 
     async fn authorize(&self, request: &Request) -> Result<(), ApiError> {

@@ -20,6 +20,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
+use tokio::io::AsyncBufReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -30,6 +31,7 @@ use crate::filters::Chain;
 use crate::preauth::{self, PreAuth, Socket};
 
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+const SHUTTING_DOWN: &str = "The apiserver is shutting down, please try again later.\n";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A peer that sends half a header is let go after this.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,10 +74,13 @@ async fn accept(
     let acceptor = TlsAcceptor::from(tls);
     let open = TaskTracker::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
+    let keeps_listening = chain.api.config.options.shutdown_send_retry_after;
+    let mut drained = std::pin::pin!(drain(&stop, &open, grace_period));
     loop {
         preauth::give_way();
         let (stream, peer) = tokio::select! {
-            () = stop.cancelled() => break,
+            () = stop.cancelled(), if !keeps_listening => break,
+            () = &mut drained, if keeps_listening => return,
             accepted = listener.accept() => match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -89,13 +94,16 @@ async fn accept(
             tracing::warn!(%peer, "too many connections; closing new client connection");
             continue;
         };
-        let (acceptor, chain, counted, closing) = (acceptor.clone(), chain.clone(), open.token(), stop.child_token());
+        // A connection accepted during the drain gets one response, and does not delay the exit.
+        let is_late = keeps_listening && stop.is_cancelled();
+        let closing = if is_late { CancellationToken::new() } else { stop.child_token() };
+        let (acceptor, chain, counted) = (acceptor.clone(), chain.clone(), (!is_late).then(|| open.token()));
         let (host, asker) = (chain.clone(), caller.clone());
         let whole = Box::pin(async move {
             let _held = (place, counted);
             let served = async {
                 if let Some(stream) = handshake(&chain.porch, &acceptor, stream, peer).await {
-                    stall::bounded(connection(stream, caller.clone(), chain.clone(), closing)).await;
+                    stall::bounded(connection(stream, caller.clone(), chain.clone(), closing, is_late)).await;
                 }
             };
             tokio::select! {
@@ -106,6 +114,11 @@ async fn accept(
         tokio::spawn(async move { host.porch.receive(whole, || asker.has_asked()).await });
     }
     drop(listener);
+    drained.await;
+}
+
+async fn drain(stop: &CancellationToken, open: &TaskTracker, grace_period: Duration) {
+    stop.cancelled().await;
     open.close();
     if tokio::time::timeout(grace_period, open.wait()).await.is_err() {
         tracing::warn!("client connections were still open at the end of --shutdown-grace-period");
@@ -157,21 +170,64 @@ impl Peer {
     }
 }
 
+/// Peeks at the first bytes, because hyper serves HTTP/2 to any client that sends its preface, even without ALPN.
+async fn is_http1(stream: &mut TlsStream<Socket>) -> bool {
+    let first = tokio::time::timeout(HEADER_TIMEOUT, stream.fill_buf()).await;
+    matches!(first, Ok(Ok(bytes)) if bytes.iter().zip(b"PRI ").any(|(byte, preface)| byte != preface))
+}
+
+/// Answers, without authentication, a CORS preflight request or a request that arrives during the drain.
+fn early_response(
+    request: &http::Request<Incoming>,
+    is_late: bool,
+    is_cors: bool,
+) -> Option<http::Response<reply::Sent>> {
+    let is_health =
+        || ["/healthz", "/livez", "/readyz", "/metrics"].iter().any(|path| request.uri().path().starts_with(path));
+    let (head, body) = if is_late && !is_health() {
+        let head = http::Response::builder().status(http::StatusCode::TOO_MANY_REQUESTS);
+        let head = head.header(http::header::RETRY_AFTER, 5).header(http::header::CONTENT_TYPE, reply::TEXT);
+        (head, if request.method() == http::Method::HEAD { "" } else { SHUTTING_DOWN })
+    } else if is_cors && request.method() == http::Method::OPTIONS {
+        (http::Response::builder().status(http::StatusCode::NO_CONTENT), "")
+    } else {
+        return None;
+    };
+    Some(head.body(reply::at_once(body.into())).expect("the headers are constant"))
+}
+
 /// Once `closing` is cancelled, the client is told to ask elsewhere; what it has asked already is answered.
-async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<Chain>, closing: CancellationToken) {
+async fn connection(
+    mut stream: TlsStream<Socket>,
+    caller: Arc<Caller>,
+    chain: Arc<Chain>,
+    closing: CancellationToken,
+    is_late: bool,
+) {
+    if chain.api.config.tls.disable_http2_serving
+        && closing.run_until_cancelled(is_http1(&mut stream)).await != Some(true)
+    {
+        return;
+    }
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
     let mut builder = Builder::new(stall::Executor(chain.porch.inside.clone()));
     let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (chain, peer, caller) = (chain.clone(), peer.clone(), caller.clone());
         caller.note_request();
-        if request.version() == http::Version::HTTP_2 && rand::random_bool(chain.api.config.goaway_chance) {
+        if is_late || request.version() == http::Version::HTTP_2 && rand::random_bool(chain.api.config.goaway_chance) {
             by_chance.cancel();
         }
         async move {
             preauth::let_in().await;
             if let Some(refusal) = daemon::framing::refusal(&request) {
                 return Ok(refusal.map(reply::at_once));
+            }
+            let browser_headers = &chain.api.config.options.browser_headers;
+            let origin = browser_headers.allowed_origin(request.headers());
+            if let Some(mut response) = early_response(&request, is_late, origin.is_some()) {
+                browser_headers.add(response.headers_mut(), origin);
+                return Ok(response);
             }
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
@@ -181,7 +237,8 @@ async fn connection(stream: TlsStream<Socket>, caller: Arc<Caller>, chain: Arc<C
             if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
                 chain.api.metrics.access.certificate(left);
             }
-            let response = Box::pin(chain.serve(request, caller.clone(), certified)).await;
+            let mut response = Box::pin(chain.serve(request, caller.clone(), certified)).await;
+            browser_headers.add(response.headers_mut(), origin);
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
                 Box::pin(chain.porch.before_refusing(caller.address)).await;
             }

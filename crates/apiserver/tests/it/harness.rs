@@ -45,6 +45,21 @@ pub struct Harness {
 /// Ends when it is dropped.
 pub struct Process(Child);
 
+impl Process {
+    /// Sends SIGTERM.
+    pub fn terminate(&mut self) -> &mut Self {
+        let pid = nix::unistd::Pid::from_raw(self.0.id().cast_signed());
+        nix::sys::signal::kill(pid, nix::sys::signal::SIGTERM).expect("it is running");
+        self
+    }
+
+    /// Waits for a successful exit.
+    pub async fn wait(&mut self) {
+        until("it exits", async || self.0.try_wait().expect("a child").is_some()).await;
+        assert!(self.0.wait().expect("a child").success());
+    }
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.0.kill();
@@ -153,6 +168,35 @@ impl Harness {
         self.url = format!("https://127.0.0.1:{port}");
         self.wait_ready().await;
         process
+    }
+
+    /// Runs the daemon with flags that it must reject, and returns its error output.
+    pub async fn startup_error(&self, extra: &[&str]) -> String {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_kube-apiserver"));
+        command.args(&self.flags).args(extra).arg(format!("--secure-port={}", port())).arg("--bind-address=127.0.0.1");
+        let output = tokio::time::timeout(START_TIMEOUT, command.kill_on_drop(true).output()).await;
+        String::from_utf8_lossy(&output.expect("it exits").expect("it starts").stderr).into_owned()
+    }
+
+    /// Asserts that each prefix begins a line of `/metrics`.
+    pub async fn assert_metrics(&self, prefixes: &[&str]) {
+        let (_, metrics) = self.admin().get("/metrics").await;
+        for prefix in prefixes {
+            assert!(metrics.as_str().expect("text").lines().any(|line| line.starts_with(prefix)), "missing: {prefix}");
+        }
+    }
+
+    /// Registers a validating webhook for new ConfigMaps in the default namespace.
+    pub async fn validate_config_maps(&self, name: &str, client_config: Value) {
+        let webhook = json!({
+            "name": "check.example.com", "clientConfig": client_config,
+            "sideEffects": "None", "admissionReviewVersions": ["v1"],
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "default"}},
+            "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}],
+        });
+        let path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+        let (code, body) = self.admin().post(path, &json!({"metadata": {"name": name}, "webhooks": [webhook]})).await;
+        assert_eq!(code, 201, "{body}");
     }
 
     /// Servers beside this one lack the flags that begin so.

@@ -10,7 +10,7 @@ use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use pki::{Authority, Leaf};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// A file is replaced whole; returns its path.
@@ -28,9 +28,19 @@ pub struct Outsider {
     pub kubeconfig: String,
     /// The bodies of its requests.
     pub asked: Arc<Mutex<Vec<Value>>>,
+    pub last_headers: Arc<Mutex<http::HeaderMap>>,
 }
 
 impl Outsider {
+    /// Starts an admission webhook that allows everything.
+    pub async fn admission_webhook() -> Self {
+        Self::start(|_, _, review| {
+            let response = json!({"uid": review["request"]["uid"], "allowed": true});
+            json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
+        })
+        .await
+    }
+
     /// `answer` is given its URL, the path, and the body.
     pub async fn start(answer: impl Fn(&str, &str, &Value) -> Value + Send + Sync + 'static) -> Self {
         let (dir, now) = (tempfile::tempdir().expect("a directory"), Timestamp::now());
@@ -44,9 +54,11 @@ impl Outsider {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         let asked = Arc::<Mutex<Vec<Value>>>::default();
-        let shared = Arc::new((answer, url.clone(), asked.clone()));
+        let last_headers = Arc::<Mutex<http::HeaderMap>>::default();
+        let shared = Arc::new((answer, url.clone(), asked.clone(), last_headers.clone()));
         let service = service_fn(move |request: Request<Incoming>| {
             let (shared, path) = (shared.clone(), request.uri().path().to_owned());
+            *shared.3.lock() = request.headers().clone();
             async move {
                 let body: Value =
                     serde_json::from_slice(&request.into_body().collect().await?.to_bytes()).unwrap_or_default();
@@ -65,6 +77,6 @@ impl Outsider {
             }
         });
         let kubeconfig = pki::kubeconfig::render("c", &url, &ca.cert_pem, "u", &issue(Leaf::client("api", None)));
-        Self { kubeconfig: file(&dir, "kubeconfig", &kubeconfig), dir, url, ca: ca.cert_pem, asked }
+        Self { kubeconfig: file(&dir, "kubeconfig", &kubeconfig), dir, url, ca: ca.cert_pem, asked, last_headers }
     }
 }

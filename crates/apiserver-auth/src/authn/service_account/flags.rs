@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::Args;
 use daemon::flags::BooleanArg as _;
 use gosyntax::duration::parse as duration;
@@ -10,6 +11,8 @@ use gosyntax::duration::parse as duration;
 /// What the ServiceAccount plugin asks for in every pod, and by which its tokens are told from all others (KEP-1205).
 const OF_EVERY_POD_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
+/// The shortest lifetime that a TokenRequest can ask for.
+const MIN_SECONDS: i64 = 600;
 
 #[derive(Clone, Debug, Args)]
 #[group(id = "service-accounts")]
@@ -18,11 +21,16 @@ pub struct Flags {
     #[arg(long = "service-account-issuer", required = true)]
     pub(super) issuers: Vec<String>,
     /// File with public keys, certificates or private keys used to verify ServiceAccount tokens. May be repeated
-    #[arg(long = "service-account-key-file", required = true)]
+    #[arg(long = "service-account-key-file", required_unless_present = "signing_endpoint")]
     pub(super) key_files: Vec<PathBuf>,
     /// Private key file used to sign ServiceAccount tokens
-    #[arg(long = "service-account-signing-key-file")]
-    pub(super) signing_key_file: PathBuf,
+    #[arg(long = "service-account-signing-key-file", required_unless_present = "signing_endpoint")]
+    pub(super) signing_key_file: Option<PathBuf>,
+    /// Unix socket of an external signer of ServiceAccount tokens, or @NAME for an abstract socket. Replaces
+    /// --service-account-key-file and --service-account-signing-key-file
+    #[arg(long = "service-account-signing-endpoint", conflicts_with_all = ["key_files", "signing_key_file"])]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) signing_endpoint: Option<String>,
     /// Token audiences that the API server accepts. Defaults to --service-account-issuer
     #[arg(long = "api-audiences", value_delimiter = ',')]
     pub(super) audiences: Vec<String>,
@@ -36,16 +44,30 @@ pub struct Flags {
     /// never reload the token
     #[arg(long = "service-account-extend-token-expiration", default_value_t = true, boolean())]
     extends: bool,
+    #[arg(skip = EXTENDED_SECONDS)]
+    extension_seconds: i64,
 }
 
 impl Flags {
+    /// Limits all lifetimes to the longest that an external signer supports.
+    pub(super) fn limit(&mut self, seconds: i64) -> anyhow::Result<()> {
+        ensure!(seconds >= MIN_SECONDS, "the signer's maximum token lifetime ({seconds}s) is below {MIN_SECONDS}s");
+        ensure!(
+            self.longest_seconds == i64::MAX || self.longest_seconds <= seconds,
+            "--service-account-max-token-expiration exceeds the signer's maximum token lifetime ({seconds}s)"
+        );
+        self.longest_seconds = self.longest_seconds.min(seconds);
+        self.extension_seconds = self.extension_seconds.min(seconds);
+        Ok(())
+    }
+
     pub fn granted_seconds(&self, asked: i64) -> i64 {
         asked.min(self.longest_seconds)
     }
 
     /// For how long a pod's token for the API really holds, if that is longer than its kubelet is told.
     pub fn extended_seconds(&self, granted: i64) -> Option<i64> {
-        (self.extends && granted == OF_EVERY_POD_SECONDS).then_some(EXTENDED_SECONDS)
+        (self.extends && granted == OF_EVERY_POD_SECONDS).then_some(self.extension_seconds)
     }
 }
 

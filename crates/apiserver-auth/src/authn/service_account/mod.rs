@@ -1,15 +1,20 @@
 //! Service account tokens: signed here (the one place that signs), verified here, and checked against the cache every
 //! time, so that a token dies with the account, pod, secret or node it is bound to.
 
+mod external;
 mod flags;
 mod keys;
+mod signer_client;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use apiserver_model::user::{User, service_account_groups};
 use apiserver_storage::cache::{Cache, Caches, Entry};
+use arc_swap::ArcSwap;
 use daemon::metrics::Metrics;
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Header, Validation};
@@ -20,8 +25,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use self::external::ExternalSigner;
 use self::keys::{SigningKey, VerifyingKey};
-use super::legacy_token;
+use super::{issuer, legacy_token};
 
 pub use self::flags::Flags;
 
@@ -69,12 +75,59 @@ pub enum Error {
 pub struct Tokens {
     issuers: Vec<String>,
     audiences: Vec<String>,
-    verifying: Vec<VerifyingKey>,
-    signing: SigningKey,
+    keys: Arc<ArcSwap<KeySet>>,
+    signer: Signer,
     caches: Arc<Caches>,
+    stale: Counter,
+}
+
+enum Signer {
+    Local(SigningKey),
+    External(ExternalSigner),
+}
+
+/// The public keys and the tokens verified with them. Replacing both together revokes the tokens of a removed key.
+struct KeySet {
+    verifying: Vec<VerifyingKey>,
     known: Known<Claims>,
     known_legacy: Known<legacy_token::Claims>,
-    stale: Counter,
+}
+
+impl KeySet {
+    fn new(verifying: Vec<VerifyingKey>) -> Self {
+        Self { verifying, known: Known::new(), known_legacy: Known::new() }
+    }
+
+    fn published(&self) -> impl Iterator<Item = &VerifyingKey> {
+        self.verifying.iter().filter(|key| key.is_published)
+    }
+
+    fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String], required: &[&str]) -> Result<C, Error> {
+        let header = jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(Error::Foreign)?;
+        let mut last = Error::Foreign;
+        for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
+            if header.kid.as_ref().is_some_and(|kid| *kid != key.kid) {
+                continue;
+            }
+            // The algorithm is the key's, never the token's.
+            let mut validation = Validation::new(key.algorithm);
+            validation.set_issuer(issuers);
+            validation.set_required_spec_claims(required);
+            validation.validate_nbf = true;
+            validation.validate_aud = false;
+            validation.leeway = LEEWAY_SECONDS;
+            match jsonwebtoken::decode::<C>(token, &key.key, &validation) {
+                Ok(data) => return Ok(data.claims),
+                Err(error) => match error.kind() {
+                    ErrorKind::ExpiredSignature => return Err(Error::Expired),
+                    ErrorKind::ImmatureSignature => return Err(Error::Early),
+                    ErrorKind::InvalidIssuer => return Err(Error::Foreign),
+                    _ => last = Error::Token(error),
+                },
+            }
+        }
+        Err(last)
+    }
 }
 
 /// What tokens say whose signatures have been verified. Verifying costs more than most requests, and a client shows the same
@@ -150,12 +203,27 @@ impl Tokens {
     /// Fails on unusable keys; call before anything is served.
     pub fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
         let verifying = keys::verifying(&flags.key_files)?;
-        let signing = keys::signing(&flags.signing_key_file, &verifying)?;
+        let file = flags.signing_key_file.as_deref().context("--service-account-signing-key-file is required")?;
+        let signer = Signer::Local(keys::signing(file, &verifying)?);
+        Ok(Self::new(flags, signer, Arc::new(ArcSwap::from_pointee(KeySet::new(verifying))), caches, metrics))
+    }
+
+    /// Like [`Tokens::load`], but also supports an external signer, and lowers the lifetimes in `flags` to its limit.
+    pub async fn connect(flags: &mut Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
+        let Some(socket) = &flags.signing_endpoint else { return Self::load(flags, caches, metrics) };
+        let signer = ExternalSigner::connect(socket, metrics).await;
+        let signer = signer.with_context(|| format!("--service-account-signing-endpoint={socket}"))?;
+        flags.limit(signer.max_expiration_seconds)?;
+        let keys = signer.keys.clone();
+        Ok(Self::new(flags, Signer::External(signer), keys, caches, metrics))
+    }
+
+    fn new(flags: &Flags, signer: Signer, keys: Arc<ArcSwap<KeySet>>, caches: Arc<Caches>, metrics: &Metrics) -> Self {
         let audiences = if flags.audiences.is_empty() { &flags.issuers } else { &flags.audiences }.clone();
-        let (known, known_legacy, stale) = (Known::new(), Known::new(), Counter::default());
+        let stale = Counter::default();
         let help = "Number of uses of ServiceAccount tokens that are valid only because their expiration was extended";
         metrics.register(|all| all.register("serviceaccount_stale_tokens", help, stale.clone()));
-        Ok(Self { issuers: flags.issuers.clone(), audiences, verifying, signing, caches, known, known_legacy, stale })
+        Self { issuers: flags.issuers.clone(), audiences, keys, signer, caches, stale }
     }
 
     /// The first is named in new tokens.
@@ -168,17 +236,17 @@ impl Tokens {
     }
 
     pub fn jwks(&self) -> Value {
-        json!({"keys": self.verifying.iter().map(|k| k.jwk.clone()).collect::<Vec<_>>()})
+        json!({"keys": self.keys.load().published().map(|k| k.jwk.clone()).collect::<Vec<_>>()})
     }
 
     pub fn algorithms(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.verifying.iter().map(|k| format!("{:?}", k.algorithm)).collect();
+        let mut names: Vec<String> = self.keys.load().published().map(|k| format!("{:?}", k.algorithm)).collect();
         names.sort();
         names.dedup();
         names
     }
 
-    /// The one place that signs. Returns the token and its id.
+    /// Signs with the local key, and fails if there is none. Returns the token and its ID.
     pub fn sign(
         &self,
         private: Private,
@@ -186,8 +254,32 @@ impl Tokens {
         now: Timestamp,
         seconds: i64,
     ) -> Result<(String, String), Error> {
+        let Signer::Local(key) = &self.signer else {
+            return Err(Error::Refused("there is no local signing key".to_owned()));
+        };
+        let claims = self.claims(private, audiences, now, seconds);
+        let header = Header { kid: Some(key.kid.clone()), typ: None, ..Header::new(key.algorithm) };
+        Ok((jsonwebtoken::encode(&header, &claims, &key.key).map_err(Error::Sign)?, claims.jti))
+    }
+
+    /// Signs with the local key or the external signer. Returns the token and its ID.
+    pub async fn issue(
+        &self,
+        private: Private,
+        audiences: Vec<String>,
+        now: Timestamp,
+        seconds: i64,
+    ) -> Result<(String, String), Error> {
+        let Signer::External(signer) = &self.signer else { return self.sign(private, audiences, now, seconds) };
+        let claims = self.claims(private, audiences, now, seconds);
+        let json = serde_json::to_vec(&claims).map_err(|error| Error::Sign(error.into()))?;
+        let token = signer.sign(&json).boxed().await;
+        Ok((token.map_err(|error| Error::Refused(format!("failed to generate token: {error:#}")))?, claims.jti))
+    }
+
+    fn claims(&self, private: Private, audiences: Vec<String>, now: Timestamp, seconds: i64) -> Claims {
         let issued = now.as_second();
-        let claims = Claims {
+        Claims {
             aud: audiences,
             exp: issued + seconds,
             iat: issued,
@@ -196,9 +288,18 @@ impl Tokens {
             nbf: issued,
             sub: format!("{PREFIX}{}:{}", private.namespace, private.serviceaccount.name),
             private,
-        };
-        let header = Header { kid: Some(self.signing.kid.clone()), typ: None, ..Header::new(self.signing.algorithm) };
-        Ok((jsonwebtoken::encode(&header, &claims, &self.signing.key).map_err(Error::Sign)?, claims.jti))
+        }
+    }
+
+    /// Returns the current keys, after asking the external signer for an unknown key that one of our tokens names.
+    async fn keys_for(&self, token: &str) -> Arc<KeySet> {
+        if let Signer::External(signer) = &self.signer
+            && issuer::named_by(token).is_some_and(|name| self.issuers.contains(&name) || name == legacy_token::ISSUER)
+            && let Some(kid) = key_id(token)
+        {
+            signer.look_up(&kid).await;
+        }
+        self.keys.load_full()
     }
 
     /// Whose token this is. `audiences`: those that the asker serves; empty means the API server's own.
@@ -209,8 +310,9 @@ impl Tokens {
         if legacy_token::is_claimed(token) {
             return self.authenticate_legacy(token, audiences).await;
         }
-        let verify = || self.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
-        let claims = self.known.get_or(token, verify)?;
+        let keys = self.keys_for(token).await;
+        let verify = || keys.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
+        let claims = keys.known.get_or(token, verify)?;
         if claims.exp.saturating_add(LEEWAY_SECONDS.cast_signed()) < Timestamp::now().as_second() {
             return Err(Error::Expired);
         }
@@ -234,8 +336,9 @@ impl Tokens {
 
     /// A token kept in a Secret is for the API server, and for nobody else.
     async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
-        let verify = || self.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()], &["iss", "sub"]);
-        let claims = self.known_legacy.get_or(token, verify)?;
+        let keys = self.keys_for(token).await;
+        let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()], &["iss", "sub"]);
+        let claims = keys.known_legacy.get_or(token, verify)?;
         let audiences = self.common(&self.audiences, audiences)?;
         if self.check_legacy(&claims, token).is_err() {
             drop(self.caches.fresh().await);
@@ -265,33 +368,6 @@ impl Tokens {
         Ok(common)
     }
 
-    fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String], required: &[&str]) -> Result<C, Error> {
-        let header = jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(Error::Foreign)?;
-        let mut last = Error::Foreign;
-        for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
-            if header.kid.as_ref().is_some_and(|kid| *kid != key.kid) {
-                continue;
-            }
-            // The algorithm is the key's, never the token's.
-            let mut validation = Validation::new(key.algorithm);
-            validation.set_issuer(issuers);
-            validation.set_required_spec_claims(required);
-            validation.validate_nbf = true;
-            validation.validate_aud = false;
-            validation.leeway = LEEWAY_SECONDS;
-            match jsonwebtoken::decode::<C>(token, &key.key, &validation) {
-                Ok(data) => return Ok(data.claims),
-                Err(error) => match error.kind() {
-                    ErrorKind::ExpiredSignature => return Err(Error::Expired),
-                    ErrorKind::ImmatureSignature => return Err(Error::Early),
-                    ErrorKind::InvalidIssuer => return Err(Error::Foreign),
-                    _ => last = Error::Token(error),
-                },
-            }
-        }
-        Err(last)
-    }
-
     /// Everything that the token names must still be there, and be the same.
     fn check_bound(&self, claims: &Claims) -> Result<(), Error> {
         let private = &claims.private;
@@ -318,6 +394,10 @@ impl Tokens {
             _ => Err(Error::Gone(format!("{path} {key} ({})", wanted.uid))),
         }
     }
+}
+
+fn key_id(token: &str) -> Option<String> {
+    jsonwebtoken::decode_header(token).ok()?.kid
 }
 
 fn quoted(all: &[String]) -> String {

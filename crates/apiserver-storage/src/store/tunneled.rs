@@ -1,0 +1,74 @@
+//! An etcd client behind an egress proxy. tonic's balancer accepts no connector, so this one replaces it.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use apiserver_model::egress::Dialer;
+use etcd_client::{BalancedChannelBuilder, Client, ConnectOptions};
+use http::{Request, Response, Uri};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tonic::body::Body;
+use tonic::transport::channel::Change;
+use tonic::transport::{Channel, Endpoint, Error};
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, ServiceExt as _};
+
+/// How long a member is skipped after a connection error, unless all others have failed too.
+const BACKOFF: Duration = Duration::from_secs(30);
+
+type Endpoints = mpsc::Sender<Change<Uri, Endpoint>>;
+
+pub async fn connect(servers: &[String], options: ConnectOptions, dialer: &Dialer) -> anyhow::Result<Client> {
+    let balancer = Arc::<RoundRobin>::default();
+    // The client applies the options to each endpoint and reports it here.
+    let (endpoints, mut reported) = mpsc::channel(servers.len().max(1));
+    let builder = Builder(balancer.clone(), endpoints);
+    let client = Client::connect_with_balanced_channel(servers, Some(options), builder).await?;
+    let mut members = Vec::new();
+    while let Ok(Change::Insert(_, endpoint)) = reported.try_recv() {
+        members.push(Member { channel: dialer.channel(&endpoint), failed: Mutex::default() });
+    }
+    balancer.members.get_or_init(|| members);
+    Ok(client)
+}
+
+struct Builder(Arc<RoundRobin>, Endpoints);
+
+impl BalancedChannelBuilder for Builder {
+    type Error = Error;
+
+    fn balanced_channel(self, _: usize) -> Result<(etcd_client::Channel, Endpoints), Error> {
+        let Self(balancer, endpoints) = self;
+        let service = tower::service_fn(move |request| balancer.clone().send(request)).map_err(BoxError::from);
+        Ok((etcd_client::Channel::Custom(BoxCloneSyncService::new(service)), endpoints))
+    }
+}
+
+#[derive(Default)]
+struct RoundRobin {
+    members: OnceLock<Vec<Member>>,
+    next: AtomicUsize,
+}
+
+struct Member {
+    channel: Channel,
+    failed: Mutex<Option<Instant>>,
+}
+
+impl RoundRobin {
+    fn pick(&self) -> &Member {
+        let members = self.members.get().expect("set before the client is returned");
+        let first = self.next.fetch_add(1, Ordering::Relaxed) % members.len();
+        let is_usable = |member: &&Member| member.failed.lock().is_none_or(|time| time.elapsed() > BACKOFF);
+        members[first..].iter().chain(members).find(is_usable).unwrap_or(&members[first])
+    }
+
+    async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, Error> {
+        let member = self.pick();
+        let result = member.channel.clone().oneshot(request).await;
+        *member.failed.lock() = result.is_err().then(Instant::now);
+        result
+    }
+}

@@ -1,0 +1,71 @@
+//! Upstream's flags that have no effect here, and those that are refused.
+
+use clap::Arg;
+
+const ANY: &[&str] = &[];
+const BOOLEAN: &[&str] = &["true", "false"];
+
+/// These tune Go or parts of upstream's implementation that do not exist here. Each logs one warning.
+const IGNORED: &[(&str, &[&str])] = &[
+    ("apiserver-count", ANY),
+    ("audit-log-batch-buffer-size", ANY),
+    ("audit-log-batch-max-size", ANY),
+    ("audit-log-batch-max-wait", ANY),
+    ("audit-log-batch-throttle-burst", ANY),
+    ("audit-log-batch-throttle-enable", BOOLEAN),
+    ("audit-log-batch-throttle-qps", ANY),
+    ("audit-log-truncate-max-batch-size", ANY),
+    ("contention-profiling", BOOLEAN),
+    ("coordinated-leadership-lease-duration", ANY),
+    ("coordinated-leadership-renew-deadline", ANY),
+    ("coordinated-leadership-retry-period", ANY),
+    ("debug-socket-path", ANY),
+    ("default-watch-cache-size", ANY),
+    ("delete-collection-workers", ANY),
+    ("enable-aggregator-routing", BOOLEAN),
+    ("etcd-count-metric-poll-period", ANY),
+    ("etcd-db-metric-poll-interval", ANY),
+    ("kubelet-read-only-port", ANY),
+    ("kubelet-timeout", ANY),
+    ("lease-reuse-duration-seconds", ANY),
+    ("permit-address-sharing", BOOLEAN),
+    ("profiling", BOOLEAN),
+    ("shutdown-watch-termination-grace-period", ANY),
+    ("storage-initialization-timeout", ANY),
+    ("storage-media-type", ANY),
+    ("watch-cache", BOOLEAN),
+    ("watch-cache-sizes", ANY),
+];
+
+const NO_EMULATION: &str = "older versions cannot be emulated";
+const NO_PEER_PROXY: &str = "requests are not proxied to API servers of other versions";
+
+/// Each flag with its accepted values, and the reason for refusing others.
+const REFUSED: &[(&str, &[&str], &str)] = &[
+    ("admission-control", &[], "it is deprecated; use --enable-admission-plugins and --disable-admission-plugins"),
+    ("aggregator-reject-forwarding-redirect", &["true"], "redirects from aggregated API servers are always rejected"),
+    ("audit-log-format", &["json"], "the legacy format is not implemented"),
+    ("audit-log-version", &["audit.k8s.io/v1"], "there is no other version"),
+    ("audit-webhook-version", &["audit.k8s.io/v1"], "there is no other version"),
+    ("authorization-policy-file", &[], "ABAC is not implemented; use RBAC"),
+    ("emulation-forward-compatible", &["false"], NO_EMULATION),
+    ("enable-garbage-collector", &["true"], "deletion always honors the propagation policy"),
+    ("enable-logs-handler", &["false"], "the host's /var/log is not served"),
+    ("enable-priority-and-fairness", &["true"], "API Priority and Fairness cannot be disabled"),
+    ("endpoint-reconciler-type", &["lease"], "the other reconcilers are not implemented"),
+    ("etcd-servers-overrides", &[], "all resources share one etcd watch, so they must be in one etcd cluster"),
+    ("kubelet-port", &["10250"], "each kubelet's port is read from its Node"),
+    ("kubernetes-service-node-port", &["0"], "the kubernetes Service is always of type ClusterIP"),
+    ("max-connection-bytes-per-sec", &["0"], "streams cannot be throttled"),
+    ("peer-advertise-ip", &[], NO_PEER_PROXY),
+    ("peer-advertise-port", &[], NO_PEER_PROXY),
+    ("peer-ca-file", &[], NO_PEER_PROXY),
+    ("runtime-config-emulation-forward-compatible", &["false"], NO_EMULATION),
+    ("service-account-lookup", &["true"], "tokens of deleted ServiceAccounts and Secrets are always rejected"),
+    ("storage-backend", &["etcd3"], "there is no other backend"),
+    ("token-auth-file", &[], "static tokens never expire; use certificates, bootstrap tokens, OIDC or a webhook"),
+];
+
+pub fn args() -> Vec<Arg> {
+    [daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat()
+}
