@@ -195,7 +195,8 @@ impl Provider {
     }
 
     async fn ask(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<ProviderResponse> {
-        let mut request = serde_json::json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest", "image": keyring::repository(image)});
+        let mut request = serde_json::json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest",
+            "image": keyring::repository(image)});
         if let Some(workload) = workload {
             request["serviceAccountToken"] = workload.token.as_str().into();
             request["serviceAccountAnnotations"] = serde_json::json!(workload.annotations);

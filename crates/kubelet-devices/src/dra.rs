@@ -289,6 +289,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_recreated_claim_waits_for_its_predecessor() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let flags = ["kubelet", "--fail-swap-on=false", "--root-dir", root.path().to_str().expect("UTF-8")];
+        let settings = Settings::load(&clap::Parser::parse_from(flags)).expect("valid flags");
+        let claim = |namespace: &str, uid: &str| ClaimState {
+            namespace: namespace.into(),
+            name: "gpu".into(),
+            uid: uid.into(),
+            drivers: BTreeSet::new(),
+            prepared: None,
+            device_drivers: Vec::new(),
+        };
+        checkpoint::write(&settings.pod_dir("deleted"), "entry", &claim("a", "1")).expect("writable");
+        let check = |namespace, uid| check_predecessor(&settings, &claim(namespace, uid));
+        assert_eq!((check("a", "1"), check("b", "2")), (Ok(()), Ok(())));
+        assert!(check("a", "2").is_err_and(|why| why.contains("same name gpu and different UID 1 still exists")));
+    }
+
+    #[test]
     fn checkpoints_without_device_names_still_load() {
         let devices = serde_json::json!([{"request_names": [], "cdi_device_ids": ["a/b=c"]}]);
         let old =

@@ -143,3 +143,27 @@ impl<'a> Transaction<'a> {
         checkpoint::write(pod_dir, NAME, &Blocks(self.pool.own))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserved_memory_must_match_the_machine_and_node_allocatable() {
+        let node = |id| (id, Node { cpus: [].into(), memory: [(MEMORY.into(), 100)].into(), distances: [].into() });
+        let left = |reserved: &str| {
+            let line = format!(
+                "kubelet --fail-swap-on=false --memory-manager-policy=Static --kube-reserved=memory=10
+                 --eviction-hard=memory.available<10% --reserved-memory={reserved}"
+            );
+            let settings = Settings::load(&clap::Parser::parse_from(line.split_whitespace())).expect("valid flags");
+            capacity(&settings, &[node(0), node(1)].into()).map(|left| [left[&0][MEMORY], left[&1][MEMORY]])
+        };
+        assert_eq!(left("0:memory=25;1:memory=5").ok(), Some([75, 95]));
+        for (reserved, expected) in
+            [("", "equal the 30 bytes"), ("2:memory=30", "does not exist"), ("0:memory=101", "has less than")]
+        {
+            assert!(left(reserved).is_err_and(|error| error.to_string().contains(expected)), "{reserved}");
+        }
+    }
+}
