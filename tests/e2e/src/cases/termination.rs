@@ -52,13 +52,14 @@ pub fn hooks_end_with_their_container_and_run_once(c: &Cluster) -> anyhow::Resul
 /// The registry accepts connections and never responds. The pods must not wait for the runtime to give up on it.
 pub fn obsolete_image_pulls_are_abandoned(c: &Cluster) -> anyhow::Result<()> {
     let registry = TcpListener::bind((super::outside::host(c)?, 0))?;
-    let hosts = c.dir().join("nodes/node-2/certs.d/stalled.invalid");
+    let address = registry.local_addr()?.to_string();
+    let hosts = c.dir().join("nodes/node-2/certs.d").join(&address);
     std::fs::create_dir_all(&hosts)?;
-    std::fs::write(hosts.join("hosts.toml"), format!("server = \"http://{}\"\n", registry.local_addr()?))?;
-    let volume = "volumes: [{name: v, image: {reference: 'stalled.invalid/volume:1'}}]";
+    std::fs::write(hosts.join("hosts.toml"), format!("[host.\"http://{address}\"]\n"))?;
+    let volume = &format!("volumes: [{{name: v, image: {{reference: '{address}/volume:1'}}}}]");
     c.apply(
         &[
-            pod("corrected", "true", "", "").replace("busybox:1.36", "stalled.invalid/typo:1"),
+            pod("corrected", "true", "", "").replace("busybox:1.36", &format!("{address}/typo:1")),
             pod("mounting", "true", "volumeMounts: [{name: v, mountPath: /v}]", volume),
         ]
         .concat(),
@@ -68,6 +69,6 @@ pub fn obsolete_image_pulls_are_abandoned(c: &Cluster) -> anyhow::Result<()> {
     c.k("set image pod/corrected c=busybox:1.36")?;
     c.await_json("pod corrected", "{.status.phase}", "Succeeded")?;
     let failures = c.k("get events --field-selector=reason=Failed")?;
-    ensure!(!failures.contains("stalled.invalid"), "a pull ran to its end: {failures}");
+    ensure!(!failures.contains(&address), "a pull ran to its end: {failures}");
     c.k("delete pod corrected").map(drop)
 }
