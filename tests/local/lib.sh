@@ -5,6 +5,7 @@ checkout="${checkout:?run this through hack/test local}" shared="${shared:?}"
 work="$(mktemp -d "$shared/XXXX")"
 chmod 755 "$work" && cd "$work"
 export PATH="$shared/bin:$PATH" COXSWAIN_HOME="$work/c" KUBECONFIG="$work/kubeconfig" KUBECACHEDIR="$work/cache"
+export HELM_CACHE_HOME="$work/helm" HELM_CONFIG_HOME="$work/helm"
 unset SUDO_UID COXSWAIN_CONFIG COXSWAIN_RUNTIMES {HTTP,HTTPS,NO}_PROXY {http,https,no}_proxy
 ip link set lo up
 mkdir -p /run/netns && mount -t tmpfs netns /run/netns
