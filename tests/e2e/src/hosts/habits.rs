@@ -75,3 +75,49 @@ pub fn habits_switch_addons_and_restore(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-1", "kubeadm restore /var/lib/kubeadm/snapshots/keys-*.tar --skip-phases etcd")?;
     h.awaits("cp-1", SERVES).map(drop)
 }
+
+pub fn built_ins_yield_to_add_ons_across_upgrades(h: &Hosts) -> anyhow::Result<()> {
+    const REPLACEMENTS: [&str; 3] = [
+        include_str!("../../../local/replacements/templates/dns.yaml"),
+        include_str!("../../../local/replacements/templates/metrics.yaml"),
+        include_str!("../../../local/replacements/templates/storage.yaml"),
+    ];
+    const IS_REPLACED: &str = "kubectl get apiservice v1beta1.metrics.k8s.io | grep other-metrics
+        test -z \"$(kubectl -n kube-system get endpointslice kube-dns --ignore-not-found)\"
+        test \"$(kubectl get storageclass | grep -o '.* (default)')\" = 'other (default)'";
+    let disabled = "dns: {disabled: true}\nmetrics: {disabled: true}\npodnet: {disabled: true}";
+    h.clear()?;
+    h.package("1")?;
+    h.provision("cp-1")?;
+    std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;
+    std::fs::write(h.shared().join("disabled.yaml"), format!("{CONFIGURATION}{disabled}"))?;
+    std::fs::write(h.shared().join("add-ons.yaml"), REPLACEMENTS.join("---\n"))?;
+    h.sh("cp-1", &format!("{INIT}; kubectl apply -f /mnt/shared/add-ons.yaml"))?;
+    contains(&h.sh("cp-1", "kubectl -n kube-system get cm kubeadm-config -o yaml")?, &["podSubnet: 10.244.0.0/16\n"])?;
+    h.sh("cp-1", "kubectl taint node cp-1 node-role.kubernetes.io/control-plane-")?;
+    h.awaits("cp-1", "kubectl -n kube-system run other-dns --image=coxswain/web:v1")?;
+    h.awaits("cp-1", IS_REPLACED)?;
+    // Earlier releases stored JSON.
+    let old = r#"{"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"}"#;
+    let patch = format!(r#"{{"data": {{"KubeProxyConfiguration": {old:?}}}}}"#);
+    h.sh("cp-1", &format!("kubectl -n kube-system patch cm kubeadm-config -p '{patch}'"))?;
+    h.sh("cp-1", &format!("kubeadm upgrade apply; {IS_REPLACED}"))?;
+    contains(&h.sh("cp-1", "kubectl -n kube-system get cm kubeadm-config -o yaml")?, &["kind: KubeProxyConf"])?;
+
+    h.sh("cp-1", "kubectl delete -f /mnt/shared/add-ons.yaml; kubeadm init phase addon")?;
+    h.awaits("cp-1", "kubectl top nodes; kubectl -n kube-system get endpointslice kube-dns")?;
+    contains(&h.sh("cp-1", "kubectl get storageclass")?, &["local (default)"])?;
+
+    // Like Helm, `kubectl create` fails if one of the objects exists.
+    h.sh(
+        "cp-1",
+        "kubeadm upgrade apply --config /mnt/shared/disabled.yaml; kubectl create -f /mnt/shared/add-ons.yaml",
+    )?;
+    h.awaits("cp-1", IS_REPLACED)?;
+    for leftover in ["ls /etc/cni/net.d/10-coxswain.conflist", "ip link show cni0", "systemctl is-active kube-metrics"]
+    {
+        h.refused("cp-1", leftover)?;
+    }
+    h.sh("cp-1", &format!("kubeadm upgrade rollback; {IS_REPLACED}"))?;
+    h.awaits("cp-1", "kubeadm doctor").map(drop)
+}

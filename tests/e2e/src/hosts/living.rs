@@ -166,7 +166,10 @@ pub fn all_are_rolled_back_under_load(h: &Hosts) -> anyhow::Result<()> {
     })?;
     ensure!(h.sh("node-2", "readlink /opt/coxswain/previous")? == newer);
     let kept = h.sh("cp-2", "kubectl -n kube-system get configmap kubeadm-config -o yaml")?;
-    ensure!(!kept.contains(&format!("\"{LIFE_SECONDS}s\"")), "hosts that join would get what was rolled back: {kept}");
+    ensure!(
+        !kept.contains(&format!("Period: {LIFE_SECONDS}s")),
+        "hosts that join would get what was rolled back: {kept}"
+    );
     runs(h, "1")
 }
 
@@ -237,6 +240,8 @@ pub fn the_last_release_is_upgraded_and_back(h: &Hosts) -> anyhow::Result<()> {
         load::unharmed(&h.kubeconfig("cp-1"), || NAMES.into_iter().try_for_each(|host| h.sh(host, command).map(drop)))?;
         ensure!(pods()? == before, "a container was restarted");
         runs(h, version)?;
+        contains(&h.sh("cp-1", "kubectl -n kube-system get cm kubeadm-config -o yaml")?, &["podSubnet: 10.244."])?;
+        h.refused("cp-1", "kubectl get clusterrole system:aggregated-metrics-reader")?;
     }
     Ok(())
 }
