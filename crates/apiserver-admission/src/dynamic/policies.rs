@@ -11,7 +11,7 @@ use apiserver_model::patch_operations::{Refused, carry_out};
 use apiserver_request::audit::AuditContext;
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
-use schema::cel::Variables;
+use schema::cel::{COST_BUDGET, MATCH_CONDITIONS_COST_BUDGET, Variables};
 use serde_json::{Value, json};
 
 use super::params;
@@ -217,13 +217,14 @@ async fn judge(
     notes: &mut Notes,
 ) -> Vec<Finding> {
     let mut judge = |mut variables: Variables| {
-        if !match_conditions::hold(&of.body.conditions, &variables)? {
+        if !match_conditions::hold(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))? {
             return Ok(Vec::new());
         }
         of.define(&mut variables);
-        let mut found = findings(&of.body.rules, &variables, policy.ignores_failure);
+        let mut found = findings(&of.body.rules, variables.with_cost_budget(COST_BUDGET), policy.ignores_failure);
+        let variables = variables.with_cost_budget(COST_BUDGET);
         for (key, value) in &of.body.annotations {
-            match value.json(&variables) {
+            match value.json(variables) {
                 Ok(Value::String(text)) if !text.trim().is_empty() => {
                     notes.own.entry(format!("{}/{key}", policy.name)).or_default().insert(text.trim().to_owned());
                 }
@@ -324,8 +325,9 @@ async fn changed(
     objects: &mut Objects,
     failed: impl Fn(&str) -> Result<(), ApiError>,
 ) -> Result<Option<bool>, ApiError> {
-    match of.given(subject, objects).await.and_then(|variables| match_conditions::hold(&of.body.conditions, &variables))
-    {
+    match of.given(subject, objects).await.and_then(|variables| {
+        match_conditions::hold(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))
+    }) {
         Ok(true) => {}
         Ok(false) => return Ok(None),
         Err(why) => return failed(&why).map(|()| None),

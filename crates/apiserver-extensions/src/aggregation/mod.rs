@@ -83,6 +83,19 @@ pub async fn keep(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
     }
 }
 
+/// Waits until the APIService of every built-in group version has been seen.
+pub async fn wait_registered(api: &dyn AggregationContext) {
+    let services = api.cached(PATH);
+    let mut changes = services.subscribe();
+    let mut pending = local::of_builtin(&api.builtin().table.group_versions());
+    loop {
+        pending.retain(|name, _| services.get(name).is_none());
+        if pending.is_empty() || changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 struct Controller {
     api: Arc<dyn AggregationContext>,
     builtin: Wanted,
@@ -101,12 +114,16 @@ impl Controller {
         let (_, definitions) = self.synopses.of(self.api.cached(crd::PATH).all());
         let custom = local::of_definitions(&definitions);
         let kind = self.api.kind(GROUP, "v1", PLURAL);
+        // Readiness waits for the built-in APIServices, so a failure for a CRD must not block them.
+        let mut outcome = Ok(());
         for step in local::plan(&self.builtin, &custom, &there, self.at_start) {
-            match step {
-                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted, &local::corrected).await?,
-                Step::Remove(name) => loopback::remove(&*self.api, kind, "", &name).await?,
-            }
+            let done = match step {
+                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted, &local::corrected).await,
+                Step::Remove(name) => loopback::remove(&*self.api, kind, "", &name).await,
+            };
+            outcome = outcome.and(done);
         }
+        outcome?;
         for service in there.iter().filter(|service| local::is_mistold(service)) {
             let name = service.metadata.name.as_deref().unwrap_or_default();
             let conditions = json!([api_service::local(Timestamp::now())]);

@@ -1,5 +1,6 @@
 //! Labelled metric families, from which each layer builds its metrics.
 
+mod client;
 mod files;
 
 use std::hash::{Hash, Hasher};
@@ -12,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
+pub use self::client::{record_client_request, register_client_requests};
 pub use self::files::{Reloads, Transformations, sha256};
 
 /// A metric family with `N` labels. Finding a series by constant label values does not allocate.

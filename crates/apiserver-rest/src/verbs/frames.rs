@@ -112,7 +112,7 @@ impl Encoder {
         let rows = vec![response::row(&self.kind.row, value, Timestamp::now(), self.include, api_version)];
         let mut table = json!(Table::new(&self.kind.row, api_version, json!({"resourceVersion": version}), rows));
         if !std::mem::take(&mut self.first) {
-            table["columnDefinitions"] = json!([]);
+            table["columnDefinitions"] = Value::Null;
         }
         table
     }
@@ -127,7 +127,7 @@ impl Encoder {
         self.frame("ERROR", &status)
     }
 
-    pub fn bookmark(&self, revision: u64, initial_end: bool) -> Bytes {
+    pub fn bookmark(&mut self, revision: u64, initial_end: bool) -> Bytes {
         let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
         if initial_end {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
@@ -137,10 +137,14 @@ impl Encoder {
         let object = match self.shape {
             Shape::Object => object,
             Shape::Metadata(version) | Shape::MetadataList(version) => response::partial(&object, version),
-            Shape::Table(version) => json!({
-                "kind": "Table", "apiVersion": version, "metadata": {"resourceVersion": revision.to_string()},
-                "columnDefinitions": [], "rows": [{"cells": [], "object": response::partial(&object, version)}],
-            }),
+            Shape::Table(version) => {
+                let mut table = self.table(&object, version);
+                // The annotation that ends the initial events is sent even with `includeObject=None`.
+                if initial_end && self.include == Include::None {
+                    table["rows"][0]["object"] = response::partial(&object, version);
+                }
+                table
+            }
         };
         self.frame("BOOKMARK", &object)
     }

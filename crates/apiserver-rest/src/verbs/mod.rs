@@ -1,5 +1,6 @@
 //! Handlers of the standard verbs, for any kind.
 
+mod built_in_metrics;
 pub(crate) mod component_status;
 mod frames;
 mod list_encoding;

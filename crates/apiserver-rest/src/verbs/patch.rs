@@ -2,6 +2,7 @@
 //! moment.
 
 use api::field::{Error, Path};
+use api::table::Sub;
 use api::{ApiError, ErrorList, meta};
 use apiserver_model::authz::Attributes;
 use apiserver_model::form::Form;
@@ -88,7 +89,7 @@ impl Patch {
         if self.config().is_some() { WriteOptions::of_apply(query) } else { WriteOptions::of_patch(query) }
     }
 
-    fn apply(&self, form: Form<'_>, old: &Value) -> Result<Value, ApiError> {
+    fn apply(&self, request: &Request, form: Form<'_>, old: &Value) -> Result<Value, ApiError> {
         let mut new = match &self.content {
             Content::Strategic(_) => Value::Null,
             Content::Merge(patch) if patch["metadata"].get("managedFields").is_none() => object::unowned(old),
@@ -100,7 +101,7 @@ impl Patch {
                 Refused::Copies | Refused::Depth | Refused::Shifts => ApiError::too_large(error.to_string()),
             })?,
             Content::Merge(patch) => json_patch::merge(&mut new, patch),
-            Content::Strategic(patch) => new = strategic(form, old, patch)?,
+            Content::Strategic(patch) => new = strategic(request, form, old, patch)?,
             Content::Apply(_) => return Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, STRATEGIC])),
         }
         if !new.is_object() {
@@ -117,7 +118,7 @@ impl Patch {
         old: &Value,
         validation: FieldValidation,
     ) -> Result<Value, ApiError> {
-        let mut new = self.apply(form, old)?;
+        let mut new = self.apply(request, form, old)?;
         // Owners that are left out stay as they are, and need not be decoded again.
         if let Some(Value::Object(metadata)) = new.get_mut("metadata")
             && metadata.get("managedFields") == old["metadata"].get("managedFields")
@@ -149,6 +150,19 @@ impl Patch {
     fn leaves_spec(&self) -> bool {
         let (Content::Merge(patch) | Content::Strategic(patch)) = &self.content else { return false };
         patch.as_object().is_some_and(|parts| parts.keys().all(|part| part == "status" || part == "metadata"))
+    }
+
+    /// Returns whether this patch, other than an apply, names only the given top-level field.
+    fn names_only(&self, field: &str) -> bool {
+        match &self.content {
+            Content::Json(patch) => {
+                !patch.is_empty() && patch.iter().all(|step| step.path().as_str().split('/').nth(1) == Some(field))
+            }
+            Content::Merge(patch) | Content::Strategic(patch) => {
+                patch.as_object().is_some_and(|fields| fields.len() == 1 && fields.contains_key(field))
+            }
+            Content::Apply(_) => false,
+        }
     }
 
     /// Whether it says of which version the object must be.
@@ -236,9 +250,14 @@ fn drop_nulls(patch: &mut Value, in_list: bool) {
     }
 }
 
-fn strategic(form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
+fn is_client_side_apply(request: &Request) -> bool {
+    request.query.get("fieldManager") == Some("kubectl-client-side-apply")
+}
+
+fn strategic(request: &Request, form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
     let node = form.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
-    let mut new = schema::strategic_merge(old, patch, node)?;
+    let (mut new, warnings) = schema::strategic_merge_with_warnings(old, patch, node, is_client_side_apply(request))?;
+    warnings.into_iter().for_each(|warning| request.warn(warning));
     // A patch that was made from an old manifest may name another version.
     meta::set_type(&mut new, form.row);
     Ok(new)
@@ -259,6 +278,12 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         owns: patch.owns(),
     };
     let writer = Writer::of(request, options.dry_run);
+    // A manifest exported with its status makes every client-side apply send such a patch.
+    if !status && kind.row.has(Sub::Status) && patch.names_only("status") && !is_client_side_apply(request) {
+        request.warn("status: ignored by this request; patch the status subresource (kubectl --subresource=status)");
+    } else if status && patch.names_only("spec") {
+        request.warn("spec: ignored by the status subresource; patch the main resource");
+    }
     let makes = patch.config().filter(|_| !status);
     let whole = |old: &Value| {
         let mut new = patched(call, &patch, old, &options)?;
@@ -333,6 +358,17 @@ pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
 /// The patched object, which must still be the same one.
 pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptions) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
+    let released = match &patch.content {
+        _ if !kind.is("apiregistration.k8s.io", "apiservices") || !request.info.subresource.is_empty() => None,
+        Content::Apply(manifest) => super::built_in_metrics::released(old, manifest),
+        // A client-side apply omits an unchanged caBundle, so it is dropped only where it would be invalid.
+        Content::Merge(diff) | Content::Strategic(diff) if diff["spec"]["insecureSkipTLSVerify"] == true => {
+            super::built_in_metrics::released(old, diff)
+        }
+        _ => None,
+    };
+    let options = &WriteOptions { force: options.force || released.is_some(), ..*options };
+    let old = released.as_ref().unwrap_or(old);
     let mut new = match patch.config() {
         Some(config) => applied(call, config, Some(old), options)?,
         None => patch.checked(request, kind.form(), old, options.field_validation)?,

@@ -292,7 +292,7 @@ impl Session {
         self.done = true;
     }
 
-    fn bookmark(&self) -> Option<Bytes> {
+    fn bookmark(&mut self) -> Option<Bytes> {
         // The revision is read first: a cursor that is at the end after that has seen everything up to it.
         let revision = self.api.caches().revision().max(self.watcher.seen);
         (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
@@ -301,7 +301,8 @@ impl Session {
     fn tick(&mut self) {
         let now = Instant::now();
         self.done = now >= self.deadline;
-        self.ready.extend(self.bookmark());
+        let bookmark = self.bookmark();
+        self.ready.extend(bookmark);
         self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
     }
 }

@@ -3,6 +3,7 @@
 
 use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
+use apiserver_model::metrics::record_client_request;
 use apiserver_model::options::Deletion;
 use apiserver_model::user::User;
 use apiserver_model::validation;
@@ -26,7 +27,7 @@ pub fn ensure<'a>(
         let (namespace, name) = (meta::namespace(&wanted).to_owned(), meta::name(&wanted).to_owned());
         if objects::current(api, kind, &namespace, &name).await?.is_none() {
             let user = User::loopback();
-            return match create::new_object(api, kind, &writer(&user), wanted).await {
+            return match counted("POST", create::new_object(api, kind, &writer(&user), wanted).await) {
                 Err(error) if error.reason() != "AlreadyExists" => Err(error),
                 _ => Ok(()),
             };
@@ -54,7 +55,7 @@ pub fn change<'a>(
             Ok(new)
         })
         .await;
-        unless_gone(changed.map(drop))
+        unless_gone(counted("PUT", changed))
     })
 }
 
@@ -67,12 +68,19 @@ pub fn remove<'a>(
     Box::pin(async move {
         let user = User::loopback();
         let deleted = delete::one(api, kind, &writer(&user), namespace, name, &Deletion::default()).await;
-        unless_gone(deleted.map(drop))
+        unless_gone(counted("DELETE", deleted))
     })
 }
 
 fn writer(user: &User) -> Writer<'_> {
     Writer { user, now: Timestamp::now(), dry_run: false, request: None }
+}
+
+/// Counts a write as a request of the loopback client, which upstream's built-in controllers use.
+fn counted<T>(method: &'static str, result: Result<T, ApiError>) -> Result<(), ApiError> {
+    let success = if method == "POST" { 201 } else { 200 };
+    record_client_request("loopback", method, Some(result.as_ref().map_or_else(ApiError::code, |_| success)));
+    result.map(drop)
 }
 
 fn unless_gone(done: Result<(), ApiError>) -> Result<(), ApiError> {
@@ -88,7 +96,7 @@ pub fn update<'a>(
     target: &'a Target<'a>,
     mutate: update::Mutation<'a>,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(async move { update::update(api, &writer(&User::loopback()), target, mutate).await.map(drop) })
+    Box::pin(async move { counted("PUT", update::update(api, &writer(&User::loopback()), target, mutate).await) })
 }
 
 /// Deletes an object with the given options. Unlike [`remove`], it fails if the object does not exist.
@@ -99,7 +107,7 @@ pub fn delete<'a>(
     name: &'a str,
     options: &'a Deletion,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(
-        async move { delete::one(api, kind, &writer(&User::loopback()), namespace, name, options).await.map(drop) },
-    )
+    Box::pin(async move {
+        counted("DELETE", delete::one(api, kind, &writer(&User::loopback()), namespace, name, options).await)
+    })
 }

@@ -191,9 +191,19 @@ async fn write_path(
 ) -> Result<Swapped, ApiError> {
     let Target { kind, subresource, rules, .. } = *target;
     let mut new = requested(api, writer, target, old, change).await?;
+    let version = meta::resource_version(&new).to_owned();
+    // If the client is ahead of the cache, admission must not see the outdated object.
+    if !old.live && version.parse().is_ok_and(|version: u64| version > old.revision) {
+        return Box::pin(objects::live(api, kind, target.namespace, target.name)).await.map(Swapped::Clash);
+    }
     let ctx = super::context(&old.value, writer, rules, subresource);
     // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
     admission::mutate(api, kind, writer, Operation::Update, subresource, Some(&old.value), &mut new).await?;
+    // A webhook can change the resourceVersion, but dropping it does not make the update unconditional.
+    if !names_version(&new) && !version.is_empty() {
+        meta::set_text(&mut new, "resourceVersion", &version);
+    }
+    check_preconditions(kind, &new, old)?;
     prepare(api, writer, target, old, change, &mut new, &ctx).await?;
     let allocated = match rules {
         Rules::Main => Some(api.services().allocate(api, kind, Some(&old.value), &mut new, writer.dry_run).await?),
@@ -211,7 +221,7 @@ async fn write_path(
     written
 }
 
-/// Applies the change to the stored object, checks its preconditions and updates `managedFields`.
+/// Applies the change to the stored object, checks its UID and updates `managedFields`.
 async fn requested(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
@@ -221,7 +231,7 @@ async fn requested(
 ) -> Result<Value, ApiError> {
     let kind = target.kind;
     let mut new = change.of(api, writer, kind, &old.value).await?;
-    check_preconditions(kind, &new, old)?;
+    check_uid(kind, &new, meta::uid(&old.value))?;
     api::objectmeta::drop_repeated_owners(&mut new).into_iter().for_each(|warning| writer.warn(warning));
     if target.owns == Owns::Changes {
         managed_fields::updated(api, kind, writer, target.subresource, &old.value, &mut new).await;
@@ -243,10 +253,6 @@ async fn prepare(
     let (kind, status) = (target.kind, target.rules == Rules::Status);
     // A webhook that adds an owner adds it at every update.
     api::objectmeta::drop_repeated_owners(new).into_iter().for_each(|warning| writer.warn(warning));
-    // A webhook may have made the write depend on another version.
-    if names_version(new) {
-        check_preconditions(kind, new, old)?;
-    }
     keep_metadata(new, &old.value);
     if let Some(part) = change.part {
         let mutated = std::mem::take(new);

@@ -8,7 +8,7 @@ use api::table::Resource;
 use apiserver_admission::metrics::AdmissionMetrics;
 use apiserver_admission::metrics::pod_security::PodSecurityMetrics;
 use apiserver_auth::metrics::AuthMetrics;
-use apiserver_model::metrics::{Gauges, Histograms, histograms, plain};
+use apiserver_model::metrics::{Gauges, Histograms, histograms, plain, register_client_requests};
 use apiserver_request::flow_control::metrics::FlowMetrics;
 
 use self::requests::Requests;
@@ -33,6 +33,7 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn register(registry: &daemon::metrics::Metrics) -> Self {
+        registry.register(register_client_requests);
         registry.register(|r| Self {
             requests: Requests::register(r),
             flows: FlowMetrics::register(r),

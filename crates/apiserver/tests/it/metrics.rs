@@ -57,6 +57,13 @@ async fn requests_are_counted_as_upstream_counts_them() {
     for name in ["apiserver_storage_size_bytes", "apiserver_client_certificate_expiration_seconds_sum"] {
         assert!(sum(&c, name, "").await > 0.0, "{name}");
     }
+    for (name, labels) in [
+        ("rest_client_requests_total", "host=loopback method=POST code=201"),
+        ("apiserver_current_inflight_requests", "request_kind=readOnly"),
+        ("apiserver_request_duration_seconds_bucket", "resource=configmaps verb=POST dry_run=All le=60.0"),
+    ] {
+        assert!(sum(&c, name, labels).await > 0.0, "{name}");
+    }
     assert_eq!(h.user("m", Some("system:monitoring")).get("/metrics/slis").await.0, 200);
 }
 

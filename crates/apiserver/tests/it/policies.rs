@@ -329,3 +329,22 @@ async fn an_account_that_a_policy_asks_about_has_not_authenticated() {
     bind(&c, "p", "b", json!({"validationActions": ["Deny"]})).await;
     assert_eq!(c.post(MAPS, &config_map("a", json!({}))).await.0, 422);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_resource_version_is_checked_between_mutating_and_validating_admission() {
+    let h = Harness::start().await;
+    let (c, kubelet) = (h.admin(), h.user("system:node:a", Some("system:nodes")));
+    let (_, mut node) = c.post("/api/v1/nodes", &json!({"metadata": {"name": "a"}})).await;
+    validate(&c, "p", json!({"matchConstraints": about("", "nodes"), "validations": [{"expression": "false"}]})).await;
+    bind(&c, "p", "b", json!({"validationActions": ["Deny"]})).await;
+    for version in ["1", "999999999"] {
+        node["metadata"]["resourceVersion"] = version.into();
+        for (taints, code) in
+            [(json!([{"key": "a", "effect": "NoSchedule"}]), 403), (node["spec"]["taints"].clone(), 409)]
+        {
+            node["spec"]["taints"] = taints;
+            assert_eq!(kubelet.put("/api/v1/nodes/a", &node).await.0, code, "{node}");
+            assert_eq!(kubelet.patch("/api/v1/nodes/a", "merge", &node).await.0, code, "{node}");
+        }
+    }
+}

@@ -256,3 +256,37 @@ async fn a_pod_that_goes_at_once_is_marked_first() {
         assert!(event["object"]["metadata"]["deletionTimestamp"].is_string(), "{event}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_streaming_list_of_tables_defines_its_columns_once() {
+    const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    let h = Harness::start().await;
+    let c = h.admin();
+    let open = async || {
+        let query = "watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan";
+        let request = Request::get(format!("{MAPS}?{query}")).header("accept", TABLE).body(Vec::new());
+        let stream = c.0.request_stream(request.expect("a request")).await.expect("a stream");
+        let stream: std::pin::Pin<Box<dyn AsyncBufRead + Send>> = Box::pin(stream);
+        Events(stream.lines())
+    };
+    let first = open().await.next().await.expect("a bookmark");
+    assert_eq!(first["object"]["columnDefinitions"][0]["name"], "Name");
+    for name in ["a", "b"] {
+        c.post(MAPS, &config_map(name, json!({}))).await;
+    }
+    let mut events = open().await;
+    for name in ["a", "b"] {
+        let path = format!("{MAPS}/{name}");
+        let (.., mut expected) = c.exchange(http::Method::GET, &path, &[("accept", TABLE)], Vec::new()).await;
+        let table = events.next().await.expect("an event")["object"].take();
+        // The age can differ.
+        expected["rows"][0]["cells"][2] = table["rows"][0]["cells"][2].clone();
+        if name == "b" {
+            expected["columnDefinitions"] = Value::Null;
+        }
+        assert_eq!(table, expected);
+    }
+    let end = events.next().await.expect("a bookmark")["object"].take();
+    assert_eq!((&end["columnDefinitions"], &end["rows"][0]["cells"]), (&Value::Null, &json!(["", 0, "<unknown>"])));
+    assert_eq!(end["rows"][0]["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
+}
