@@ -25,13 +25,14 @@ fn status(uptime_seconds: u64) -> String {
     format!("Up: {hours} hr {minutes:02} min {seconds:02} sec\nBinary version: {version}")
 }
 
-/// One line for each flag that was given or has a default. HTTP headers can hold credentials, so they are hidden.
+/// One line for each flag that was given or has a default. HTTP headers and passwords are hidden.
 fn flags(command: Command, arguments: Vec<OsString>) -> String {
     let Ok(matches) = command.clone().try_get_matches_from(arguments) else { return String::new() };
     let line = |flag: &clap::Arg| {
         let name = flag.get_long()?;
         let values: Vec<_> = matches.get_raw(flag.get_id().as_str())?.map(|value| value.to_string_lossy()).collect();
-        Some(format!("{name}={}", if name.ends_with("-header") { "CLASSIFIED".into() } else { values.join(",") }))
+        let is_secret = name.ends_with("-header") || name.ends_with("-password");
+        Some(format!("{name}={}", if is_secret { "CLASSIFIED".into() } else { values.join(",") }))
     };
     let mut lines: Vec<_> = command.get_arguments().filter_map(line).collect();
     lines.sort();
