@@ -54,12 +54,13 @@ pub fn images_are_pulled_in_turn_or_so_many_at_once(c: &Cluster) -> anyhow::Resu
 fn pulls_at_once(c: &Cluster, expected: usize) -> anyhow::Result<()> {
     let registry = TcpListener::bind((host(c)?, 0))?;
     registry.set_nonblocking(true)?;
-    let hosts = c.dir().join("nodes/node-2/certs.d/silent.invalid");
+    let address = registry.local_addr()?.to_string();
+    let hosts = c.dir().join("nodes/node-2/certs.d").join(&address);
     std::fs::create_dir_all(&hosts)?;
-    std::fs::write(hosts.join("hosts.toml"), format!("[host.\"http://{}\"]\n", registry.local_addr()?))?;
+    std::fs::write(hosts.join("hosts.toml"), format!("[host.\"http://{address}\"]\n"))?;
     let names = ["a", "b", "c"].map(|name| format!("puller-{expected}{name}"));
     for name in &names {
-        let pod = client(name).replace("busybox:1.36", &format!("silent.invalid/{name}:1"));
+        let pod = client(name).replace("busybox:1.36", &format!("{address}/{name}:1"));
         c.apply(&pod.replace("spec:\n", "spec:\n  nodeName: node-2\n"))?;
     }
     let mut held = Vec::new();
