@@ -15,7 +15,7 @@ use apiserver_model::egress::Egress;
 use apiserver_request::audit;
 use apiserver_storage::cache::encodings;
 use apiserver_storage::store;
-use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, Parser};
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
@@ -159,14 +159,37 @@ pub struct Flags {
     /// How long to wait for in-flight requests at shutdown
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub shutdown_grace_period: Duration,
-    #[command(flatten)]
-    pub options: Options,
     #[arg(skip)]
     texts: BTreeMap<String, String>,
 }
 
+/// The Kubernetes API server
+#[derive(Debug, Parser)]
+#[command(name = "kube-apiserver")]
+pub struct CommandLine {
+    #[command(flatten)]
+    pub flags: Flags,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+impl CommandLine {
+    /// Like [`Flags::read`], but also accepts [`Options`].
+    pub fn read(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Self {
+        let (Self { flags, options }, texts) = parse_with_texts(args);
+        Self { flags: Flags { texts, ..flags }, options }
+    }
+}
+
+fn parse_with_texts<P: Parser>(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> (P, BTreeMap<String, String>) {
+    let matches = P::command().get_matches_from(args);
+    let parsed = P::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
+    (parsed, P::command().get_arguments().filter_map(named).collect())
+}
+
 /// Flags that the server uses as they are given.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct Options {
     /// EgressSelectorConfiguration file that routes outgoing connections through Konnectivity or HTTP CONNECT proxies
     #[arg(long)]
@@ -245,7 +268,6 @@ pub struct Config {
     pub min_watch_timeout: Duration,
     pub shutdown_delay: Duration,
     pub grace_period: Duration,
-    pub options: Options,
     /// Every flag as it was given, or its default. Secrets are in files, never in flags.
     pub flags: BTreeMap<String, String>,
 }
@@ -253,10 +275,8 @@ pub struct Config {
 impl Flags {
     /// Parses a command line and remembers its words; ends the process if they are wrong.
     pub fn read(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Self {
-        let matches = Self::command().get_matches_from(args);
-        let flags = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
-        Self { texts: Self::command().get_arguments().filter_map(named).collect(), ..flags }
+        let (flags, texts) = parse_with_texts(args);
+        Self { texts, ..flags }
     }
 
     pub fn validate(self) -> anyhow::Result<Config> {
@@ -307,7 +327,6 @@ impl Flags {
             min_watch_timeout: Duration::from_secs(self.min_request_timeout.get().into()),
             shutdown_delay: self.shutdown_delay_duration,
             grace_period: self.shutdown_grace_period,
-            options: self.options,
             flags: self.texts,
         })
     }
@@ -434,8 +453,8 @@ mod tests {
                 "--service-account-key-file=/dev/null",
                 "--service-account-signing-key-file=/dev/null",
             ];
-            let flags = Flags::try_parse_from(base.iter().chain(extra)).map_err(|e| e.to_string());
-            let message = flags.and_then(|f| f.validate().map(drop).map_err(|e| e.to_string()));
+            let line = CommandLine::try_parse_from(base.iter().chain(extra)).map_err(|e| e.to_string());
+            let message = line.and_then(|line| line.flags.validate().map(drop).map_err(|e| e.to_string()));
             let got = message.err().unwrap_or_default();
             assert!(got.contains(expected), "{extra:?}: {got}");
         };
@@ -445,6 +464,8 @@ mod tests {
         check(&["--cors-allowed-origins=example.com"], "must anchor");
         check(&["--strict-transport-security-directives=max-age=x"], "max-age=SECONDS");
         check(&["--disable-admission-plugins=Typo"], "unknown admission plugin");
+        let [on, off] = ["--enable-admission-plugins=JobValidation", "--disable-admission-plugins=JobValidation"];
+        check(&["--advertise-address=10.0.0.1", on, off], "JobValidation is in --enable-admission-plugins and");
         check(&["--advertise-address=10.0.0.1", "--goaway-chance=0.5"], "between 0 and 0.02");
         check(&["--service-account-max-token-expiration=1m"], "between 1 hour");
         for (ranges, expected) in [

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context as _;
-use apiserver::config::Flags;
+use apiserver::config::CommandLine;
 use apiserver::server::Server;
 use tikv_jemallocator::Jemalloc;
 use tokio::net::{TcpListener, TcpSocket};
@@ -17,19 +17,19 @@ static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 fn main() -> anyhow::Result<()> {
     // Of a stack only what is used takes memory.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let flags = Flags::read(std::env::args_os());
-    runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(flags))
+    let line = CommandLine::read(std::env::args_os());
+    runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(line))
 }
 
-async fn serve(flags: Flags) -> anyhow::Result<()> {
+async fn serve(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {
     daemon::telemetry::init(&flags.log);
     daemon::core_dump::omit_memory();
     apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
     let config = flags.validate()?;
     let stop = daemon::shutdown::token()?;
-    let (address, shares_port) = (config.bind, config.options.permit_port_sharing);
+    let (address, shares_port) = (config.bind, options.permit_port_sharing);
     // Building can wait for an external token signer.
-    let built = stop.run_until_cancelled(Box::pin(Server::build(config, stop.clone()))).await;
+    let built = stop.run_until_cancelled(Box::pin(Server::build_with(config, options, stop.clone()))).await;
     let Some(server) = built.transpose()? else { return Ok(()) };
     let listener = listen(address, shares_port).with_context(|| format!("cannot listen on {address}"))?;
     server.run(listener).await

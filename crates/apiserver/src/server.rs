@@ -31,7 +31,7 @@ use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::config::{Config, Options};
 use crate::filters::Chain;
 use crate::memory_limit::MemoryLimit;
 use crate::preauth::PreAuth;
@@ -66,7 +66,12 @@ struct Checks {
 
 impl Server {
     /// Needs a runtime; binds nothing.
-    pub async fn build(mut config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
+    pub async fn build(config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
+        Box::pin(Self::build_with(config, Options::default(), leaving)).await
+    }
+
+    /// Like [`Self::build`], with the given options instead of the defaults.
+    pub async fn build_with(mut config: Config, options: Options, leaving: CancellationToken) -> anyhow::Result<Self> {
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
@@ -80,7 +85,7 @@ impl Server {
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
         let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
         let health = Health::new();
-        let egress = config.options.egress(health.metrics())?;
+        let egress = options.egress(health.metrics())?;
         let control_plane = egress.dialer(Network::ControlPlane);
         let store = Store::connect_via(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
         let store = store.context("failed to set up etcd storage")?;
@@ -103,8 +108,7 @@ impl Server {
         let auditor =
             config.audit.build_via(health.metrics(), &control_plane).context("failed to set up audit logging")?;
         let authenticator = authenticator.context("failed to set up authentication")?;
-        let tracer =
-            config.options.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
+        let tracer = options.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
         let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
         let api = Arc::new_cyclic(|this| Api {
             this: this.clone(),
@@ -113,6 +117,7 @@ impl Server {
             authenticator,
             memory: MemoryLimit::new(config.memory_ceiling_mib),
             config,
+            options,
             started: jiff::Timestamp::now(),
             store,
             builtin: catalog.clone(),
@@ -203,7 +208,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     api.health.live("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
     let known = started.clone();
     api.health.ready("etcd-readiness", move || known.store.lock().clone().map_or(Ok(()), Err));
-    started.startup.register(&api.health, api.config.options.livez_grace_period);
+    started.startup.register(&api.health, api.options.livez_grace_period);
     crate::log_check::register(&api.health);
     let caches = api.caches.clone();
     api.health.ready("informer-sync", move || {
@@ -221,7 +226,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
 }
 
 async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
-    let timeout = api.config.options.etcd_check_timeout();
+    let timeout = api.options.etcd_check_timeout();
     let probe = || async {
         api.store.probe_within(timeout).await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string())
     };

@@ -41,7 +41,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use serde_json::Value;
 
-use crate::config::Config;
+use crate::config::{Config, Options};
 use crate::memory_limit::MemoryLimit;
 use crate::server_metrics::Metrics;
 
@@ -49,6 +49,7 @@ use crate::server_metrics::Metrics;
 pub struct Api {
     pub(crate) this: Weak<Api>,
     pub config: Config,
+    pub(crate) options: Options,
     pub started: jiff::Timestamp,
     pub store: Store,
     /// What there is from the start.

@@ -11,6 +11,7 @@ use gosyntax::duration::compat::parse as duration;
 
 use crate::config::LeaderElection;
 use crate::core::Groups;
+use crate::queue::UNSCHEDULABLE_FLUSH;
 
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const GANG_SCHEDULING: &str = "GangScheduling";
@@ -30,12 +31,6 @@ pub struct Flags {
     /// Path to kubeconfig file with authorization and master location information
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
-    /// URL of the API server. Overrides the server in the kubeconfig
-    #[arg(long, default_value = "", hide_default_value = true)]
-    pub master: String,
-    /// How long an unschedulable pod waits before it is retried when nothing relevant has changed; at least 1s
-    #[arg(long, value_parser = gosyntax::duration::parse, default_value = "5m0s")]
-    pub pod_max_in_unschedulable_pods_duration: Duration,
     /// Start a leader election client and gain leadership before executing the main loop
     #[arg(long, boolean())]
     pub leader_elect: Option<bool>,
@@ -94,13 +89,48 @@ impl Flags {
     }
 }
 
+/// The Kubernetes scheduler: assigns pods to nodes
+#[derive(Debug, Parser)]
+#[command(name = "kube-scheduler")]
+pub struct CommandLine {
+    #[command(flatten)]
+    pub flags: Flags,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+/// The less common flags of upstream.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// URL of the API server. Overrides the server in the kubeconfig
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(crate) master: String,
+    /// How long an unschedulable pod waits before it is retried when nothing relevant has changed; at least 1s
+    #[arg(long, value_parser = gosyntax::duration::parse, default_value = "5m0s")]
+    pub(crate) pod_max_in_unschedulable_pods_duration: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { master: String::new(), pod_max_in_unschedulable_pods_duration: UNSCHEDULABLE_FLUSH }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    // Fails to compile if a field is added, which would break struct literals.
+    #[rustfmt::skip]
+    const _: fn(Flags) = |Flags {
+        config: _, kubeconfig: _, leader_elect: _, leader_elect_lease_duration: _, leader_elect_renew_deadline: _,
+        leader_elect_retry_period: _, leader_elect_resource_name: _, leader_elect_resource_namespace: _, writes: _,
+        feature_gates: _, record_decisions_dir: _, secure_port: _, serving: _, log: _,
+    }| ();
+
     #[test]
     fn every_upstream_flag_is_known() {
-        let mut command = <Flags as clap::CommandFactory>::command();
+        let mut command = <CommandLine as clap::CommandFactory>::command();
         command.build();
         let names = include_str!("../testdata/upstream-flags.txt").lines().skip(1).flat_map(str::split_whitespace);
         let unknown =

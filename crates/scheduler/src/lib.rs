@@ -31,7 +31,7 @@ use daemon::health::Health;
 use crate::config::{Config, LeaderElection};
 use crate::core::Core;
 use crate::extender::Extenders;
-use crate::flags::Flags;
+use crate::flags::{CommandLine, Flags, Options};
 use crate::informers::Informers;
 use crate::metrics::Metrics;
 use crate::scheduler::Shared;
@@ -40,19 +40,29 @@ use crate::writer::Writer;
 const NAME: &str = "kube-scheduler";
 
 /// Runs until the token is cancelled.
-pub async fn run(flags: Flags, mut config: Config, token: CancellationToken) -> anyhow::Result<()> {
+pub async fn run(flags: Flags, config: Config, token: CancellationToken) -> anyhow::Result<()> {
+    run_with(flags, Options::default(), config, token).await
+}
+
+/// Like [`run`], with the given options instead of the defaults.
+pub async fn run_with(
+    flags: Flags,
+    options: Options,
+    mut config: Config,
+    token: CancellationToken,
+) -> anyhow::Result<()> {
     flags.elect(&mut config.leader_election)?;
     let kubeconfig = flags.kubeconfig.as_ref().or(config.kubeconfig.as_ref());
     let kubeconfig = kubeconfig.context("no kubeconfig: set --kubeconfig or clientConnection.kubeconfig")?;
-    let client = client::connect::connect_at(kubeconfig, &flags.master, NAME)?;
+    let client = client::connect::connect_at(kubeconfig, &options.master, NAME)?;
     let health = Health::new();
-    daemon::z_pages::register(&health, NAME, Flags::command);
+    daemon::z_pages::register(&health, NAME, CommandLine::command);
     let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
     let extenders =
         Extenders::connect(&config.extenders, client.clone()).context("failed to set up scheduler extenders")?;
     let metrics = Metrics::new(health.metrics());
     let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
-    core.queue.flush_after(flags.pod_max_in_unschedulable_pods_duration);
+    core.queue.flush_after(options.pod_max_in_unschedulable_pods_duration);
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics.collect_from(health.metrics(), &shared);

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use scheduler::config::Config;
-use scheduler::flags::Flags;
+use scheduler::flags::CommandLine;
 use scheduling::devices::STACK_BYTES;
 
 // Every event of a watch is decoded into many small parts: docs/design/build.md.
@@ -12,9 +12,9 @@ use scheduling::devices::STACK_BYTES;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let flags = Flags::parse();
-    daemon::telemetry::init(&flags.log);
-    match start(flags) {
+    let line = CommandLine::parse();
+    daemon::telemetry::init(&line.flags.log);
+    match start(line) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");
@@ -23,10 +23,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn start(flags: Flags) -> anyhow::Result<()> {
+fn start(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {
     let config = Config::load(flags.config.as_deref())?;
     // Selectors of devices are evaluated on these threads; the stack of the main one is not ours to choose.
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
-    let running = runtime.spawn(async { scheduler::run(flags, config, daemon::shutdown::token()?).await });
+    let running =
+        runtime.spawn(async { scheduler::run_with(flags, options, config, daemon::shutdown::token()?).await });
     runtime.block_on(running)?
 }

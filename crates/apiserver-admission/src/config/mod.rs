@@ -8,12 +8,16 @@ use std::sync::{Arc, LazyLock};
 
 use anyhow::ensure;
 use clap::ValueEnum as _;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use self::file::Settings;
 
 /// Plugins that run only if `--enable-admission-plugins` names them.
 const OFF_BY_DEFAULT: [PluginId; 3] =
     [PluginId::AlwaysPullImages, PluginId::EventRateLimit, PluginId::DenyServiceExternalIPs];
+
+/// Plugins that are on by default upstream, but active only with feature gates that cannot be enabled here.
+const GATED: [&str; 2] = ["ClusterTrustBundleAttest", "JobValidation"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
@@ -47,9 +51,6 @@ pub enum PluginId {
     AlwaysPullImages,
     EventRateLimit,
     DenyServiceExternalIPs,
-    // On by default upstream, but active only with feature gates that cannot be enabled here.
-    ClusterTrustBundleAttest,
-    JobValidation,
 }
 
 impl PluginId {
@@ -64,11 +65,11 @@ impl PluginId {
 pub struct AdmissionFlags {
     /// Admission plugins to enable. All are enabled by default except AlwaysPullImages, EventRateLimit and
     /// DenyServiceExternalIPs
-    #[arg(long, value_delimiter = ',', value_name = "PLUGINS")]
-    enable_admission_plugins: Vec<PluginId>,
+    #[arg(long, value_delimiter = ',', value_name = "PLUGINS", value_parser = enabled_plugin())]
+    enable_admission_plugins: Vec<NamedPlugin>,
     /// Admission plugins to disable. Accepts the same names as --enable-admission-plugins
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS", value_parser = disabled_plugin)]
-    disable_admission_plugins: Vec<Option<PluginId>>,
+    disable_admission_plugins: Vec<NamedPlugin>,
     /// AdmissionConfiguration file with PodSecurity defaults and exemptions, EventRateLimit limits and admission
     /// webhook credentials
     #[arg(long)]
@@ -83,8 +84,27 @@ pub struct AdmissionFlags {
     pub(crate) settings: Arc<Settings>,
 }
 
-/// Returns `None` for an optional upstream plugin that is not implemented, and so is always disabled.
-fn disabled_plugin(name: &str) -> Result<Option<PluginId>, &'static str> {
+/// A plugin that a flag names.
+#[derive(Clone, Debug, PartialEq)]
+struct NamedPlugin {
+    name: String,
+    /// `None` for an upstream plugin that never runs here.
+    id: Option<PluginId>,
+}
+
+impl NamedPlugin {
+    fn new(name: String) -> Self {
+        Self { id: PluginId::from_str(&name, false).ok(), name }
+    }
+}
+
+fn enabled_plugin() -> impl TypedValueParser<Value = NamedPlugin> {
+    let names = PluginId::value_variants().iter().map(|plugin| plugin.name());
+    PossibleValuesParser::new(names.chain(GATED)).map(NamedPlugin::new)
+}
+
+/// Also accepts the optional upstream plugins that are not implemented, and so are always disabled.
+fn disabled_plugin(name: &str) -> Result<NamedPlugin, &'static str> {
     const MISSING: [&str; 10] = [
         "AlwaysAdmit",
         "AlwaysDeny",
@@ -97,15 +117,20 @@ fn disabled_plugin(name: &str) -> Result<Option<PluginId>, &'static str> {
         "PodNodeSelector",
         "PodTolerationRestriction",
     ];
-    let plugin = PluginId::from_str(name, false).ok();
-    if plugin.is_some() || MISSING.contains(&name) { Ok(plugin) } else { Err("unknown admission plugin") }
+    let plugin = NamedPlugin::new(name.to_owned());
+    if plugin.id.is_some() || GATED.contains(&name) || MISSING.contains(&name) {
+        Ok(plugin)
+    } else {
+        Err("unknown admission plugin")
+    }
 }
 
 impl AdmissionFlags {
     pub fn checked(&self) -> anyhow::Result<Self> {
-        if let Some(both) = self.enable_admission_plugins.iter().find(|plugin| !self.is_on(**plugin)) {
+        let both = self.enable_admission_plugins.iter().find(|plugin| self.disable_admission_plugins.contains(plugin));
+        if let Some(NamedPlugin { name, .. }) = both {
             anyhow::bail!(
-                "{both:?} is in --enable-admission-plugins and --disable-admission-plugins: remove it from one"
+                "{name} is in --enable-admission-plugins and --disable-admission-plugins: remove it from one"
             );
         }
         let settings =
@@ -119,7 +144,7 @@ impl AdmissionFlags {
 
     pub fn is_on(&self, plugin: PluginId) -> bool {
         let is_default = !OFF_BY_DEFAULT.contains(&plugin);
-        (is_default || self.enable_admission_plugins.contains(&plugin))
-            && !self.disable_admission_plugins.contains(&Some(plugin))
+        let is_in = |list: &[NamedPlugin]| list.iter().any(|named| named.id == Some(plugin));
+        (is_default || is_in(&self.enable_admission_plugins)) && !is_in(&self.disable_admission_plugins)
     }
 }

@@ -74,7 +74,7 @@ async fn accept(
     let acceptor = TlsAcceptor::from(tls);
     let open = TaskTracker::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
-    let keeps_listening = chain.api.config.options.shutdown_send_retry_after;
+    let keeps_listening = chain.api.options.shutdown_send_retry_after;
     let mut drained = std::pin::pin!(drain(&stop, &open, grace_period));
     loop {
         preauth::give_way();
@@ -223,7 +223,7 @@ async fn connection(
             if let Some(refusal) = daemon::framing::refusal(&request) {
                 return Ok(refusal.map(reply::at_once));
             }
-            let browser_headers = &chain.api.config.options.browser_headers;
+            let browser_headers = &chain.api.options.browser_headers;
             let origin = browser_headers.allowed_origin(request.headers());
             if let Some(mut response) = early_response(&request, is_late, origin.is_some()) {
                 browser_headers.add(response.headers_mut(), origin);
