@@ -23,7 +23,10 @@ pub fn start(dir: &Path) -> anyhow::Result<Background> {
     qemu.current_dir(dir).args(["-append", "root=/dev/vda rw console=ttyS0 net.ifnames=0 quiet"]);
     qemu.args(
         format!(
-            "-accel tcg -cpu Nehalem -smp 2 -m 3G -nodefaults -display none -serial file:console -kernel vmlinuz -initrd initrd.img
+            "-accel tcg -cpu Nehalem -smp 4,sockets=2,cores=2 -m 3G
+            -object memory-backend-ram,id=m0,size=1536M -numa node,nodeid=0,cpus=0-1,memdev=m0
+            -object memory-backend-ram,id=m1,size=1536M -numa node,nodeid=1,cpus=2-3,memdev=m1
+            -nodefaults -display none -serial file:console -kernel vmlinuz -initrd initrd.img
             -drive file=disk,format=raw,if=virtio -device virtio-rng-pci -nic tap,ifname={TAP},script=no,downscript=no,model=virtio"
         )
         .split_whitespace(),
