@@ -146,4 +146,5 @@ def main():
     image("k8s.gcr.io/etcd:3.4.13-0", [etcd], Cmd=["/usr/local/bin/etcd"])
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# hack/conformance --suite: installs and builds what suite.py needs, then runs it.
+set -euo pipefail
+# shellcheck source=hack/lib.sh
+. "$(dirname "$0")/../../hack/lib.sh"
+
+runner=(python3 -B -u "$root/tests/conformance/suite.py" --bin "$(bin)" --dir "$root/target/conformance" "$@")
+for argument in "$@"; do
+    case "$argument" in -h | --help | --list) exec "${runner[@]}" ;; esac
+done
+# Reports bad arguments before the build.
+"${runner[@]}" --check-arguments
+
+need_root
+need_node
+packages curl=curl wget=wget dig=bind9-dnsutils nc.openbsd=netcat-openbsd iperf=iperf stress=stress \
+    conntrack=conntrack etcd=etcd-server openssl=openssl mkfs.ext4=e2fsprogs pgrep=procps
+[ -x /opt/coxswain-nginx/usr/sbin/nginx ] || unpack_package nginx /opt/coxswain-nginx
+# Image volumes and user namespaces need containerd 2.
+if [ -z "${COXSWAIN_RUNTIMES+given}" ]; then
+    runtime="$(need_containerd sid)" || die "failed to fetch containerd 2; set COXSWAIN_RUNTIMES='' to use the host's"
+    export COXSWAIN_RUNTIMES="$runtime,$runtime,$runtime"
+fi
+[ -n "${BUILT:-}" ] || build_cluster
+exec "${runner[@]}"
