@@ -89,7 +89,7 @@ impl Starter {
     }
 
     /// Like [`Starter::run`], but gives up image pulls, volume waits and further steps once `obsolete` is cancelled.
-    /// That token must be a child of `cancel`, which also ends postStart hooks.
+    /// `obsolete` must be a child token of `cancel`, which also terminates postStart hooks.
     pub(crate) async fn run_until(self, obsolete: CancellationToken) {
         interrupt::scope(obsolete, self.run_steps()).await;
     }

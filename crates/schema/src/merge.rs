@@ -69,8 +69,8 @@ pub fn strategic_merge(original: &Value, patch: &Value, node: &Node) -> Result<V
 
 /// Like [`strategic_merge`], and also returns a warning for each part of the patch that may not do what was meant.
 ///
-/// List entries that share a merge key are taken from the last-applied annotation if the patch sets it. `is_apply` says
-/// that the patch comes from a client-side apply even if it leaves the annotation unchanged.
+/// List entries that share a merge key are taken from the last-applied annotation if the patch sets it.
+/// Set `is_apply` for a client-side apply, including one that does not change the annotation.
 pub fn strategic_merge_with_warnings(
     original: &Value,
     patch: &Value,

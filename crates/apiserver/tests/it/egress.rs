@@ -16,7 +16,7 @@ use crate::grpc::{self, Call};
 use crate::harness::{Harness, config_map, pod, until};
 use crate::outsider::{Outsider, file};
 
-/// What a mock proxy has seen.
+/// Connection state of a mock proxy.
 #[derive(Default)]
 struct Proxy {
     dialed: Mutex<Vec<String>>,
