@@ -62,6 +62,8 @@ def base_files() -> Files:
     files["etc/nsswitch.conf"] = text("hosts: files dns\n")
     # Debian's busybox lacks some applets, its `wget -T` crashes, and its shell drops variables such as `data-1`.
     files |= tools("bash", "wget", "printenv", "ipcs", "ipcmk", "mountpoint", "nohup", "flock", "pgrep", "pkill")
+    # Specs that expect a failure rely on a single attempt, as in busybox.
+    files["etc/wgetrc"] = text("tries = 1\n")
     return files | program("bin/nc", "nc.openbsd") | {"bin/sh": link("bash")}
 
 
