@@ -1,5 +1,6 @@
 """The local cluster that the suite runs on."""
 
+import ipaddress
 import json
 import os
 import shutil
@@ -11,6 +12,7 @@ from pathlib import Path
 import offline
 
 RESTART_SECONDS = 120
+CLIENT_ADDRESS = "198.18.0.2"
 TEST_HANDLER = """
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.test-handler]
   runtime_type = "io.containerd.runc.v2"
@@ -43,15 +45,27 @@ class Cluster:
         subprocess.run([*self.command, "up", *flags], check=True, stdout=subprocess.DEVNULL)
 
     def prepare_wide(self, manifests: Path) -> None:
-        """Adds what upstream's test clusters have: a second runtime handler, log queries, and add-ons."""
+        """Adds what upstream's test clusters have: zones, a second runtime handler, log queries, and add-ons."""
+        self.route_load_balancers()
         for node in sorted((self.dir / "nodes").iterdir()):
+            self.kubectl("label", "node", node.name, f"topology.kubernetes.io/zone={node.name.replace('node', 'zone')}")
             self.reconfigure(f"{node.name}.containerd", node / "containerd/config.toml", TEST_HANDLER)
             # Specs look for the handler in this file.
             shutil.copy(node / "containerd/config.toml", node / "root/etc/containerd/config.toml")
             self.reconfigure(f"{node.name}.kubelet", node / "kubelet.yaml", "enableSystemLogQuery: true\n")
         if manifests.is_dir():
-            apply = ["kubectl", f"--kubeconfig={self.kubeconfig}", "apply", "--server-side", "-Rf", str(manifests)]
-            subprocess.run(apply, check=True, stdout=subprocess.DEVNULL)
+            self.kubectl("apply", "--server-side", "-Rf", str(manifests))
+
+    def kubectl(self, *arguments: str) -> None:
+        command = ["kubectl", f"--kubeconfig={self.kubeconfig}", *arguments]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+
+    def route_load_balancers(self) -> None:
+        """Makes the suite an external client. Specs take a source in the nodes' network for a masqueraded one."""
+        record = json.loads((self.dir / "cluster.json").read_text())
+        *_, pool = ipaddress.ip_network(record["node_subnet"]).subnets(new_prefix=26)
+        for command in (f"address add {CLIENT_ADDRESS}/32", f"route add {pool} src {CLIENT_ADDRESS}"):
+            subprocess.run(["ip", *command.split(), "dev", f"cox{record['index']}"], check=True)
 
     def pid(self, component: str) -> int | None:
         status = json.loads(subprocess.run([*self.command, "status", "-o", "json"], stdout=subprocess.PIPE).stdout)

@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -19,6 +20,8 @@ from specs import Spec, is_conformance
 Report = dict[str, Any]
 # Keeps each --focus below the kernel's limit of 128 KiB for one argument.
 NAMES_PER_FLAG = 100
+# The pod garbage collector's spec counts on having the only terminated pods.
+SERIAL_TAGS = ("[Serial]", "[Disruptive]", "[Feature:PodGarbageCollector]")
 
 
 def read_reports(path: Path) -> list[Report]:
@@ -38,7 +41,7 @@ def list_specs(suite: Path) -> list[Spec]:
             raise RuntimeError(f"e2e.test failed to list its specs:\n{(done.stdout + done.stderr)[-2000:]}")
         reports = {name_of(report): report for report in read_reports(path) if report["LeafNodeType"] == "It"}
     return [
-        Spec(name, bool(report.get("IsSerial")) or "[Serial]" in name or "[Disruptive]" in name)
+        Spec(name, bool(report.get("IsSerial")) or any(tag in name for tag in SERIAL_TAGS))
         for name, report in sorted(reports.items())
         if report["State"] != "pending"
     ]
@@ -93,6 +96,9 @@ def run(
     command += ["--json-report=report.json", f"--output-dir={directory}", *focus_flags([spec.name for spec in batch])]
     command += [str(suite / "e2e.test"), "--", f"--kubeconfig={kubeconfig}", "--provider=skeleton"]
     command += ["--disable-log-dump", "--node-schedulable-timeout=5m", f"--e2e-output-dir={directory}"]
+    if kubectl := shutil.which("kubectl"):
+        # One spec copies kubectl into a pod, where a symbolic link would be broken.
+        command.append(f"--kubectl-path={Path(kubectl).resolve()}")
     with (directory / "ginkgo.log").open("w") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     while process.poll() is None and not should_stop():

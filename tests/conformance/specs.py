@@ -41,6 +41,8 @@ def sig(name: str) -> str:
 def is_in_scope(name: str, wide: bool) -> bool:
     # The other tags mark off-by-default features whose specs do not name their gate.
     off = r"\[Feature:(OffByDefault|CBOR|StorageVersionAPI|PodLogsQuerySplitStreams|volumegroupsnapshot)\]"
+    # Beta API versions are off by default too.
+    off += r"|\[DRA\].* with v1beta[12] API "
     return is_conformance(name) or (wide and not re.search(off, name))
 
 

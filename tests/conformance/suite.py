@@ -25,6 +25,8 @@ from stand_ins import StandIns
 
 EPILOG = """BUILT=1 uses the programs of PROFILE (default: local) without building them.
 The exit status is 1 if a spec failed, 2 for other errors, and 3 if selected specs have not run yet."""
+# The capabilities that the skip list can name, with their bit numbers.
+CAPABILITIES = {"CAP_SYS_RESOURCE": 24}
 
 
 def regex(text: str) -> re.Pattern[str]:
@@ -71,6 +73,9 @@ def parse_arguments() -> argparse.Namespace:
         if not shutil.which(args.suite / name):
             parser.error(f"{args.suite / name} is missing or not executable")
     args.nodes = args.nodes or (3 if args.wide else 2)
+    if args.wide:
+        # As in upstream's test clusters.
+        args.extra_arg.insert(0, "kube-controller-manager=--terminated-pod-gc-threshold=100")
     return args
 
 
@@ -82,6 +87,12 @@ def is_registry_reachable() -> bool:
     return True
 
 
+def has_capability(name: str) -> bool:
+    """Whether root has a capability on this host. Reads the bounding set, because --list does not need root."""
+    bounding_set = Path("/proc/self/status").read_text().partition("CapBnd:")[2].split()[0]
+    return bool(int(bounding_set, 16) >> CAPABILITIES[name] & 1)
+
+
 def select(args: argparse.Namespace, skips: list[specs.Skip]) -> tuple[list[specs.Spec], dict[str, str]]:
     """Returns the selected specs, and the reasons for those among them that the skip list excludes."""
 
@@ -90,6 +101,8 @@ def select(args: argparse.Namespace, skips: list[specs.Skip]) -> tuple[list[spec
         return specs.is_in_scope(name, args.wide) and bool(args.focus.search(name)) and not is_skipped
 
     def is_available(name: str) -> bool:
+        if name in CAPABILITIES:
+            return has_capability(name)
         return bool((args.suite / name).exists() or (args.images == "real" and name != "manifests"))
 
     selected = [spec for spec in ginkgo.list_specs(args.suite) if is_selected(spec.name)]
