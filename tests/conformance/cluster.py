@@ -47,6 +47,7 @@ class Cluster:
     def prepare_wide(self, manifests: Path) -> None:
         """Adds what upstream's test clusters have: zones, a second runtime handler, log queries, and add-ons."""
         self.route_load_balancers()
+        self.publish_cluster_info()
         for node in sorted((self.dir / "nodes").iterdir()):
             self.kubectl("label", "node", node.name, f"topology.kubernetes.io/zone={node.name.replace('node', 'zone')}")
             self.reconfigure(f"{node.name}.containerd", node / "containerd/config.toml", TEST_HANDLER)
@@ -56,9 +57,14 @@ class Cluster:
         if manifests.is_dir():
             self.kubectl("apply", "--server-side", "-Rf", str(manifests))
 
-    def kubectl(self, *arguments: str) -> None:
-        command = ["kubectl", f"--kubeconfig={self.kubeconfig}", *arguments]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    def kubectl(self, *arguments: str) -> str:
+        return subprocess.check_output(["kubectl", f"--kubeconfig={self.kubeconfig}", *arguments], text=True)
+
+    def publish_cluster_info(self) -> None:
+        """Creates kubeadm's discovery ConfigMap, which the bootstrap signer signs."""
+        clusters = json.loads(self.kubectl("config", "view", "--flatten", "-o", "jsonpath={.clusters}"))
+        config = json.dumps({"apiVersion": "v1", "kind": "Config", "clusters": clusters})
+        self.kubectl("create", "configmap", "cluster-info", "-n", "kube-public", f"--from-literal=kubeconfig={config}")
 
     def route_load_balancers(self) -> None:
         """Makes the suite an external client. Specs take a source in the nodes' network for a masqueraded one."""

@@ -20,8 +20,8 @@ from specs import Spec, is_conformance
 Report = dict[str, Any]
 # Keeps each --focus below the kernel's limit of 128 KiB for one argument.
 NAMES_PER_FLAG = 100
-# The pod garbage collector's spec counts on having the only terminated pods.
-SERIAL_TAGS = ("[Serial]", "[Disruptive]", "[Feature:PodGarbageCollector]")
+# The pod garbage collector's spec counts on having the only terminated pods, and HPA specs on idle CPUs.
+SERIAL_TAGS = ("[Serial]", "[Disruptive]", "[Feature:PodGarbageCollector]", "[Feature:HPA]")
 
 
 def read_reports(path: Path) -> list[Report]:

@@ -87,7 +87,11 @@ def exclusions(names: Iterable[str], skips: list[Skip]) -> dict[str, str]:
 
 def batches(specs: list[Spec], phase: str) -> Iterator[list[Spec]]:
     """Yields the parallel batches, then the serial ones. Slow specs share batches, so that their waits overlap."""
-    ordered = sorted(specs, key=lambda spec: (not is_conformance(spec.name), "[Slow]" in spec.name, spec.name))
+
+    def order(spec: Spec) -> tuple[bool, bool, bool, str]:
+        return not is_conformance(spec.name), "[Feature:HPA]" in spec.name, "[Slow]" in spec.name, spec.name
+
+    ordered = sorted(specs, key=order)
     for name, size in [("parallel", PARALLEL_BATCH), ("serial", SERIAL_BATCH)]:
         if phase in (name, "all"):
             chosen = [spec for spec in ordered if spec.is_serial == (name == "serial")]
