@@ -1,0 +1,79 @@
+import { ApiError, toError } from "../model/errors";
+import { load, save } from "./storage";
+import { Store } from "./store";
+
+export interface Session {
+  mode?: "local" | "token";
+  authenticated: boolean;
+  context?: string;
+  namespace?: string;
+  /** Why the one-time link or the session check failed. */
+  error?: Error;
+}
+
+let id = load("session");
+
+/** A stored session is assumed valid, so that the first requests do not wait for the check. */
+export const session = new Store<Session>({ authenticated: id !== "" && !linkToken() });
+
+export const authorization = (): Record<string, string> => (id ? { Authorization: `Bearer ${id}` } : {});
+export const sessionProtocol = () => `session.${id}`;
+
+function linkToken() {
+  return new URLSearchParams(location.hash.slice(1)).get("token");
+}
+
+async function call(method: string, body?: string): Promise<Response> {
+  const response = await fetch("/dashboard/session", {
+    method,
+    body,
+    headers: { ...authorization(), "Content-Type": "application/json" },
+  });
+  if (!response.ok) throw ApiError.fromResponse(response.status, await response.text());
+  return response;
+}
+
+const readSession = async () => (await (await call("GET")).json()) as Session;
+
+export async function checkSession() {
+  // Another tab may have signed in.
+  const checked = (id = load("session") || id);
+  try {
+    const state = await readSession();
+    if (checked === id) session.set(state);
+  } catch (error) {
+    session.set({ ...session.get(), error: toError(error) });
+  }
+}
+
+export async function signIn(token: string) {
+  const response = await call("POST", JSON.stringify({ token }));
+  const { session: created, ...state } = (await response.json()) as Session & { session: string };
+  id = created;
+  save("session", id);
+  session.set(state);
+}
+
+export async function signOut() {
+  await call("DELETE");
+  id = "";
+  save("session", "");
+  save("namespace", "");
+  session.set({ mode: session.get().mode, authenticated: false });
+}
+
+/** Redeems the one-time token in the URL, or checks the stored session. */
+export async function startSession() {
+  const token = linkToken();
+  if (token) history.replaceState(null, "", location.pathname + location.search);
+  if (!token) return checkSession();
+  let state = session.get();
+  try {
+    state = await readSession();
+    // In token mode, a link must not sign the browser in as the link's author.
+    if (state.mode === "local") await signIn(token);
+    else session.set(state);
+  } catch (error) {
+    session.set({ ...state, error: toError(error) });
+  }
+}

@@ -1,0 +1,61 @@
+import { sortBy } from "./table";
+
+export const MAX_LOG_LINES = 10_000;
+
+export interface LogEntry {
+  /** UTC with nine fractional digits, so that times sort as text. */
+  time: string;
+  text: string;
+}
+
+export interface LogLine extends LogEntry {
+  id: number;
+  pod: string;
+  container: string;
+}
+
+/** Removes colour codes, and shows other control and bidirectional characters as escapes. */
+export function printable(text: string): string {
+  // eslint-disable-next-line no-control-regex
+  const plain = text.replace(/\x1b\[[\d;]*[mK]|\r$/g, "");
+  return plain.replace(
+    /(?!\t)[\p{Cc}\p{Bidi_Control}]/gu,
+    (character) => `\\u{${character.charCodeAt(0).toString(16)}}`,
+  );
+}
+
+/** Parses one container's timestamped log, and skips the lines that a resumed request repeats. */
+export class LogCursor {
+  private time = "";
+  /** Lines read since the first one at `time`. stdout and stderr can be slightly out of order. */
+  private seenAtTime = 0;
+  private toSkip = 0;
+
+  /** Starts a request and returns its `sinceTime`, which has a precision of seconds. */
+  resume(): string | undefined {
+    this.toSkip = this.seenAtTime;
+    return this.time ? `${this.time.slice(0, 19)}Z` : undefined;
+  }
+
+  read(line: string): LogEntry | undefined {
+    const match = /^([\d-]{10}T[\d:]{8})(?:\.(\d{1,9}))?(Z|[-+]\d\d:\d\d) /.exec(line);
+    const date = new Date(`${match?.[1]}${match?.[3]}`);
+    if (!match || Number.isNaN(date.getTime())) return { time: this.time, text: printable(line) };
+    const time = `${date.toISOString().slice(0, 19)}.${(match[2] ?? "").padEnd(9, "0")}Z`;
+    if (time > this.time) {
+      this.time = time;
+      this.seenAtTime = this.toSkip = 0;
+    }
+    if (this.toSkip > 0) {
+      if (time === this.time || this.toSkip < this.seenAtTime) this.toSkip--;
+      return undefined;
+    }
+    this.seenAtTime++;
+    return { time, text: printable(line.slice(match[0].length)) };
+  }
+}
+
+/** Interleaves lines by time and keeps the newest. */
+export function mergeLines<T extends LogEntry>(lines: T[], added: T[]): T[] {
+  return sortBy(lines.concat(added), ({ time }) => time).slice(-MAX_LOG_LINES);
+}

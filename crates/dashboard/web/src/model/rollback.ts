@@ -1,0 +1,47 @@
+import type { PodTemplateSpec } from "kubernetes-types/core/v1";
+import { field, omit } from "./json";
+import { controllerOf } from "./objects";
+import { sortBy } from "./table";
+import type { ControllerRevision, KubeObject, Workload } from "./types";
+
+const CHANGE_CAUSE = "kubernetes.io/change-cause";
+
+export interface Revision {
+  number: number;
+  created?: string;
+  cause?: string;
+  template: PodTemplateSpec;
+}
+
+function toRevision(object: KubeObject): Revision {
+  const { annotations, creationTimestamp } = object.metadata;
+  const { revision, data } = object as ControllerRevision;
+  const template: PodTemplateSpec = omit(field(data ?? object, "spec", "template"), ["$patch"]);
+  const labels = { ...template.metadata?.labels };
+  if (!data) delete labels["pod-template-hash"];
+  return {
+    number: data ? revision : Number(annotations?.["deployment.kubernetes.io/revision"]),
+    created: creationTimestamp,
+    cause: annotations?.[CHANGE_CAUSE],
+    template: { ...template, metadata: { ...template.metadata, labels } },
+  };
+}
+
+/** Returns a workload's revisions, newest first, from ReplicaSets or ControllerRevisions. */
+export function revisionsOf(workload: KubeObject, candidates: KubeObject[]): Revision[] {
+  const owned = candidates.filter((object) => controllerOf(object)?.uid === workload.metadata.uid);
+  return sortBy(
+    owned.map(toRevision).filter(({ number }) => number > 0),
+    ({ number }) => number,
+    true,
+  );
+}
+
+/** Builds a strategic merge patch that replaces the pod template. It fails if the workload was recreated. */
+export function rollbackPatch(workload: Workload, revision: Revision) {
+  if (workload.spec?.paused) throw new Error("The Deployment is paused. Resume it before rolling back.");
+  return {
+    metadata: { uid: workload.metadata.uid, annotations: { [CHANGE_CAUSE]: revision.cause ?? null } },
+    spec: { template: { ...revision.template, $patch: "replace" } },
+  };
+}

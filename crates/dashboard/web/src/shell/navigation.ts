@@ -1,0 +1,68 @@
+import {
+  Activity,
+  Box,
+  CalendarClock,
+  Database,
+  FileText,
+  Folder,
+  Globe,
+  HardDrive,
+  KeyRound,
+  Layers,
+  LayoutDashboard,
+  LayoutGrid,
+  ListChecks,
+  Network,
+  Server,
+  Shapes,
+  Shield,
+  Waypoints,
+  type LucideIcon,
+} from "lucide-react";
+import { BUILT_IN, pluralTitle, type Resource } from "../model/resources";
+import { listRoute } from "../model/routes";
+
+export interface Destination {
+  title: string;
+  route: string;
+  icon: LucideIcon;
+  kind?: string;
+  /** The key that goes here after `g`. */
+  key?: string;
+}
+
+export function listOf(resource: Resource, icon: LucideIcon, key?: string): Destination {
+  return { title: pluralTitle(resource), route: listRoute(resource), kind: resource.kind, icon, key };
+}
+
+export const SECTIONS: Record<string, Destination[]> = {
+  Cluster: [
+    { title: "Overview", route: "/", icon: LayoutDashboard, key: "o" },
+    { title: "Topology", route: "/topology", icon: Waypoints, key: "t" },
+    listOf(BUILT_IN.nodes, Server, "n"),
+    listOf(BUILT_IN.namespaces, Folder),
+    listOf(BUILT_IN.events, Activity, "e"),
+    { title: "All kinds", route: "/kinds", icon: Shapes, key: "a" },
+  ],
+  Workloads: [
+    listOf(BUILT_IN.pods, Box, "p"),
+    listOf(BUILT_IN.deployments, Layers, "d"),
+    listOf(BUILT_IN.statefulSets, Database),
+    listOf(BUILT_IN.daemonSets, LayoutGrid),
+    listOf(BUILT_IN.jobs, ListChecks),
+    listOf(BUILT_IN.cronJobs, CalendarClock),
+  ],
+  Network: [
+    listOf(BUILT_IN.services, Network, "s"),
+    listOf(BUILT_IN.ingresses, Globe),
+    listOf(BUILT_IN.networkPolicies, Shield),
+  ],
+  "Config and storage": [
+    listOf(BUILT_IN.configMaps, FileText),
+    listOf(BUILT_IN.secrets, KeyRound),
+    listOf(BUILT_IN.pvcs, HardDrive),
+  ],
+};
+
+export const DESTINATIONS = Object.values(SECTIONS).flat();
+export const kindIcon = (kind: string) => DESTINATIONS.find((destination) => destination.kind === kind)?.icon ?? Shapes;

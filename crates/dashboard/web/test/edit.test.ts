@@ -1,0 +1,32 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { editable, mergeEdits, updateBody } from "../src/model/edit";
+
+test("changes to different fields and list items are both kept", () => {
+  const result = mergeEdits(
+    { replicas: 1, old: true, containers: [{ name: "app", image: "v1" }] },
+    { replicas: 1n, containers: [{ name: "app", image: "v2" }], labels: { a: "1" } },
+    { replicas: 3, old: true, containers: [{ name: "proxy" }, { name: "app", image: "v1" }], labels: { b: "2" } },
+  );
+  assert.deepEqual(result, {
+    merged: { replicas: 3, containers: [{ name: "proxy" }, { name: "app", image: "v2" }], labels: { a: "1", b: "2" } },
+    overlaps: [],
+  });
+});
+
+test("overlapping changes keep the user's value and are reported", () => {
+  const mine = { spec: { a: 2, args: ["x"], kept: 2 } };
+  assert.deepEqual(
+    mergeEdits({ spec: { a: 1, args: [], kept: 1, gone: 1 } }, mine, { spec: { a: 3, args: ["y"], gone: 2 } }),
+    { merged: mine, overlaps: ["spec.a", "spec.args", "spec.kept", "spec.gone"] },
+  );
+});
+
+test("an update keeps the status and is conditional on the latest version", () => {
+  const latest = { metadata: { name: "a", resourceVersion: "7", generation: 2 }, status: { ready: 1 } };
+  assert.deepEqual(editable(latest), { metadata: { name: "a" } });
+  assert.deepEqual(updateBody({ metadata: { name: "a", resourceVersion: "1" } }, latest), {
+    metadata: { name: "a", resourceVersion: "7" },
+    status: { ready: 1 },
+  });
+});
