@@ -123,7 +123,7 @@ fn write_registries(cluster: &Cluster, dir: &Path) -> anyhow::Result<()> {
             files::remove(entry.path())?;
         }
     }
-    if cluster.test_registry {
+    if cluster.test_registry && !dir.join("_default/hosts.toml").exists() {
         files::ensure(&dir.join("_default/hosts.toml"), &test_mirror, PUBLIC)?;
     }
     for (host, registry) in all {
@@ -152,6 +152,15 @@ pub(crate) fn resolv_conf(host: &str, kube_dns: Ipv4Addr) -> String {
     format!("nameserver {kube_dns}\n{}", String::from_iter(settings.flat_map(|line| [line, "\n"])))
 }
 
+/// Whether a process has `CAP_SYS_RESOURCE` in the initial user namespace, given its files in `/proc`.
+fn can_lower_oom_scores(status: &str, uid_map: &str) -> bool {
+    const CAP_SYS_RESOURCE: u64 = 1 << 24;
+    let effective = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
+    // A kernel without user namespaces has no map.
+    let is_initial = uid_map.is_empty() || uid_map.split_whitespace().eq(["0", "0", "4294967295"]);
+    is_initial && effective.is_some_and(|set| set & CAP_SYS_RESOURCE != 0)
+}
+
 fn containerd(node: &Node, layout: &Layout) -> String {
     let Layout { containerd_root: root, containerd_state: state, socket, cdi, cni_bin, cni_conf, registries, .. } =
         layout;
@@ -159,6 +168,9 @@ fn containerd(node: &Node, layout: &Layout) -> String {
         [root, state, socket, cdi, cni_bin, cni_conf, registries].map(|path| path.display());
     let shim = crate::units::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
     let (shim, shares_run) = (shim.display(), !layout.containerd_state.starts_with("/run/containerd"));
+    let [status, uid_map] =
+        ["/proc/self/status", "/proc/self/uid_map"].map(|path| fs::read_to_string(path).unwrap_or_default());
+    let restricts_oom_scores = !can_lower_oom_scores(&status, &uid_map);
     format!(
         r#"version = 2
 root = "{root}"
@@ -182,7 +194,7 @@ disabled_plugins = [
   stream_server_port = "0"
   netns_mounts_under_state_dir = {shares_run}
   # Where the host may not lower OOM scores (in a container itself), sandboxes would fail to start.
-  restrict_oom_score_adj = true
+  restrict_oom_score_adj = {restricts_oom_scores}
   # From 1.7 on.
   enable_cdi = true
   cdi_spec_dirs = ["{cdi}", "/var/run/cdi"]
@@ -253,5 +265,13 @@ mod tests {
             assert_eq!(of(host), "nameserver 172.30.0.1\n", "{host}");
         }
         assert_eq!(of("nameserver 192.0.2.1\n"), "nameserver 192.0.2.1\n");
+    }
+
+    #[test]
+    fn oom_scores_are_restricted_only_without_cap_sys_resource() {
+        let can = |set: &str, map| super::can_lower_oom_scores(&format!("CapInh:\t0\nCapEff:\t{set}\n"), map);
+        assert!(can("000001ffffffffff", "  0   0 4294967295\n"));
+        assert!(!can("000001fffeffffff", "  0   0 4294967295\n"));
+        assert!(!can("000001ffffffffff", "  0 100000 65536\n"));
     }
 }

@@ -5,7 +5,7 @@
 //! namespace, so they disappear with its last process.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,6 +46,8 @@ const SYSTEM_CONFIG: [&str; 17] = [
 ];
 /// The host's programs that run inside nodes.
 const PROGRAMS: [&str; 6] = ["containerd", "containerd-shim-runc-v2", "ctr", "runc", "iptables", "nft"];
+/// The daemons whose logs appear in the node's `/var/log`, where the kubelet serves them. Nodes have no journal.
+const LOGGED: [&str; 2] = ["containerd", "kubelet"];
 
 /// One entry of the node's filesystem.
 #[derive(Debug)]
@@ -129,6 +131,9 @@ fn prepare_directories(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     [node.dir.join("root/.host"), layout.containerd_state, cluster.dir.join("volumes")]
         .iter()
         .try_for_each(fs::create_dir_all)?;
+    for daemon in LOGGED {
+        fs::File::options().create(true).append(true).mode(0o644).open(cluster.log(&node.unit(daemon)))?;
+    }
     kubeadm::files::remove(node.socket())?;
     Ok(symlink("state/containerd.sock", node.socket())?)
 }
@@ -207,6 +212,10 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
     ];
     for (target, source) in Layout::standard().dirs().into_iter().zip(Layout::on_host(node).dirs()) {
         mounts.push((target.clone(), bind(source, MsFlags::MS_REC)?));
+    }
+    for daemon in LOGGED {
+        let log = bind(cluster.log(&node.unit(daemon)), MsFlags::MS_RDONLY)?;
+        mounts.push((format!("/var/log/{daemon}.log").into(), log));
     }
     let is_visible = |dir: &PathBuf| SYSTEM.iter().any(|system| dir.starts_with(system)) || *dir == cluster.dir;
     for dir in program_dirs(node).into_iter().chain([cluster.bin.clone()]).filter(|dir| !is_visible(dir)) {

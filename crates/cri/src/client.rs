@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request};
 
@@ -102,6 +103,24 @@ pub fn socket_path(endpoint: &str) -> Result<PathBuf> {
 /// Hears of every call when it has ended.
 pub trait Observer: Send + Sync {
     fn called(&self, call: &'static str, took: Duration, has_failed: bool);
+}
+
+/// The complete response to `ImageFsInfo`. [`ImageFsInfoResponse`] has only its first field.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Filesystems {
+    /// The filesystems that hold images.
+    #[prost(message, repeated, tag = "1")]
+    pub images: Vec<FilesystemUsage>,
+    /// The filesystems that hold writable layers. May be empty if these are stored with the images.
+    #[prost(message, repeated, tag = "2")]
+    pub containers: Vec<FilesystemUsage>,
+}
+
+impl Filesystems {
+    /// Returns the main filesystem of images and that of writable layers, which may be the same.
+    pub fn primary(&self) -> [Option<&FilesystemUsage>; 2] {
+        [self.images.first(), self.containers.first().or(self.images.first())]
+    }
 }
 
 /// Cheap to clone; all clones share one HTTP/2 connection.
@@ -230,6 +249,21 @@ impl Client {
         images.pull_image(PullImageRequest) -> PullImageResponse within PULL_TIMEOUT;
         images.remove_image(RemoveImageRequest) -> RemoveImageResponse within CALL_TIMEOUT;
         images.image_fs_info(ImageFsInfoRequest) -> ImageFsInfoResponse within CALL_TIMEOUT;
+    }
+
+    /// Like [`Client::image_fs_info`], and includes the container filesystems.
+    pub async fn filesystems(&self) -> Result<Filesystems> {
+        let mut request = Request::new(ImageFsInfoRequest {});
+        request.set_timeout(CALL_TIMEOUT);
+        let mut grpc = tonic::client::Grpc::new(self.channel());
+        let sent = self.send("image_fs_info", request, |request| {
+            Box::pin(async move {
+                grpc.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+                let path = PathAndQuery::from_static("/runtime.v1.ImageService/ImageFsInfo");
+                grpc.unary(request, path, tonic_prost::ProstCodec::<ImageFsInfoRequest, Filesystems>::default()).await
+            })
+        });
+        self.call("image_fs_info", CALL_TIMEOUT, sent).await
     }
 
     /// Sends the stop signal and kills after `grace_seconds`; returns when the container is gone.

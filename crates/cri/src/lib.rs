@@ -14,4 +14,4 @@ pub mod v1 {
     tonic::include_proto!("runtime.v1");
 }
 
-pub use client::{Client, Error, Observer, Result, lazy_channel, rpc_error};
+pub use client::{Client, Error, Filesystems, Observer, Result, lazy_channel, rpc_error};

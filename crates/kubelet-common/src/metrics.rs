@@ -18,6 +18,18 @@ const STARTS: [f64; 25] = [
 ];
 const STORAGE: [f64; 13] = [0.1, 0.25, 0.5, 1., 2.5, 5., 10., 15., 25., 50., 120., 300., 600.];
 
+/// The counters named `volume_manager_selinux_*_total`.
+const SELINUX: [(&str, &str); 7] = [
+    ("container_errors", "Number of volume setups refused for an invalid SELinux label"),
+    ("container_warnings", "Number of volumes set up despite an invalid SELinux label"),
+    ("pod_context_mismatch_errors", "Number of volume setups refused because containers have different labels"),
+    ("pod_context_mismatch_warnings", "Number of volumes set up although containers have different labels"),
+    ("volume_context_mismatch_errors", "Number of volume setups refused because pods have different labels"),
+    ("volume_context_mismatch_warnings", "Number of volumes set up although pods have different labels"),
+    ("volumes_admitted", "Number of volumes whose SELinux label is suitable as a mount option"),
+];
+
+type Labels = Vec<(&'static str, String)>;
 type By<M> = Family<[(&'static str, &'static str); 1], M>;
 
 /// A counter that upstream names without `_total`. It is exported both with and without the suffix.
@@ -46,9 +58,12 @@ struct Global {
     server_renewals_failed: BareCounter,
     cgroup_operations: By<Histogram>,
     storage_operations: Family<[(&'static str, &'static str); 4], Histogram>,
+    selinux: [Family<Labels, Counter>; SELINUX.len()],
     image_volumes_requested: Counter,
     image_volumes_mounted: Counter,
     image_volumes_failed: Counter,
+    user_namespaced_pods: Counter,
+    user_namespaced_pod_errors: Counter,
 }
 
 static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
@@ -56,9 +71,12 @@ static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
     server_renewals_failed: BareCounter::default(),
     cgroup_operations: By::new_with_constructor(|| Histogram::new(USUAL)),
     storage_operations: Family::new_with_constructor(|| Histogram::new(STORAGE)),
+    selinux: Default::default(),
     image_volumes_requested: Counter::default(),
     image_volumes_mounted: Counter::default(),
     image_volumes_failed: Counter::default(),
+    user_namespaced_pods: Counter::default(),
+    user_namespaced_pod_errors: Counter::default(),
 });
 
 impl Global {
@@ -68,6 +86,9 @@ impl Global {
             "Duration in seconds of volume operations",
             self.storage_operations,
         );
+        for ((name, help), family) in SELINUX.into_iter().zip(self.selinux) {
+            registry.register(format!("volume_manager_selinux_{name}"), help, family);
+        }
         let registry = registry.sub_registry_with_prefix("kubelet");
         registry.register(
             "certificate_manager_client_expiration_renew_errors",
@@ -88,6 +109,16 @@ impl Global {
             ("image_volume_requested", "Number of attempts to set up an image volume", self.image_volumes_requested),
             ("image_volume_mounted_succeed", "Number of image volumes that were set up", self.image_volumes_mounted),
             ("image_volume_mounted_errors", "Number of failures to set up an image volume", self.image_volumes_failed),
+            (
+                "started_user_namespaced_pods",
+                "Number of attempts to start a pod in a user namespace",
+                self.user_namespaced_pods,
+            ),
+            (
+                "started_user_namespaced_pods_errors",
+                "Number of failures to start a pod in a user namespace",
+                self.user_namespaced_pod_errors,
+            ),
         ] {
             registry.register(name, help, counter);
         }
@@ -100,9 +131,24 @@ pub fn certificate_renewal_failed(is_server: bool) {
     counter.0.inc();
 }
 
+/// Counts an attempt to start the sandbox and first containers of a pod with `hostUsers: false`.
+pub fn user_namespaced_pod_started(has_succeeded: bool) {
+    GLOBAL.user_namespaced_pods.inc();
+    GLOBAL.user_namespaced_pod_errors.inc_by((!has_succeeded).into());
+}
+
 /// Records the duration of a cgroup operation: `create`, `update` or `destroy`.
 pub fn cgroup_operation(operation: &'static str, took: Duration) {
     GLOBAL.cgroup_operations.get_or_create(&[("operation_type", operation)]).observe(took.as_secs_f64());
+}
+
+/// Increments `volume_manager_selinux_NAME_total`.
+pub fn selinux(name: &str, access_mode: &str, plugin: Option<&str>) {
+    let mut labels = vec![("access_mode", access_mode.to_owned())];
+    labels.extend(plugin.map(|plugin| ("volume_plugin", daemon::metrics::escaped(plugin))));
+    if let Some(index) = SELINUX.iter().position(|(known, _)| *known == name) {
+        GLOBAL.selinux[index].get_or_create(&labels).inc();
+    }
 }
 
 /// Records an attempt to mount a volume of `plugin`, such as `kubernetes.io/secret`.

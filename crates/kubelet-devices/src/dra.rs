@@ -252,6 +252,12 @@ pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Starts the grace period of a driver that has left. Leaving again restarts it.
+pub(crate) fn driver_left(deps: Arc<dyn DraDeps>, name: String) {
+    deps.plugins().dra_departures.lock().insert(name.clone(), tokio::time::Instant::now());
+    tokio::spawn(withdraw_slices(deps, Some(name)));
+}
+
 /// Pods are not to be sent here for devices that nobody prepares: the ResourceSlices of a driver that stays away are deleted.
 /// `None`: of all drivers, as after a start.
 pub async fn withdraw_slices(deps: Arc<dyn DraDeps>, driver: Option<String>) {
@@ -275,7 +281,10 @@ async fn withdraw(
     let here = format!("spec.nodeName={}", settings.node_name);
     let offered = slices.list(&ListParams::default().fields(&here)).await?;
     let drivers: BTreeSet<&str> = offered.iter().map(|slice| &*slice.spec.driver).collect();
-    let is_gone = |name: &&str| only.is_none_or(|only| only == *name) && driver(plugins, name).is_err();
+    plugins.dra_departures.lock().retain(|_, left| left.elapsed() < ABSENCE);
+    let may_return = |name: &str| plugins.dra_departures.lock().contains_key(name);
+    let is_gone =
+        |name: &&str| only.is_none_or(|only| only == *name) && driver(plugins, name).is_err() && !may_return(name);
     for name in drivers.into_iter().filter(is_gone) {
         let its = ListParams::default().fields(&format!("{here},spec.driver={name}"));
         slices.delete_collection(&DeleteParams::default(), &its).await?;

@@ -22,7 +22,7 @@ use crate::plugins::wire::csi::{NodeGetCapabilitiesRequest, NodeGetInfoRequest};
 use crate::plugins::wire::registration::registration_client::RegistrationClient;
 use crate::plugins::wire::registration::{InfoRequest, PluginInfo, RegistrationStatus};
 use crate::plugins::{
-    BetaDraDriver, CsiDriver, DraDriver, NODE_INFO_TIMEOUT, Plugins, call, device_plugin, dra_health,
+    BetaDraDriver, CsiDriver, DraDriver, NODE_INFO_TIMEOUT, Plugins, call, device_plugin, dra_health, liveness,
 };
 
 dependencies! {
@@ -129,7 +129,27 @@ async fn welcome(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Send
     if info.r#type == "DevicePlugin" {
         device_plugin::follow(deps.settings(), deps.plugins(), &info.name, endpoint(&info, &socket)).await;
     } else if info.r#type == "DRAPlugin" {
-        dra_health::follow(deps.plugins(), &info.name, &socket, endpoint(&info, &socket)).await;
+        Box::pin(follow_dra_driver(&deps, &socket, &info)).await;
+    }
+}
+
+/// Follows a registered DRA driver's device health, and unregisters the driver while its endpoint is unreachable.
+async fn follow_dra_driver(deps: &Arc<dyn WatcherDeps>, socket: &Path, info: &PluginInfo) {
+    let endpoint = endpoint(info, socket);
+    loop {
+        let health = async {
+            dra_health::follow(deps.plugins(), &info.name, socket, endpoint).await;
+            std::future::pending().await
+        };
+        let error = tokio::select! { error = liveness::unreachable(endpoint) => error, never = health => never };
+        tracing::warn!(%error, driver = info.name, "DRA driver is unreachable");
+        forget(deps, socket);
+        liveness::reachable(endpoint).await;
+        if let Err(error) = take(deps.plugins(), socket, info).await {
+            return tracing::warn!(error, driver = info.name, "failed to register DRA driver again");
+        }
+        tracing::info!(driver = info.name, "DRA driver is reachable again");
+        deps.plugins().changed();
     }
 }
 
@@ -202,7 +222,68 @@ fn forget(deps: &Arc<dyn WatcherDeps>, socket: &Path) {
     if let Some(name) = deps.plugins().dra.remove(socket).or_else(|| deps.plugins().dra_v1beta1.remove(socket)) {
         deps.plugins().dra_health.remove(socket);
         deps.plugins().health_changes.notify_one();
-        tokio::spawn(dra::withdraw_slices(deps.clone(), Some(name)));
+        dra::driver_left(deps.clone(), name);
     }
     deps.plugins().changed();
+}
+
+#[cfg(test)]
+mod tests {
+    use kubelet_common::deps::{HasApi, HasLocks, HasSettings};
+    use kubelet_common::keyed_mutex::KeyedMutex;
+    use kubelet_config::settings::Settings;
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+    use crate::plugins::HasPlugins;
+
+    struct Fixture(Settings, KeyedMutex, Plugins);
+
+    kubelet_common::provide! {
+        Fixture, self;
+        HasApi::api -> Option<&kube::Client> = None;
+        HasSettings::settings -> &Settings = &self.0;
+        HasLocks::locks -> &KeyedMutex = &self.1;
+        HasPlugins::plugins -> &Plugins = &self.2;
+    }
+
+    /// Sends a SETTINGS frame to each client and keeps the connection open.
+    async fn serve(path: PathBuf) -> std::io::Result<()> {
+        let (listener, mut clients) = (tokio::net::UnixListener::bind(path)?, Vec::new());
+        loop {
+            let (mut client, _) = listener.accept().await?;
+            let _ = client.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
+            clients.push(client);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_dra_driver_is_registered_only_while_its_endpoint_responds() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let socket = dir.path().join("dra.sock");
+        let settings = Settings::load(&clap::Parser::parse_from(["kubelet", "--fail-swap-on=false"]))?;
+        let deps: Arc<dyn WatcherDeps> = Arc::new(Fixture(settings, KeyedMutex::default(), Plugins::default()));
+        let info = PluginInfo {
+            r#type: "DRAPlugin".into(),
+            name: "gpu".into(),
+            supported_versions: vec!["v1.DRAPlugin".into()],
+            ..PluginInfo::default()
+        };
+        let (plugins, mut changes) = (deps.plugins(), deps.plugins().changes());
+        take(plugins, &socket, &info).await.map_err(anyhow::Error::msg)?;
+        let checks = async {
+            changes.wait_for(|_| plugins.dra.get("gpu").is_none()).await?;
+            let server = tokio::spawn(serve(socket.clone()));
+            changes.wait_for(|_| plugins.dra.get("gpu").is_some()).await?;
+            plugins.dra_departures.lock().clear();
+            server.abort();
+            changes.wait_for(|_| plugins.dra.get("gpu").is_none()).await?;
+            assert!(socket.exists() && plugins.dra_departures.lock().contains_key("gpu"));
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            checked = tokio::time::timeout(Duration::from_secs(60), checks) => checked?,
+            () = Box::pin(follow_dra_driver(&deps, &socket, &info)) => anyhow::bail!("the driver is no longer followed"),
+        }
+    }
 }

@@ -23,7 +23,7 @@ use podsync::victim::{self, ContainerUsage, Usage};
 use podsync::{labels, pod as spec};
 
 use crate::image_gc::{self, ImageGcDeps};
-use crate::pressure::{self, Contents, PressureDeps};
+use crate::pressure::{self, Consumers, PressureDeps};
 
 dependencies! {
     /// Dependencies of the eviction manager.
@@ -115,20 +115,20 @@ async fn relieve(deps: &dyn EvictionDeps, pods: &Pods, crossed: Crossed, since: 
     tracing::warn!(resource, crossed.available, crossed.threshold, "eviction threshold met");
     let node = node_reference(&deps.settings().node_name);
     deps.events().node(&node, Type::Warning, "EvictionThresholdMet", &text);
-    let on_it = pressure::contents(deps.settings(), deps.cri(), crossed.signal).await;
+    let consumers = Consumers::find(deps.settings(), deps.cri(), crossed.signal).await;
     if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable | Signal::PidAvailable) {
         let has_cleared = clear_ended(deps, pods).await;
-        if (on_it != Contents::Volumes && image_gc::collect(deps, pods, u64::MAX).await > 0) || has_cleared {
+        if (consumers.images && image_gc::collect(deps, pods, u64::MAX).await > 0) || has_cleared {
             tokio::time::sleep(SETTLE).await;
         }
         if pressure::look(deps).await.1.is_none_or(|still| still.signal != crossed.signal) {
             return;
         }
-        if on_it != Contents::Volumes && !crossed.soft && layers_are_yet_to_be_measured(deps.cri(), since).await {
+        if consumers.layers && !crossed.soft && layers_are_yet_to_be_measured(deps.cri(), since).await {
             return;
         }
     }
-    let used = usage(deps, pods, crossed.signal, on_it).await;
+    let used = usage(deps, pods, crossed.signal, consumers).await;
     match victim::choose(crossed.signal, &used) {
         Some((pod, usage)) => evict(deps, pods, &crossed, pod, usage).await,
         None => tracing::warn!(resource, "eviction threshold met, but no pod can be evicted"),
@@ -195,8 +195,8 @@ async fn container_stats(cri: &cri::Client, counts: impl Fn(&str, &str) -> bool)
 }
 
 /// Disks are looked through only when one is full.
-async fn usage(deps: &dyn EvictionDeps, pods: &Pods, signal: Signal, on_it: Contents) -> Vec<(Arc<Pod>, Usage)> {
-    let by_pod = match container_stats(deps.cri(), |_, _| on_it != Contents::Volumes).await {
+async fn usage(deps: &dyn EvictionDeps, pods: &Pods, signal: Signal, consumers: Consumers) -> Vec<(Arc<Pod>, Usage)> {
+    let by_pod = match container_stats(deps.cri(), |_, _| consumers.layers).await {
         // Any pod would be as good as the one that has the memory.
         None if signal.resource() == "memory" => return Vec::new(),
         known => known.unwrap_or_default(),
@@ -210,7 +210,7 @@ async fn usage(deps: &dyn EvictionDeps, pods: &Pods, signal: Signal, on_it: Cont
                 usage.memory = deps.cgroups().working_set(&pod).unwrap_or(usage.memory);
             }
             Signal::PidAvailable => usage.pids = deps.cgroups().pids(&pod),
-            _ if on_it == Contents::Layers => {}
+            _ if !consumers.volumes => {}
             _ => {
                 for dir in [deps.settings().pod_dir(uid), sandbox::log_dir(deps.settings(), &pod)] {
                     let used = tokio::task::spawn_blocking(move || disk::below(&dir)).await.unwrap_or_default();

@@ -36,14 +36,38 @@ pub enum Contents {
 
 /// Where images have a disk of their own, only what is on the full one helps by going.
 pub async fn contents(settings: &Settings, cri: &cri::Client, signal: Signal) -> Contents {
-    let part = match signal {
-        Signal::NodefsAvailable | Signal::NodefsInodesFree => Contents::Volumes,
-        Signal::ImagefsAvailable | Signal::ImagefsInodesFree => Contents::Layers,
-        _ => return Contents::All,
-    };
-    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    let images = image_path(cri).await.and_then(|path| device(&path));
-    if images.is_some() && images != device(&settings.root_dir) { part } else { Contents::All }
+    match Consumers::find(settings, cri, signal).await {
+        Consumers { volumes: false, .. } => Contents::Layers,
+        Consumers { layers: false, .. } => Contents::Volumes,
+        _ => Contents::All,
+    }
+}
+
+/// The kinds of data on the filesystem that an eviction signal measures (KEP-4191).
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Consumers {
+    /// Local volumes and container logs.
+    pub volumes: bool,
+    /// The writable layers of containers.
+    pub layers: bool,
+    pub images: bool,
+}
+
+impl Consumers {
+    pub async fn find(settings: &Settings, cri: &cri::Client, signal: Signal) -> Self {
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let is_disk = matches!(signal.resource(), "ephemeral-storage" | "inodes");
+        let reported = if is_disk { cri.filesystems().await.unwrap_or_default() } else { Default::default() };
+        let [images, layers] = reported.primary().map(|usage| device(usage?.fs_id.as_ref()?.mountpoint.as_ref()));
+        Self::on_devices(signal, device(&settings.root_dir), layers, images)
+    }
+
+    /// Takes device numbers. An unknown device counts as the node's.
+    fn on_devices(signal: Signal, node: Option<u64>, layers: Option<u64>, images: Option<u64>) -> Self {
+        let (layers, images) = (layers.or(node), images.or(node));
+        let full = if matches!(signal, Signal::ImagefsAvailable | Signal::ImagefsInodesFree) { images } else { node };
+        Self { volumes: node == full, layers: layers == full, images: images == full }
+    }
 }
 
 async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, Level> {
@@ -122,5 +146,20 @@ mod tests {
     #[test]
     fn the_lower_bound_of_tasks_counts() {
         assert_eq!(most_tasks(|key| Some(if key == "pid_max" { 1 << 22 } else { 60_000 })), Some(60_000));
+    }
+
+    #[test]
+    fn only_data_on_the_full_filesystem_is_reclaimed() {
+        for (layers, images, nodefs, imagefs) in [
+            (None, None, [true; 3], [true; 3]),
+            (Some(1), Some(1), [true; 3], [true; 3]),
+            (Some(2), Some(2), [true, false, false], [false, true, true]),
+            (Some(1), Some(2), [true, true, false], [false, false, true]),
+        ] {
+            for (signal, expected) in [(Signal::NodefsAvailable, nodefs), (Signal::ImagefsInodesFree, imagefs)] {
+                let found = Consumers::on_devices(signal, Some(1), layers, images);
+                assert_eq!([found.volumes, found.layers, found.images], expected, "{signal:?} {layers:?} {images:?}");
+            }
+        }
     }
 }

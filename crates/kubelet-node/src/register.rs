@@ -125,8 +125,9 @@ impl Registrar {
         let due =
             self.reported.is_none_or(|at| at.elapsed() >= self.deps.settings().config.node_status_report_frequency);
         let mut current = node;
-        if due || differs_from(&old, &new) {
-            current = Arc::new(self.write(&name, &new).await?);
+        let removed = status::removed_resources(&old, &new);
+        if due || !removed.is_empty() || differs_from(&old, &new) {
+            current = Arc::new(self.write(&name, &new, &removed).await?);
             self.deps.node().learn(current.clone());
             self.reported = Some(Instant::now());
             status::condition_events(&old, &new).into_iter().for_each(|reason| self.tell(&name, reason));
@@ -194,8 +195,17 @@ impl Registrar {
         }
     }
 
-    async fn write(&self, name: &str, status: &k8s_openapi::api::core::v1::NodeStatus) -> kube::Result<Node> {
-        let patch = Patch::Strategic(status::patch(status));
+    async fn write(
+        &self,
+        name: &str,
+        status: &k8s_openapi::api::core::v1::NodeStatus,
+        removed: &[&str],
+    ) -> kube::Result<Node> {
+        let mut patch = status::patch(status);
+        for resource in removed {
+            patch["status"]["allocatable"][resource] = serde_json::Value::Null;
+        }
+        let patch = Patch::Strategic(patch);
         let written = self.api.patch_status(name, &PatchParams::default(), &patch).await;
         // The answer to an earlier write may have come after the news of the deletion.
         if matches!(&written, Err(kube::Error::Api(refusal)) if refusal.code == 404) {

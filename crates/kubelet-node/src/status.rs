@@ -18,8 +18,12 @@ use crate::capacity;
 /// Names reported per image.
 const MAX_NAMES: usize = 5;
 /// Sorted. The API server refuses changes of pods that need any other.
-const FEATURES: [&str; 3] =
-    [node_features::POD_RESIZE, node_features::INIT_CONTAINER_RESIZE, node_features::RESTART_ALL];
+const FEATURES: [&str; 4] = [
+    "ExtendWebSocketsToKubelet",
+    node_features::POD_RESIZE,
+    node_features::INIT_CONTAINER_RESIZE,
+    node_features::RESTART_ALL,
+];
 
 /// What the runtime and the host say right now.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +89,13 @@ fn amounts(machine: &Machine, before: Option<&NodeStatus>, seen: &Observed) -> (
         allocatable.insert(name.clone(), Quantity(healthy.to_string()));
     }
     (capacity, allocatable)
+}
+
+/// Returns the extended resources that are still allocatable although their capacity was removed.
+pub(crate) fn removed_resources<'a>(old: &'a NodeStatus, new: &NodeStatus) -> Vec<&'a str> {
+    let is_kept = |name: &str| new.allocatable.as_ref().is_some_and(|all| all.contains_key(name));
+    let names = old.allocatable.iter().flatten().map(|(name, _)| name.as_str());
+    names.filter(|name| podsync::devices::is_extended(name) && !is_kept(name)).collect()
 }
 
 /// Conditions merge by type. So would addresses, of which two may be of one type: their list is replaced.
@@ -279,6 +290,7 @@ mod tests {
         let at = |second| Timestamp::from_second(second).expect("in range");
         let first = build(&machine, "n", 1, None, &seen, at(0));
         assert_eq!(first.declared_features.as_deref().unwrap_or_default(), FEATURES);
+        assert!(FEATURES.is_sorted());
         let node = Node { status: Some(first.clone()), ..Node::default() };
         let second = build(&machine, "n", 1, Some(&node), &seen, at(60));
         assert!(!differs(&first, &second));

@@ -9,7 +9,7 @@ use cri::v1::{
     ListPodSandboxRequest, PodSandbox, PodSandboxFilter, PodSandboxState, PodSandboxStatusRequest,
 };
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::LinuxContainerUser;
+use k8s_openapi::api::core::v1::{LinuxContainerUser, PodStatus};
 use kubelet_common::deps::{HasCri, HasNode, HasSettings};
 use kubelet_common::fs::open_at_once;
 use kubelet_common::{checkpoint, dependencies};
@@ -38,6 +38,8 @@ pub struct Observer {
     last: Option<PodRuntime>,
     exited: BTreeMap<String, Container>,
     addresses: BTreeMap<String, Vec<String>>,
+    /// The paths that are mounted recursively read-only, by container ID.
+    recursive_mounts: BTreeMap<String, Vec<String>>,
 }
 
 pub fn timestamp(nanos: i64) -> Option<Timestamp> {
@@ -71,9 +73,25 @@ impl Observer {
         }
         let alive: Vec<&String> = containers.containers.iter().map(|c| &c.id).collect();
         self.exited.retain(|id, _| alive.contains(&id));
+        self.recursive_mounts.retain(|id, _| alive.contains(&id));
         runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
         runtime.containers.sort_by_key(|c| std::cmp::Reverse((c.created_at, c.restart_count)));
         Ok(self.last.insert(runtime).clone())
+    }
+
+    /// Adds the outcome of `recursiveReadOnly: IfPossible` to the status of each container that exists.
+    pub(crate) fn resolve_recursive_mounts(&self, status: &mut PodStatus) {
+        let PodStatus { init_container_statuses, container_statuses, ephemeral_container_statuses, .. } = status;
+        let lists = [init_container_statuses, container_statuses, ephemeral_container_statuses];
+        for container in lists.into_iter().flatten().flatten() {
+            let id = container.container_id.as_deref().and_then(|id| id.split_once("://"));
+            let Some(paths) = id.and_then(|(_, id)| self.recursive_mounts.get(id)) else { continue };
+            for mount in container.volume_mounts.iter_mut().flatten().filter(|mount| mount.read_only == Some(true)) {
+                let own = mount.mount_path.trim_start_matches('/');
+                let is_enabled = paths.iter().any(|path| path.trim_start_matches('/') == own);
+                mount.recursive_read_only.get_or_insert_with(|| if is_enabled { "Enabled" } else { "Disabled" }.into());
+            }
+        }
     }
 
     async fn sandbox(&mut self, deps: &dyn ObserverDeps, found: PodSandbox) -> cri::Result<Option<Sandbox>> {
@@ -117,6 +135,10 @@ impl Observer {
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),
         };
+        if let Some(status) = status.as_ref().filter(|_| !self.recursive_mounts.contains_key(id)) {
+            let recursive = status.mounts.iter().filter(|mount| mount.recursive_read_only);
+            self.recursive_mounts.insert(id.to_owned(), recursive.map(|mount| mount.container_path.clone()).collect());
+        }
         let container = status.map(|status| convert(deps.settings(), uid, sandbox, status));
         if let Some(container) = container.as_ref().filter(|c| c.exit().is_some()) {
             self.exited.insert(id.to_owned(), container.clone());

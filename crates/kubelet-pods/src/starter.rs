@@ -13,9 +13,9 @@ use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kubelet_common::checkpoint::{self, Checkpoint};
-use kubelet_common::dependencies;
 use kubelet_common::events::node_reference;
 use kubelet_common::interrupt::{self, interruptible};
+use kubelet_common::{dependencies, metrics};
 use kubelet_devices::{allocation, cpu_manager};
 use kubelet_runtime::conditions::not_ready;
 use kubelet_runtime::isolation::{Isolation, IsolationDeps};
@@ -103,7 +103,14 @@ impl Starter {
         };
         let (outcome, shown) = match volumes {
             _ if is_obsolete() => return,
-            Ok(volumes) => (self.try_run(volumes).await, None),
+            Ok(volumes) => {
+                let outcome = self.try_run(volumes).await;
+                let host_users = self.pod.spec.as_ref().and_then(|spec| spec.host_users);
+                if self.job.create_sandbox.is_some() && host_users == Some(false) {
+                    metrics::user_namespaced_pod_started(outcome == Ok(0));
+                }
+                (outcome, None)
+            }
             Err(lack) if lack.message.ends_with(csi::ATTACHMENT_LIMIT) && self.job.create_sandbox.is_some() => {
                 (Err((ATTACHMENT_LIMIT_EXCEEDED, lack.message)), None)
             }
@@ -123,14 +130,15 @@ impl Starter {
         let _ = self.notes.send(note).await;
     }
 
-    async fn try_run(&self, mut volumes: Volumes) -> Result<(), (&'static str, String)> {
+    /// Returns the number of containers that failed to start.
+    async fn try_run(&self, mut volumes: Volumes) -> Result<usize, (&'static str, String)> {
         Box::pin(allocation::prepare(&*self.deps, &self.pod, self.job.create_sandbox.is_some())).await?;
         self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
         let isolation = self.isolation().await.map_err(failed)?;
         let (id, ips, attempt) = match (&self.sandbox, self.job.create_sandbox) {
             (Some(known), None) => known.clone(),
-            (_, _) if is_obsolete() => return Ok(()),
+            (_, _) if is_obsolete() => return Ok(0),
             (_, attempt) => {
                 self.check_network().await.map_err(|why| ("NetworkNotReady", why))?;
                 sandbox::check_hostname(self.deps.settings(), &self.pod).map_err(failed)?;
@@ -152,6 +160,7 @@ impl Starter {
         self.note(Progress::Volumes(volumes.clone())).await;
         let mut sandbox = sandbox::config(&*self.deps, &self.pod, attempt);
         isolation.confine_sandbox(&mut sandbox);
+        let mut failures = 0;
         for start in &self.job.start {
             if is_obsolete() {
                 break;
@@ -170,10 +179,13 @@ impl Starter {
             match launch.run(&id, &sandbox).await {
                 Ok(()) => self.note(Progress::Started(start.name.clone())).await,
                 Err(reason) if reason == launch.cancelled() => break,
-                Err(reason) => self.note(Progress::Failed(start.name.clone(), reason)).await,
+                Err(reason) => {
+                    failures += 1;
+                    self.note(Progress::Failed(start.name.clone(), reason)).await;
+                }
             }
         }
-        Ok(())
+        Ok(failures)
     }
 
     /// A static pod has no status to tell of instances that the runtime has lost; their logs are not to be written to again.

@@ -3,7 +3,6 @@
 use std::alloc::System;
 use std::process::ExitCode;
 
-use clap::Parser;
 use kubelet_config::flags::Flags;
 use kubelet_config::settings::Settings;
 use nix::sys::stat::{Mode, umask};
@@ -19,7 +18,7 @@ const WORKER_THREADS: usize = 2;
 fn main() -> ExitCode {
     // Containers of any user must get through the directories of their volumes.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
-    let flags = Flags::parse();
+    let flags: Flags = daemon::empty_flags::parse_overrides();
     let settings = Settings::load(&flags);
     daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
     daemon::core_dump::omit_memory();

@@ -1,10 +1,9 @@
 //! `kube-metrics`: how much processor and memory nodes and pods use, for `kubectl top` and autoscalers.
 
-use clap::Parser;
 use metrics::flags::Flags;
 
 fn main() -> anyhow::Result<()> {
-    let flags = Flags::parse();
+    let flags: Flags = daemon::empty_flags::parse();
     daemon::telemetry::init(&flags.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async { metrics::run(flags, daemon::shutdown::token()?).await })

@@ -165,7 +165,8 @@ fn renew_sandbox(input: &Input, plan: &mut Plan) {
     let first = first_starts(input);
     let ended = first.is_empty();
     if !ended {
-        plan.lost_sandbox = input.runtime.sandboxes.first().map(|s| s.id.clone());
+        // A sandbox that a job is still creating is not ready either.
+        plan.lost_sandbox = input.runtime.sandboxes.first().filter(|_| !input.memory.busy).map(|s| s.id.clone());
         plan.displaced = displaced(input);
     }
     if ended || input.runtime.any_running() || unstopped(input).next().is_some() {

@@ -274,6 +274,13 @@ fn a_lost_sandbox_is_replaced_once_its_containers_are_gone() {
 }
 
 #[test]
+fn a_sandbox_that_is_being_created_is_not_reported_as_lost() {
+    let mut starting = lost(two(), Vec::new());
+    starting.memory.busy = true;
+    assert_eq!(starting.plan().lost_sandbox, None);
+}
+
+#[test]
 fn a_pod_that_is_done_gets_no_other_sandbox() {
     let check = |policy: &str, container: Container, expected: &str| {
         let mut lost = lost(with_policy(policy), vec![container]);

@@ -219,6 +219,15 @@ pub fn huge_page_limits(pod: &Pod, container: &Container, capacity: &BTreeMap<St
     capacity.keys().filter_map(of).collect()
 }
 
+/// Returns the limit of the pod's cgroup in bytes for each page size that the pod requests, such as `2MB`.
+pub fn pod_huge_page_limits(pod: &Pod) -> Vec<(String, u64)> {
+    let limit = |name: &str| {
+        let size = name.strip_prefix(HUGE_PAGES)?.replace('i', "B");
+        Some((size, pod_request_milli(pod, name).max(pod_limit_milli(pod, name)).unsigned_abs() / 1000))
+    };
+    names(pod).into_iter().filter_map(limit).collect()
+}
+
 /// All resources that something of the pod asks for.
 pub fn names(pod: &Pod) -> std::collections::BTreeSet<&str> {
     let of_containers = containers(pod).iter().chain(init_containers(pod)).map(|container| &container.resources);
@@ -334,5 +343,14 @@ mod tests {
     fn no_limit_of_huge_pages_is_none_of_them() {
         let allocatable = BTreeMap::from([("hugepages-2Mi".to_owned(), Quantity("1Gi".into()))]);
         assert_eq!(effective_limit(&Container::default(), "hugepages-2Mi", &allocatable).0, "0");
+    }
+
+    #[test]
+    fn a_pod_level_huge_page_limit_replaces_the_sum_of_the_containers() {
+        let container = json!({"name": "a", "resources": {"limits": {"hugepages-2Mi": "2Mi", "cpu": "1"}}});
+        let mut spec = json!({"containers": [container, container, {"name": "b"}]});
+        assert_eq!(pod_huge_page_limits(&pod_of(spec.clone())), [("2MB".to_owned(), 4 << 20)]);
+        spec["resources"] = json!({"limits": {"hugepages-2Mi": "6Mi", "hugepages-1Gi": "1Gi"}});
+        assert_eq!(pod_huge_page_limits(&pod_of(spec)), [("1GB".to_owned(), 1 << 30), ("2MB".to_owned(), 6 << 20)]);
     }
 }

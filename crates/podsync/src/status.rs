@@ -356,7 +356,7 @@ fn keep_last_words(status: &mut ContainerStatus, old: Option<&ContainerStatus>) 
     }
 }
 
-/// Whether `IfPossible` was possible is not known here, and stays unsaid.
+/// Leaves the outcome of `IfPossible` unset. The pod worker adds it from the runtime's container status.
 fn mounted(mount: &VolumeMount) -> VolumeMountStatus {
     let read_only = mount.read_only.filter(|is| *is);
     let recursive = read_only.map(|_| mount.recursive_read_only.clone().unwrap_or_else(|| "Disabled".into()));

@@ -82,7 +82,20 @@ impl Cluster {
             all.extend(["--store", &store]);
         }
         all.extend(args);
-        self.xtask(&all)
+        let _alone = self.alone();
+        let output = self.xtask(&all)?;
+        self.disable_registry_fallback()?;
+        Ok(output)
+    }
+
+    /// When the test registry refuses a pull, containerd would otherwise look up and contact the image's own registry.
+    fn disable_registry_fallback(&self) -> anyhow::Result<()> {
+        let url = format!("http://{}", coxswain::cluster::REGISTRY);
+        for node in std::fs::read_dir(self.dir().join("nodes"))? {
+            let path = node?.path().join("certs.d/_default/hosts.toml");
+            kubeadm::files::ensure(&path, &format!("server = {url:?}\n[host.{url:?}]\n"), kubeadm::files::PUBLIC)?;
+        }
+        Ok(())
     }
 
     /// Keeps `up` and `down` of others out for as long as it is held.

@@ -4,6 +4,7 @@
 
 pub mod device_plugin;
 pub(crate) mod dra_health;
+pub(crate) mod liveness;
 mod registration_socket;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +101,8 @@ pub struct Plugins {
     pub devices: device_plugin::Resources,
     pub(crate) dra_v1beta1: Registry<BetaDraDriver>,
     pub(crate) dra_health: Registry<Mutex<dra_health::Reports>>,
+    /// The time at which each recently unregistered DRA driver left.
+    pub(crate) dra_departures: Mutex<BTreeMap<String, tokio::time::Instant>>,
     pub(crate) health_changes: Notify,
     pub(crate) numa: numa::Machine,
     metrics: Metrics,

@@ -317,6 +317,7 @@ impl Worker {
         };
         device_manager::tell_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
         podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);
+        self.observer.resolve_recursive_mounts(&mut status);
         self.report_transitions(&pod, &status, &plan);
         self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.shown(&status));

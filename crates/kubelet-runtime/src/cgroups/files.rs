@@ -51,6 +51,12 @@ impl Hierarchy {
         set.with_context(|| format!("failed to write cgroup file {}", file.display()))
     }
 
+    /// Limits huge pages of one size, such as `2MB`. Does nothing without the hugetlb controller.
+    pub fn limit_huge_pages(&self, path: &str, size: &str, bytes: u64) -> anyhow::Result<()> {
+        limit_huge_pages(&self.dir("hugetlb", ""), path, size, bytes)
+            .with_context(|| format!("failed to limit {size} huge pages of cgroup {path}"))
+    }
+
     /// Whether its processes can do with that many bytes.
     pub fn leaves_room(&self, path: &str, limit: i64) -> anyhow::Result<()> {
         leaves_room(&self.dir("memory", path), limit)
@@ -144,6 +150,23 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
         set("memory.max", limits.memory_bytes.to_string())?;
     }
     Ok(())
+}
+
+fn limit_huge_pages(root: &Path, path: &str, size: &str, bytes: u64) -> std::io::Result<()> {
+    if !root.exists() {
+        return Ok(());
+    }
+    let mut dir = root.to_owned();
+    for part in path.split('/').filter(|part| !part.is_empty()) {
+        // Fails on cgroups v1, which does not need it.
+        let _ = std::fs::write(dir.join("cgroup.subtree_control"), "+hugetlb");
+        dir.push(part);
+        std::fs::create_dir_all(&dir)?;
+    }
+    // With a reservation limit, mmap fails instead of a later page fault.
+    let names = ["max", "rsvd.max", "limit_in_bytes", "rsvd.limit_in_bytes"];
+    let files = names.map(|name| dir.join(format!("hugetlb.{size}.{name}")));
+    files.iter().filter(|file| file.exists()).try_for_each(|file| std::fs::write(file, bytes.to_string()))
 }
 
 /// Where the first hierarchies refuse a limit below what is used, the unified one kills somebody.

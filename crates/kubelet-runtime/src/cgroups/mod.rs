@@ -205,7 +205,12 @@ impl Cgroups {
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
             self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
         }
-        self.create(&group, limits, self.pod_pids).await
+        self.create(&group, limits, self.pod_pids).await?;
+        // systemd does not manage the hugetlb controller, so both drivers write its files.
+        for (size, bytes) in resources::pod_huge_page_limits(pod).into_iter().filter(|_| self.per_qos) {
+            self.hierarchy.limit_huge_pages(&self.parent(pod), &size, bytes)?;
+        }
+        Ok(())
     }
 
     async fn create(&self, group: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@
 pub(crate) mod cgroup;
 pub mod kernel;
 pub mod summary;
+mod system_containers;
 pub mod volumes;
 
 use std::collections::HashMap;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::machine::meminfo;
 use kubelet_config::settings::Settings;
 use kubelet_node::pressure;
 use kubelet_pods::runtime_status::timestamp;
@@ -16,13 +17,15 @@ use serde_json::{Value, json};
 
 use super::cgroup::{Pressure, Swap};
 use super::kernel::{self, Network};
-use super::{AT_A_TIME, Rate, Running, Sample, StatsDeps, volumes};
+use super::{AT_A_TIME, Rate, Running, Sample, StatsDeps, system_containers, volumes};
 
 /// The node's file systems.
 struct Disks {
     node: Disk,
     /// Unless the runtime does not say where they are.
     images: Option<Disk>,
+    /// The filesystem of writable layers.
+    containers: Option<Disk>,
 }
 
 /// `whole`: not only processor and memory.
@@ -31,7 +34,8 @@ pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[Running], whole: bool
     let node_swap = Swap::of_node();
     let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref(), node_swap)));
     let pods: Vec<Value> = stream::iter(pods).buffered(AT_A_TIME).collect().await;
-    let mut summary = json!({"node": node(deps.settings(), deps.cpu_rate(), running, disks.as_ref()), "pods": pods});
+    let node = node(deps.settings(), deps.cpu_rate(), running, disks.as_ref()).await;
+    let mut summary = json!({"node": node, "pods": pods});
     summary["node"]["swap"] = swap(node_swap);
     if whole {
         add_pressure(&mut summary["node"], &|resource| {
@@ -58,34 +62,48 @@ fn add_pressure(stats: &mut Value, read: &dyn Fn(&str) -> Option<Pressure>) {
 
 async fn disks(settings: &Settings, cri: &cri::Client) -> Option<Disks> {
     let node = Disk::at(&settings.root_dir)?;
-    let info = cri.image_fs_info(cri::v1::ImageFsInfoRequest {}).await;
+    let info = cri.filesystems().await;
     let info = info
         .inspect_err(|error| tracing::warn!(%error, "failed to get image filesystem stats for the stats summary"))
-        .ok();
-    let usage = info.as_ref().and_then(|info| info.image_filesystems.first());
-    let images = usage.and_then(|usage| Some(Disk::at(usage.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage))));
-    Some(Disks { node, images })
+        .unwrap_or_default();
+    let [images, containers] =
+        info.primary().map(|usage| Some(Disk::at(usage?.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage?))));
+    Some(Disks { node, images, containers })
 }
 
 fn used(usage: &cri::v1::FilesystemUsage) -> Used {
     Used { bytes: usage.used_bytes.map_or(0, |it| it.value), inodes: usage.inodes_used.map_or(0, |it| it.value) }
 }
 
-fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: Option<&Disks>) -> Value {
+fn node_memory(now: Timestamp) -> Value {
+    let [total, available, free, anonymous] = meminfo(["MemTotal", "MemAvailable", "MemFree", "AnonPages"]);
+    let vmstat = std::fs::read_to_string("/proc/vmstat").unwrap_or_default();
+    let count = |name| kernel::field(&vmstat, name).map(|count| count as u64);
+    json!({
+        "time": now,
+        "availableBytes": available,
+        "workingSetBytes": (total - available).max(0),
+        "usageBytes": (total - free.min(available)).max(0),
+        "rssBytes": anonymous,
+        "pageFaults": count("pgfault"),
+        "majorPageFaults": count("pgmajfault"),
+    })
+}
+
+async fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: Option<&Disks>) -> Value {
     let (now, (busy, booted)) = (Timestamp::now(), kernel::processors());
-    let memory = pressure::memory().map(|level| {
-        json!({"time": now, "availableBytes": level.available, "workingSetBytes": level.capacity.saturating_sub(level.available)})
-    });
+    let mut system = system_containers::collect(&settings.config.container_runtime_endpoint, booted).await;
     let mut pods = total(&Vec::from_iter(running.iter().flat_map(|pod| &pod.containers)));
     (pods["name"], pods["startTime"]) = ("pods".into(), json!(booted));
+    system.insert(0, pods);
     let processes = |level: podsync::eviction::Level| json!({"time": now, "maxpid": level.capacity, "curproc": level.capacity - level.available});
     json!({
-        "nodeName": settings.node_name, "startTime": booted, "systemContainers": [pods],
+        "nodeName": settings.node_name, "startTime": booted, "systemContainers": system,
         "cpu": {"time": now, "usageCoreNanoSeconds": busy, "usageNanoCores": cpu_rate.rate(now, busy)},
-        "memory": memory,
+        "memory": node_memory(now),
         "network": disks.and_then(|_| Network::of("self")),
         "fs": disks.map(|disks| disks.node),
-        "runtime": disks.map(|disks| json!({"imageFs": disks.images, "containerFs": disks.images})),
+        "runtime": disks.map(|disks| json!({"imageFs": disks.images, "containerFs": disks.containers})),
         "rlimit": disks.and_then(|_| pressure::pids()).map(processes),
     })
 }
@@ -113,7 +131,8 @@ async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>
         let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_on_the_node).map(|it| it.disk));
         for (sample, container) in samples.iter().zip(&mut containers) {
             add_pressure(container, &|resource| running.pressure(&**deps, sample, resource));
-            let rootfs = sample.stats.writable_layer.as_ref().zip(disks.images).map(|(layer, on)| on.with(used(layer)));
+            let rootfs =
+                sample.stats.writable_layer.as_ref().zip(disks.containers).map(|(layer, on)| on.with(used(layer)));
             let logs = logs(deps.settings(), running, pod, &sample.container.name).await;
             (container["rootfs"], container["logs"]) = (json!(rootfs), json!(logs));
             parts.extend(rootfs.into_iter().chain(logs));

@@ -325,6 +325,9 @@ pub fn a_pod_follows_its_driver_and_outlives_its_runtime_class(c: &Cluster) -> a
     c.k("delete runtimeclass brief")?;
     c.apply(class)?;
     runs(c, "early")?;
+    let is_possible = c.k("get node node-2 -o=jsonpath={..recursiveReadOnlyMounts}")?.contains("true");
+    let mode = if is_possible { "Enabled" } else { "Disabled" };
+    c.await_json("pod early", "{.status.containerStatuses[0].volumeMounts[0].recursiveReadOnly}", mode)?;
     c.k(r#"patch csidriver disk.example.com -p {"spec":{"requiresRepublish":true}}"#)?;
     c.k("annotate pod early look=now")?;
     eventually(PATIENCE, || {

@@ -150,7 +150,14 @@ pub fn a_private_image_is_not_for_the_neighbours(c: &Cluster) -> anyhow::Result<
     c.await_json("pod owner", "{.status.phase}", "Running")?;
     run("colleague", "secret", "Never")?;
     run("neighbour", "guess", "Never")?;
+    run("refused", "guess", "IfNotPresent")?;
     c.await_json("pod colleague", "{.status.phase}", "Running")?;
     c.await_json("pod neighbour", "{.status.containerStatuses[0].state.waiting.reason}", "ErrImageNeverPull")?;
-    c.k("delete pod,secret owner colleague neighbour --now").map(drop)
+    // A refused pull must end at the test registry, without a DNS lookup.
+    c.await_json("pod refused", "{.status.containerStatuses[0].state.waiting.reason}", "ImagePullBackOff")?;
+    anyhow::ensure!(
+        !c.log("node-1.containerd")?.contains("https://images.invalid"),
+        "containerd tried the real registry"
+    );
+    c.k("delete pod,secret owner colleague neighbour refused --now").map(drop)
 }

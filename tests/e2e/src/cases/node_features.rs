@@ -73,7 +73,7 @@ pub fn optional_kubelet_features_work_together(c: &Cluster) -> anyhow::Result<()
     let dir = c.dir().join("nodes/node-2").display().to_string();
     let mut proxy = Command::new(PYTHON);
     proxy.arg("-B").arg(c.root().join("tests/e2e/src/cases/only_cri.py"));
-    proxy.args([format!("{dir}/proxy.sock"), format!("{dir}/containerd/containerd.sock")]);
+    proxy.args([format!("{dir}/proxy.sock"), format!("{dir}/containerd/containerd.sock")]).arg("split");
     let proxy = Background::start(proxy)?;
     proxy.await_text("listening")?;
     fs::write(format!("{dir}/provider.yaml"), PROVIDER.replace("DIR", &dir))?;
@@ -87,6 +87,7 @@ pub fn optional_kubelet_features_work_together(c: &Cluster) -> anyhow::Result<()
         check_alignment(c)?;
         check_quota_and_pull(c)?;
         check_endpoints(c, &proxy)?;
+        check_node_status(c)?;
         c.k("delete pod aligned unaligned throttled")?;
         let spans = ["syncPod", "k8s.pod.name", "/checkpoint", "traced /runtime.v1.RuntimeService/RunPodSandbox"];
         eventually(PATIENCE, || contains(&proxy.text(), &spans))
@@ -134,6 +135,19 @@ fn check_quota_and_pull(c: &Cluster) -> anyhow::Result<()> {
     contains(&fs::read_to_string(c.dir().join("nodes/node-2/provider-request"))?, &[r#""serviceAccountToken":"ey"#])
 }
 
+fn check_node_status(c: &Cluster) -> anyhow::Result<()> {
+    let summary: Value = c.k(&format!("get --raw {KUBELET}/stats/summary"))?.parse()?;
+    let runtime = &summary["node"]["runtime"];
+    ensure!(runtime["containerFs"]["usedBytes"] == 7 && runtime["imageFs"]["usedBytes"] != 7, "{runtime}");
+    contains(&c.k("get node node-2 -o=jsonpath={.status.declaredFeatures}")?, &["ExtendWebSocketsToKubelet"])?;
+    for capacity in [Some("4"), None] {
+        let patch = json!({"status": {"capacity": {"example.com/seats": capacity}}});
+        c.k(&format!("patch node node-2 --subresource=status -p {patch}"))?;
+        c.await_json("node node-2", "{.status.allocatable.example\\.com/seats}", capacity.unwrap_or_default())?;
+    }
+    Ok(())
+}
+
 fn check_endpoints(c: &Cluster, proxy: &Background) -> anyhow::Result<()> {
     let checkpoint = |target: &str| c.k(&format!("create -f /dev/null --raw {KUBELET}/checkpoint/default/{target}"));
     let archive = "/var/lib/kubelet/checkpoints/checkpoint-aligned_default-shell-";
@@ -149,6 +163,7 @@ fn check_endpoints(c: &Cluster, proxy: &Background) -> anyhow::Result<()> {
     for (path, expected) in [
         ("flagz", "registry-qps=5"),
         ("statusz", "Binary version"),
+        ("logs/?query=kubelet", "kubelet started"),
         ("logs/?query=absent", "log not found for absent"),
         ("metrics", "kubelet_memory_manager_pinning_requests_total "),
     ] {

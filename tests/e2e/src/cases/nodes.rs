@@ -95,6 +95,13 @@ fn is_summed_up(c: &Cluster) -> anyhow::Result<()> {
         }
         ensure!(pod["network"]["name"] == "eth0" && pod["containers"][0]["logs"].is_object(), "{pod}");
         ensure!(summary["node"]["runtime"]["imageFs"]["usedBytes"].is_u64(), "{}", summary["node"]);
+        let system = &summary["node"]["systemContainers"];
+        ensure!(system[1]["name"] == "kubelet" && system[2]["name"] == "runtime", "{system}");
+        for stats in [&summary["node"], &system[1], &system[2]] {
+            for field in ["/cpu/usageCoreNanoSeconds", "/memory/usageBytes", "/memory/rssBytes"] {
+                ensure!(stats.pointer(field).and_then(serde_json::Value::as_u64) > Some(0), "no {field} in {stats}");
+            }
+        }
         Ok(())
     })
 }
@@ -110,6 +117,9 @@ pub fn a_pod_has_its_own_users_or_does_not_run(c: &Cluster) -> anyhow::Result<()
             contains(&c.k("describe pod apart")?, &["does not support user namespaces", "Pending"])
         })?;
     }
+    let metrics = c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?;
+    let started = metrics.lines().find_map(|line| line.strip_prefix("kubelet_started_user_namespaced_pods_total "));
+    ensure!(started.is_some_and(|count| count != "0"), "{started:?} user-namespaced pods were counted");
     c.k("delete pod apart").map(drop)
 }
 

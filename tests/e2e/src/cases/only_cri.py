@@ -1,20 +1,24 @@
-"""only_cri.py FROM TO [events]: a runtime that speaks CRI and nothing else, by passing that on to containerd.
+"""only_cri.py FROM TO [events] [split]: a runtime that speaks CRI and nothing else, by passing that on to containerd.
 
 Checkpoint requests and OTLP exports are printed and acknowledged. Calls with a trace context are logged.
+With `split`, the runtime reports a separate container filesystem.
 """
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 
+# The protobuf field container_filesystems, with the mount point /run and 7 used bytes.
+CONTAINER_FS = b"\x12\x0c\x12\x06\x0a\x04/run\x1a\x02\x08\x07"
 behind = grpc.insecure_channel(f"unix://{sys.argv[2]}")
 
 
 class Passing(grpc.GenericRpcHandler):
     def service(self, call):
         def once(request, context):
+            is_split = "split" in sys.argv[3:] and call.method.endswith("/ImageFsInfo")
             try:
-                return behind.unary_unary(call.method)(request)
+                return behind.unary_unary(call.method)(request) + (CONTAINER_FS if is_split else b"")
             except grpc.RpcError as error:
                 context.abort(error.code(), error.details())
 

@@ -1,4 +1,4 @@
-//! NUMA alignment and swap on the emulated machine. Each of its two NUMA nodes has two CPUs and 1.5 GiB.
+//! NUMA alignment, swap and huge pages on the emulated machine. Its two NUMA nodes each have two CPUs and 1.5 GiB.
 
 use anyhow::{Context as _, ensure};
 
@@ -8,6 +8,7 @@ use crate::cluster::contains;
 
 const ENABLE: &str = "grep -x 0-1 /sys/devices/system/node/online
 fallocate -l 256M /swap; chmod 600 /swap; mkswap /swap; swapon /swap
+sysctl vm.nr_hugepages=4
 mkdir /root/kubelet.d
 cat >/root/kubelet.d/numa.conf <<END
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -24,7 +25,7 @@ END
 echo ARGS=--config-dir=/root/kubelet.d >>/etc/default/kubelet
 systemctl restart kubelet";
 
-const DISABLE: &str = "swapoff /swap; rm -r /swap /root/kubelet.d
+const DISABLE: &str = "sysctl vm.nr_hugepages=0; swapoff /swap; rm -r /swap /root/kubelet.d
 sed -i '$d' /etc/default/kubelet
 systemctl restart kubelet";
 
@@ -49,6 +50,7 @@ pub fn pods_are_aligned_to_numa_nodes_and_use_swap(h: &Hosts) -> anyhow::Result<
     h.sh(NAME, ENABLE)?;
     check_alignment(h)?;
     check_swap(h)?;
+    check_huge_pages(h)?;
     contains(&h.sh(NAME, &format!("{KUBELET}/logs/'?query=kubelet&boot=0&pattern=started'"))?, &["kubelet started"])?;
     h.sh(NAME, DISABLE)?;
     h.cluster.await_json("node node-1", "{.status.nodeInfo.swap}", "")
@@ -87,9 +89,18 @@ fn check_swap(h: &Hosts) -> anyhow::Result<()> {
     ensure!(limit.abs_diff((512 << 20) * swap / memory) <= 4096, "the swap limit is {limit}");
     h.sh(NAME, "kubectl exec burstable -- dd if=/dev/urandom of=/dev/shm/data bs=1M count=8")?;
     let uid = h.cluster.k("get pod burstable -o jsonpath={.metadata.uid}")?;
+    // The first rounds may reclaim only page cache, or the sandbox's memory.
     let reclaim = "echo 8M >memory.reclaim || true; grep -vx 0 memory.swap.current";
-    h.awaits(NAME, &format!("cd /sys/fs/cgroup/kubepods/burstable/pod{uid}; {reclaim}"))?;
-    h.awaits(NAME, &format!("{KUBELET}/metrics/resource | grep '^container_swap_usage_bytes.*burstable.*}} [1-9]'"))?;
+    let reported = format!("{KUBELET}/metrics/resource | grep '^container_swap_usage_bytes.*burstable.*}} [1-9]'");
+    h.awaits(NAME, &format!("cd /sys/fs/cgroup/kubepods/burstable/pod{uid}; {reclaim}; {reported}"))?;
     contains(&h.sh(NAME, &format!("{KUBELET}/stats/summary"))?, &["swapUsageBytes"])?;
     h.cluster.k("delete pod burstable").map(drop)
+}
+
+fn check_huge_pages(h: &Hosts) -> anyhow::Result<()> {
+    start(h, "huge", "limits: {memory: 64Mi, hugepages-2Mi: 4Mi}", "Running")?;
+    let uid = h.cluster.k("get pod huge -o jsonpath={.metadata.uid}")?;
+    let limits = h.sh(NAME, &format!("cat /sys/fs/cgroup/kubepods/burstable/pod{uid}/hugetlb.2MB.{{max,rsvd.max}}"))?;
+    ensure!(limits == "4194304\n4194304\n", "the pod's huge page limits are {limits}");
+    h.cluster.k("delete pod huge").map(drop)
 }
