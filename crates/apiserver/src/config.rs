@@ -11,6 +11,7 @@ use anyhow::{Context, bail, ensure};
 use apiserver_admission::config::AdmissionFlags;
 use apiserver_auth::authn::{self, request_header, service_account};
 use apiserver_auth::authz;
+use apiserver_history::flags::HistoryFlags;
 use apiserver_model::egress::Egress;
 use apiserver_request::audit;
 use apiserver_storage::cache::encodings;
@@ -21,7 +22,7 @@ use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
-use crate::{browser_headers, serving_tls, upstream_flags};
+use crate::{browser_headers, peers, serving_tls, upstream_flags};
 
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const MAX_STREAMS: u32 = 250;
@@ -121,7 +122,7 @@ pub struct Flags {
     #[command(flatten)]
     pub admission: AdmissionFlags,
     /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
-    #[arg(long, default_value = "", value_parser = |text: &str| Gates::kubernetes(text, &[GENERIC_WORKLOAD]))]
+    #[arg(long, default_value = "", value_parser = |text: &str| Gates::kubernetes(text, &[GENERIC_WORKLOAD, peers::GATE]))]
     pub feature_gates: Gates,
     /// API versions to enable or disable. Only scheduling.k8s.io/v1alpha2 (Workloads and PodGroups) can be changed;
     /// setting it to true requires the GenericWorkload feature gate
@@ -182,6 +183,7 @@ impl CommandLine {
 }
 
 fn parse_with_texts<P: Parser>(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> (P, BTreeMap<String, String>) {
+    let args = daemon::empty_flags::remove(&P::command(), args.into_iter().map(Into::into).collect());
     let matches = P::command().get_matches_from(args);
     let parsed = P::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
@@ -214,9 +216,18 @@ pub struct Options {
     pub(crate) shutdown_send_retry_after: bool,
     #[command(flatten)]
     pub(crate) browser_headers: browser_headers::Flags,
+    #[command(flatten)]
+    pub(crate) history: HistoryFlags,
+    #[command(flatten)]
+    pub(crate) peers: peers::Flags,
 }
 
 impl Options {
+    /// Fails if an option needs a feature gate that is off.
+    pub fn check_gates(&self, gates: &Gates) -> anyhow::Result<()> {
+        self.peers.validate(gates)
+    }
+
     pub(crate) fn egress(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Egress> {
         let Some(file) = &self.egress_selector_config_file else { return Ok(Egress::default()) };
         Egress::load(file, metrics).context("failed to load --egress-selector-config-file")

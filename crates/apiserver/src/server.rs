@@ -11,6 +11,7 @@ use apiserver_auth::authn::request_header::FrontProxies;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
 use apiserver_extensions::aggregation::Aggregated;
+use apiserver_history::recorder::Recorder;
 use apiserver_model::catalog::Catalog;
 use apiserver_model::egress::Network;
 use apiserver_model::webhook::Clients;
@@ -98,6 +99,7 @@ impl Server {
         let registered = DynamicConfig::new(&caches).context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
         let metrics = Metrics::register(health.metrics());
+        let history = Recorder::new(options.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
         // Requests that are drained need the caches to the last.
@@ -110,9 +112,12 @@ impl Server {
         let authenticator = authenticator.context("failed to set up authentication")?;
         let tracer = options.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
         let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
+        let aggregated = Aggregated::new(identity);
+        let peers = options.peers.proxy(&aggregated, control_plane, health.metrics())?;
         let api = Arc::new_cyclic(|this| Api {
             this: this.clone(),
             flow,
+            history,
             auditor,
             authenticator,
             memory: MemoryLimit::new(config.memory_ceiling_mib),
@@ -133,7 +138,8 @@ impl Server {
             registered,
             webhooks: Clients::via(egress),
             ledger: QuotaEvaluator::default(),
-            aggregated: Aggregated::new(identity),
+            aggregated,
+            peers,
             metrics,
             leaving,
             stop,
@@ -151,6 +157,9 @@ impl Server {
         let api = self.api;
         self.tasks.spawn(watch_store(api.clone(), self.started.clone()));
         self.tasks.spawn(self.started.startup.clone().run(api.clone()));
+        if let Some(history) = api.history.clone() {
+            self.tasks.spawn(history.run(api.clone()));
+        }
         let chain = Arc::new(Chain {
             api: api.clone(),
             clients: self.clients,
@@ -169,6 +178,9 @@ impl Server {
         daemon::notify::stopping();
         if let Some(auditor) = &api.auditor {
             auditor.flush().await;
+        }
+        if let Some(history) = &api.history {
+            history.shutdown(&*api).await;
         }
         if let Some(tracer) = &api.tracer {
             tracer.shutdown().await;

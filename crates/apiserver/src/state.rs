@@ -16,8 +16,10 @@ use apiserver_admission::resource_quota::evaluator::{QuotaEvaluator, QuotaStorag
 use apiserver_auth::authn::Authenticator;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
+use apiserver_extensions::aggregation::peers::PeerProxy;
 use apiserver_extensions::aggregation::{Aggregated, AggregationContext};
 use apiserver_extensions::crd::CrdContext;
+use apiserver_history::recorder::Recorder;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::webhook::{Clients, ServiceAddress, WebhookTransport};
 use apiserver_request::audit::Auditor;
@@ -57,6 +59,7 @@ pub struct Api {
     /// The same and all custom resources.
     pub(crate) catalogs: ArcSwap<Catalog>,
     pub caches: Arc<Caches>,
+    pub(crate) history: Option<Arc<Recorder>>,
     pub auditor: Option<Arc<Auditor>>,
     pub authenticator: Authenticator,
     pub authorizer: Authorizer,
@@ -73,6 +76,7 @@ pub struct Api {
     pub webhooks: Clients,
     pub ledger: QuotaEvaluator,
     pub aggregated: Aggregated,
+    pub(crate) peers: Option<PeerProxy>,
     /// Cancelled when the server is told to stop, which may be a while before it does.
     pub leaving: CancellationToken,
     /// Cancelled when the server drains: watches end then.

@@ -1,8 +1,8 @@
 //! All caches, how far they have come together, and waiting for them to be fresh.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::ApiError;
@@ -10,8 +10,8 @@ use apiserver_model::catalog::Kind;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::Cache;
 use super::custom_resources::CustomCaches;
+use super::{Cache, Observer};
 use crate::store::{self, Store};
 
 /// How long a read waits for the cache to reach the store.
@@ -31,6 +31,7 @@ pub struct Caches {
     by_path: HashMap<String, Arc<Cache>>,
     /// Of kinds that come and go.
     pub(super) customs: CustomCaches,
+    pub(super) observer: OnceLock<Observer>,
     progress: watch::Sender<u64>,
     pub(super) progress_wanted: Notify,
     decisive: AtomicU64,
@@ -66,6 +67,7 @@ impl Caches {
         Self {
             by_path,
             customs: CustomCaches::default(),
+            observer: OnceLock::new(),
             progress: watch::Sender::new(0),
             progress_wanted: Notify::new(),
             decisive: AtomicU64::new(0),
@@ -112,6 +114,21 @@ impl Caches {
     /// Every change up to this revision has been applied.
     pub fn revision(&self) -> u64 {
         *self.progress.borrow()
+    }
+
+    /// Sets the observer of all caches. Panics if there already is one.
+    pub fn set_observer(&self, observer: Observer) {
+        assert!(self.observer.set(observer).is_ok(), "the caches already have an observer");
+    }
+
+    /// Returns the last revision at which a cache was filled from a list. The observer sees every later change.
+    pub fn last_loaded(&self) -> u64 {
+        self.all().map(|cache| cache.state.read().loaded).max().unwrap_or(0)
+    }
+
+    /// Returns the revision of this server's last write of an object.
+    pub fn last_written(&self) -> u64 {
+        self.all().map(|cache| cache.written()).max().unwrap_or(0)
     }
 
     pub fn is_loaded(&self) -> bool {

@@ -39,6 +39,9 @@ pub use self::pages::Listed;
 pub use self::selection::Selection;
 pub use self::watcher::{Start, WatchLost, Watcher};
 
+/// Receives each event of the store watch, before its revision counts as reached. It must not block.
+pub type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
+
 /// The cache of one resource.
 pub struct Cache {
     pub kind: Arc<Kind>,
@@ -203,6 +206,11 @@ impl Cache {
 
     /// Applies what the store told, in order; all of one revision become visible together.
     pub(crate) fn apply(&self, changes: Vec<RawChange>) {
+        self.apply_observed(changes, None);
+    }
+
+    /// Like [`Self::apply`], and passes the resulting events to `observer`.
+    fn apply_observed(&self, changes: Vec<RawChange>, observer: Option<&Observer>) {
         let (mut state, mut events) = (self.state.write(), Vec::with_capacity(changes.len()));
         let began = state.epoch;
         for change in changes {
@@ -226,6 +234,10 @@ impl Cache {
         }
         events.iter().for_each(|(cursor, event)| notifier.notify(event, *cursor));
         self.changed.send_modify(|n| *n += 1);
+        drop(notifier);
+        if let Some(observer) = observer {
+            events.iter().for_each(|(_, event)| observer(&self.kind, event));
+        }
     }
 }
 

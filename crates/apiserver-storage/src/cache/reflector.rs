@@ -153,13 +153,13 @@ impl Caches {
                 Some((same, changes)) if Arc::ptr_eq(same, &cache) => changes.push(raw),
                 _ => {
                     if let Some((cache, changes)) = run.replace((cache, vec![raw])) {
-                        cache.apply(changes);
+                        cache.apply_observed(changes, self.observer.get());
                     }
                 }
             }
         }
         if let Some((cache, changes)) = run {
-            cache.apply(changes);
+            cache.apply_observed(changes, self.observer.get());
         }
     }
 }

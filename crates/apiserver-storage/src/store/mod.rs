@@ -6,6 +6,7 @@
 mod compact;
 mod connection;
 mod encryption;
+mod history;
 mod lease;
 mod retry;
 mod tunneled;
@@ -30,6 +31,7 @@ use self::retry::persist;
 use self::upstream_format::UpstreamDecoder;
 
 pub use self::compact::run as run_compactor;
+pub use self::history::{HistoryStore, SegmentWrite};
 pub use self::watch::{Change, Changes, WatchEnd};
 
 /// Larger than any page of `PAGE` objects of the largest size etcd takes in one request (1.5 MiB) that occurs in practice.
@@ -332,6 +334,13 @@ impl Store {
     /// A key that is no object, and goes by itself unless it is said again.
     pub async fn announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
         let (mut leases, seconds) = (self.client.load().lease_client(), signed(ttl.as_secs()));
+        // Renewing the lease of an unchanged key costs no write.
+        let current = self.range(key, None).await.map_err(Error::Read)?.take_kvs().pop();
+        if let Some(current) = current.filter(|current| current.value() == value.as_bytes())
+            && Box::pin(leases.keep_alive(current.lease())).await.is_ok()
+        {
+            return Ok(());
+        }
         let lease = leases.grant(seconds, None).await.map_err(Error::Lease)?.id();
         self.kv().put(key, value, Some(PutOptions::new().with_lease(lease))).await.map(drop).map_err(Error::Write)
     }

@@ -9,6 +9,7 @@ use api::ApiError;
 use apiserver_auth::authn::request_header::FrontProxies;
 use apiserver_auth::authn::{Certified, impersonation};
 use apiserver_extensions::aggregation::{self, identity};
+use apiserver_history::handler as history;
 use apiserver_model::authz::Attributes;
 use apiserver_model::http::accept::{Accept, Encoding, Offer, takes_gzip};
 use apiserver_model::http::body;
@@ -126,6 +127,7 @@ impl Chain {
         let started = Instant::now();
         let query = Query::parse(incoming.uri().query().unwrap_or_default());
         let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
+        let info = history::resolve_namespace_path(info);
         let audit_id = audit_id(&incoming);
         let mut request = Request::new(incoming, caller, info, query, audit_id);
         let mut trace = Trace { received: started, span: None };
@@ -255,6 +257,12 @@ impl Chain {
         if let Some(remote) = remote {
             return Box::pin(aggregation::forward(api, &api.backend, &remote, request)).await;
         }
+        if let Some(proxy) = &api.peers
+            && let Some(peers) = proxy.route(api, request)
+        {
+            identity::forget(&mut request.headers, api.config.front_proxies.as_ref());
+            return Box::pin(proxy.forward(&peers, request)).await;
+        }
         if !request.info.is_resource {
             request.accept.gzip = takes_gzip(&request.headers);
             let is_discovery = matches!(request.info.path.split('/').nth(1), Some("api" | "apis"));
@@ -265,6 +273,9 @@ impl Chain {
                 api.metrics.store_size(Box::pin(api.store.size()).await);
             }
             return routes::handle(api, request);
+        }
+        if request.info.subresource == history::SUBRESOURCE {
+            return history::handle(api.history.as_deref(), api, &api.authorizer, request).await;
         }
         request.accept = match accept {
             Ok(accept) => accept,

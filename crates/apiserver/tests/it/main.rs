@@ -22,6 +22,7 @@ mod groups;
 mod grpc;
 mod harness;
 mod health;
+mod history;
 mod hooks;
 mod identities;
 mod kubectl;

@@ -42,6 +42,12 @@ pub struct Flags {
     /// Write an SVG scaling chart to this file, and the report next to it as .md
     #[arg(long, value_name = "FILE.svg")]
     chart: Option<PathBuf>,
+    /// Compare the write benchmarks with the object history on and off
+    #[arg(long, conflicts_with_all = ["peer", "chart"])]
+    history: bool,
+    /// Number of alternating rounds for --history
+    #[arg(long, default_value_t = 6, requires = "history", value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
 }
 
 /// Everything checked.
@@ -60,6 +66,11 @@ pub struct Plan {
 }
 
 impl Flags {
+    /// Returns the number of rounds if `--history` is set.
+    pub fn history_rounds(&self) -> Option<u16> {
+        self.history.then_some(self.rounds)
+    }
+
     pub fn validate(self) -> Result<Plan> {
         for name in ["kube-apiserver", "kube-store"] {
             ensure!(self.bin.join(name).is_file(), "binary {} not found", self.bin.join(name).display());

@@ -5,6 +5,7 @@
 mod chart;
 pub mod connection;
 pub mod flags;
+pub mod history;
 mod limits;
 mod pods;
 mod report;

@@ -54,6 +54,17 @@ impl Server {
 
     /// Any server that takes upstream's flags.
     pub async fn start_as(binary: &Path, bin: &Path, parent: &Path, sync_delay_ms: u8) -> Result<Server> {
+        Self::start_with(binary, bin, parent, sync_delay_ms, &[]).await
+    }
+
+    /// Like [`Self::start_as`], with additional flags for the API server.
+    pub async fn start_with(
+        binary: &Path,
+        bin: &Path,
+        parent: &Path,
+        sync_delay_ms: u8,
+        extra: &[&str],
+    ) -> Result<Server> {
         let dir = tempfile::Builder::new().prefix("api-bench.").tempdir_in(parent)?;
         let ports = free_ports(3)?;
         let [address, client, peer] = ports[..] else { anyhow::bail!("three ports were asked for") };
@@ -65,7 +76,7 @@ impl Server {
         let ca = Authority::create("kubernetes", Timestamp::now())?;
         let authority = Authority::load(&ca)?;
         let mut command = Command::new(binary);
-        command.args(flags(&files, &ca, &authority, address, client)?);
+        command.args(flags(&files, &ca, &authority, address, client)?).args(extra);
         let process = Process::start(command, &dir.path().join("apiserver.log"))?;
         let admin = authority.issue(&Leaf::client("admin", Some("system:masters")), Timestamp::now())?;
         let tls = identified(&ca, &admin)?;

@@ -1,0 +1,127 @@
+//! Holds changes until they are written. It shares the objects' bytes with the watch cache.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ahash::AHashMap;
+use apiserver_model::catalog::Kind;
+use apiserver_storage::cache::Event;
+
+use crate::fair_share::FairShare;
+use crate::key::Stream;
+
+const MAX_BYTES: usize = 32 << 20;
+/// A buffer of this size is written without delay.
+const BATCH_BYTES: usize = 4 << 20;
+/// The approximate memory of a change apart from its encoded objects.
+const CHANGE_OVERHEAD: usize = 1 << 10;
+/// An object is noisy after this many bytes or changes within one retention period.
+const NOISY_BYTES: usize = 1 << 20;
+const NOISY_CHANGES: usize = 100;
+const MAX_COUNTED_OBJECTS: usize = 7000;
+
+/// An update or a deletion.
+#[derive(Clone)]
+pub struct Change {
+    pub kind: Arc<Kind>,
+    pub event: Arc<Event>,
+    /// The Unix time at which this server saw the change.
+    pub time: i64,
+    pub queued: Instant,
+    is_noisy: bool,
+}
+
+impl Change {
+    pub fn stream(&self) -> Stream<'_> {
+        Stream { resource: &self.kind.storage_path, namespace: self.event.entry.namespace(), is_noisy: self.is_noisy }
+    }
+
+    fn memory(&self) -> usize {
+        self.event.weight() + CHANGE_OVERHEAD
+    }
+}
+
+pub struct Buffer {
+    changes: Vec<Change>,
+    memory: FairShare,
+    activity: Activity,
+}
+
+impl Buffer {
+    pub fn new(retention: Duration, now: Instant) -> Self {
+        let activity = Activity { bytes: AHashMap::new(), since: now, period: retention };
+        Self { changes: Vec::new(), memory: FairShare::new(MAX_BYTES), activity }
+    }
+
+    /// Adds a change. Returns false if its stream has used up its share of the buffer.
+    pub fn push(&mut self, kind: &Arc<Kind>, event: &Arc<Event>, time: i64, now: Instant) -> bool {
+        let is_noisy = self.activity.count(&kind.storage_path, &event.entry.key, event.entry.body.len(), now);
+        let change = Change { kind: kind.clone(), event: event.clone(), time, queued: now, is_noisy };
+        if !self.memory.admits(change.stream()) {
+            return false;
+        }
+        self.memory.charge(change.stream(), change.memory());
+        self.changes.push(change);
+        true
+    }
+
+    /// Returns the changes, oldest first.
+    pub fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
+    pub fn has_full_batch(&self) -> bool {
+        self.memory.total() >= BATCH_BYTES
+    }
+
+    /// Removes the changes whose revision matches.
+    pub fn remove(&mut self, matches: impl Fn(u64) -> bool) {
+        self.changes.retain(|change| !matches(change.event.revision));
+        self.memory = FairShare::new(MAX_BYTES);
+        self.changes.iter().for_each(|change| self.memory.charge(change.stream(), change.memory()));
+    }
+}
+
+/// Finds the objects that change most, in bounded memory.
+struct Activity {
+    /// Bytes written since `since`, by the hash of the object's key.
+    bytes: AHashMap<u64, usize>,
+    since: Instant,
+    period: Duration,
+}
+
+impl Activity {
+    /// Counts a change and returns whether the object was noisy before it.
+    fn count(&mut self, resource: &str, key: &str, size: usize, now: Instant) -> bool {
+        if now.duration_since(self.since) >= self.period {
+            (self.bytes, self.since) = (AHashMap::new(), now);
+        }
+        if self.bytes.len() >= MAX_COUNTED_OBJECTS {
+            let mut counts = Vec::from_iter(self.bytes.values().copied());
+            let median = *counts.select_nth_unstable(MAX_COUNTED_OBJECTS / 2).1;
+            self.bytes.retain(|_, bytes| *bytes > median);
+        }
+        let hash = self.bytes.hasher().hash_one((resource, key));
+        let bytes = self.bytes.entry(hash).or_default();
+        let was_noisy = *bytes >= NOISY_BYTES;
+        *bytes = bytes.saturating_add(size.max(NOISY_BYTES.div_ceil(NOISY_CHANGES)));
+        was_noisy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_noisy_object_is_found_among_many_and_forgotten_later() {
+        let (period, now) = (Duration::from_secs(60), Instant::now());
+        let mut activity = Buffer::new(period, now).activity;
+        for round in 0..110 {
+            assert_eq!(activity.count("pods", "noisy", 1, now), round >= NOISY_CHANGES);
+            assert!((0..100).all(|n| !activity.count("pods", &format!("{round}-{n}"), 1, now)));
+            assert!(activity.bytes.len() <= MAX_COUNTED_OBJECTS);
+        }
+        assert!(!activity.count("pods", "noisy", 1, now + period));
+    }
+}

@@ -1,0 +1,132 @@
+//! Defines the content that the history tracks, and detects changes to it without decoding the object.
+
+use std::sync::LazyLock;
+
+use api::meta;
+use api::table::Sub;
+use apiserver_model::catalog::Kind;
+use memchr::memmem::Finder;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// How many `status` members are tried in the search for the top-level one.
+const MAX_STATUS_CANDIDATES: usize = 4;
+
+// Quotes inside JSON strings are escaped, so these match only member names.
+static MANAGED_FIELDS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","managedFields":["#));
+static UID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","uid":""#));
+static STATUS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","status":{"#));
+
+/// Returns whether objects of this kind have a history.
+pub fn is_tracked(kind: &Kind) -> bool {
+    !kind.kept_as().is("", "events") && !kind.is("coordination.k8s.io", "leases")
+}
+
+/// Returns whether `status` is left out. Without a status subresource it is an ordinary field.
+pub fn omits_status(kind: &Kind) -> bool {
+    kind.row.has(Sub::Status)
+}
+
+/// Removes everything from an object that is not tracked.
+pub fn strip(object: &mut Value, omits_status: bool) {
+    if omits_status && let Some(members) = object.as_object_mut() {
+        members.remove("status");
+    }
+    let metadata = meta::metadata_mut(object);
+    for field in ["creationTimestamp", "generation", "managedFields", "resourceVersion", "uid"] {
+        metadata.remove(field);
+    }
+    if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
+        annotations.remove(LAST_APPLIED);
+        if annotations.is_empty() {
+            metadata.remove("annotations");
+        }
+    }
+}
+
+/// Returns whether two cached encodings differ in more than resourceVersion, managedFields and status.
+pub fn has_changed(before: &[u8], after: &[u8], omits_status: bool) -> bool {
+    let decode = |body| {
+        let mut object = serde_json::from_slice(body).ok()?;
+        strip(&mut object, omits_status);
+        Some(object)
+    };
+    compare_encoded(before, after, omits_status).unwrap_or_else(|| decode(before) != decode(after))
+}
+
+/// Returns `None` if either object has an unusual layout.
+fn compare_encoded(before: &[u8], after: &[u8], omits_status: bool) -> Option<bool> {
+    let ((old_head, old_tail), (new_head, new_tail)) = (split(before)?, split(after)?);
+    if old_head != new_head {
+        return Some(true);
+    }
+    if !omits_status {
+        return Some(old_tail != new_tail);
+    }
+    Some(old_tail[..status_offset(old_tail)?] != new_tail[..status_offset(new_tail)?])
+}
+
+/// Returns the bytes between resourceVersion and managedFields, and those after managedFields.
+fn split(body: &[u8]) -> Option<(&[u8], &[u8])> {
+    // A cached object starts with kind, apiVersion and resourceVersion. The other members are sorted.
+    let body = &body[memchr::memchr_iter(b',', body).nth(2)?..];
+    let (head, rest) = body.split_at(MANAGED_FIELDS.find(body)?);
+    let tail = &rest[memchr::memchr(b']', rest)?..];
+    // A match after the UID would belong to an embedded object.
+    (UID.find(head).is_none() && tail.starts_with(br#"],"name":""#)).then_some((head, tail))
+}
+
+/// Returns the offset of the comma before `status`, if that is the last member of the outermost object.
+pub fn status_offset(body: &[u8]) -> Option<usize> {
+    STATUS.find_iter(body).take(MAX_STATUS_CANDIDATES).find(|offset| {
+        let value = &body[offset + STATUS.needle().len() - 1..body.len() - 1];
+        serde_json::from_slice::<IgnoredAny>(value).is_ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::object;
+    use rand::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    fn random_value(rng: &mut StdRng, depth: usize) -> Value {
+        const WORDS: [&str; 7] = ["a", "managedFields", "name", "status", "uid", r#","status":{"#, r#"],"name":""#];
+        let word = |rng: &mut StdRng| *WORDS.choose(rng).expect("not empty");
+        match rng.random_range(0..=depth * 2) {
+            0 => word(rng).into(),
+            1 => json!([random_value(rng, depth - 1)]),
+            _ => (0..3).map(|_| (word(rng), random_value(rng, depth - 1))).collect(),
+        }
+    }
+
+    #[test]
+    fn comparing_bytes_agrees_with_comparing_decoded_objects() {
+        let (rng, mut fast) = (&mut StdRng::seed_from_u64(1), 0);
+        let change = |object: &mut Value, rng: &mut StdRng| match rng.random_range(0..16) {
+            0 => object["zone"] = random_value(rng, 2),
+            1 => object["metadata"]["managedFields"] = Value::Null,
+            2..5 => object["metadata"]["managedFields"] = json!([{"manager": random_value(rng, 0)}]),
+            5..7 => object["metadata"]["annotations"] = json!({"a": random_value(rng, 0)}),
+            7 => object["metadata"]["ownerReferences"] = json!([{"name": "o", "uid": random_value(rng, 0)}]),
+            8..12 => object["spec"] = random_value(rng, 3),
+            _ => object["status"] = random_value(rng, 3),
+        };
+        for _ in 0..1000 {
+            let metadata = json!({"name": "n", "uid": "u", "managedFields": [{}]});
+            let mut before = json!({"kind": "K", "apiVersion": "v1", "metadata": metadata, "status": {}});
+            (0..4).for_each(|_| change(&mut before, rng));
+            let (mut after, omits_status) = (before.clone(), rng.random());
+            change(&mut after, rng);
+            let [old, new] = [(&before, 9), (&after, 10)].map(|(o, at)| object::with_revision(&object::encode(o), at));
+            strip(&mut before, omits_status);
+            strip(&mut after, omits_status);
+            assert_eq!(has_changed(&old, &new, omits_status), before != after, "{old:?}\n{new:?}");
+            fast += usize::from(compare_encoded(&old, &new, omits_status).is_some());
+        }
+        assert!(fast > 300, "only {fast} comparisons avoided decoding");
+    }
+}

@@ -1,0 +1,70 @@
+//! Derives the field manager of a change from `managedFields`.
+
+use serde_json::Value;
+
+/// Longer lists are not searched, because matching their items takes quadratic time.
+const MAX_LIST_ITEMS: usize = 256;
+
+fn entries(object: &Value) -> impl Iterator<Item = &Value> {
+    object["metadata"]["managedFields"].as_array().into_iter().flatten()
+}
+
+/// Returns the newest entry that is not from a status write.
+pub fn latest(object: &Value) -> Option<&Value> {
+    entries(object).filter(|entry| entry["subresource"] != "status").max_by_key(|entry| entry["time"].as_str())
+}
+
+/// Returns the manager that made an update. An update that only removes fields usually leaves no trace of it.
+pub fn of_update<'a>(before: &Value, after: &'a Value) -> Option<&'a str> {
+    let is_new = |entry: &&Value| {
+        let identity = ["manager", "operation", "subresource", "time"];
+        !entries(before).any(|old| identity.iter().all(|field| old[field] == entry[field]))
+    };
+    // Times are in seconds, so a second update by one manager may leave its entry unchanged.
+    let owner = || entries(after).find(|entry| owns_change(&entry["fieldsV1"], before, after));
+    entries(after).filter(is_new).max_by_key(|entry| entry["time"].as_str()).or_else(owner)?["manager"].as_str()
+}
+
+/// Returns whether a FieldsV1 set contains a field that was added or changed.
+fn owns_change(fields: &Value, before: &Value, after: &Value) -> bool {
+    let Some(fields) = fields.as_object().filter(|_| !after.is_null() && before != after) else { return false };
+    if fields.is_empty() {
+        // The owner of a map need not own its members.
+        return before.is_null() || !after.is_object();
+    }
+    fields.iter().any(|(path, children)| owns_change(children, select(before, path), select(after, path)))
+}
+
+/// Returns the member or list item that a FieldsV1 path element names, or null.
+fn select<'a>(value: &'a Value, element: &str) -> &'a Value {
+    let Some((prefix, text)) = element.split_once(':') else { return &Value::Null };
+    if prefix == "f" {
+        return &value[text];
+    }
+    let wanted: Value = serde_json::from_str(text).unwrap_or_default();
+    let matches = |item: &&Value| match &wanted {
+        Value::Object(keys) => keys.iter().all(|(key, value)| item[key] == *value),
+        scalar => *item == scalar,
+    };
+    let items = value.as_array().filter(|items| items.len() <= MAX_LIST_ITEMS);
+    items.into_iter().flatten().find(matches).unwrap_or(&Value::Null)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn updates_within_one_second_are_attributed_by_ownership() {
+        let entry = |name: &str| json!({"manager": name, "time": "t", "fieldsV1": {"f:env": {format!(r#"k:{{"name":"{name}"}}"#): {"f:value": {}}}}});
+        let object = |a: Option<i32>, b: i32| {
+            let env = json!([{"name": "a", "value": a}, {"name": "b", "value": b}]);
+            json!({"metadata": {"managedFields": [entry("a"), entry("b")]}, "env": env})
+        };
+        for (a, b, expected) in [(Some(2), 1, Some("a")), (Some(1), 2, Some("b")), (None, 1, None)] {
+            assert_eq!(of_update(&object(Some(1), 1), &object(a, b)), expected);
+        }
+    }
+}

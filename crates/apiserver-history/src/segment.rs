@@ -1,0 +1,131 @@
+//! The stored form of changes: a header line and a zlib stream of length-prefixed records.
+
+use std::io::{Read as _, Write as _};
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use flate2::Compression;
+use flate2::bufread::ZlibDecoder;
+use flate2::write::ZlibEncoder;
+
+/// The header is JSON because the aescbc provider accepts only plaintext that starts like an object.
+const HEADER: &[u8] = b"{\"history\":1}\n";
+/// The uncompressed size at which a new segment starts.
+const TARGET_BYTES: usize = 256 << 10;
+const MAX_DECODED_BYTES: u64 = 8 << 20;
+
+/// The part of a change that a record holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    BeforeUpdate = 0,
+    AfterUpdate = 1,
+    BeforeDeletion = 2,
+}
+
+/// One state of an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record<'a> {
+    pub name: &'a str,
+    /// The revision of the change.
+    pub revision: u64,
+    /// The Unix time of the change.
+    pub time: i64,
+    pub role: Role,
+    /// The object's JSON without its closing brace, so that the status can be cut off without copying.
+    pub body: Bytes,
+}
+
+/// Splits records into segments. The two records of an update stay together unless they are large.
+pub fn split<'a>(records: &'a [Record<'a>]) -> Vec<&'a [Record<'a>]> {
+    let mut bytes = 0;
+    let continues = |last: &Record<'_>, next: &Record<'_>| {
+        let size = next.body.len();
+        bytes += last.body.len();
+        let fits = bytes + size <= TARGET_BYTES || (next.role == Role::AfterUpdate && bytes.max(size) <= TARGET_BYTES);
+        if !fits {
+            bytes = 0;
+        }
+        fits
+    };
+    records.chunk_by(continues).collect()
+}
+
+/// Encodes segments, reusing its buffers.
+pub struct Encoder {
+    plain: Vec<u8>,
+    zlib: ZlibEncoder<Vec<u8>>,
+}
+
+impl Encoder {
+    pub fn new() -> Self {
+        Self { plain: Vec::new(), zlib: ZlibEncoder::new(HEADER.to_vec(), Compression::fast()) }
+    }
+
+    pub fn encode(&mut self, records: &[Record<'_>]) -> Vec<u8> {
+        self.plain.clear();
+        for record in records {
+            self.plain.put_u64(record.revision);
+            self.plain.put_i64(record.time);
+            self.plain.put_u8(record.role as u8);
+            for field in [record.name.as_bytes(), &record.body] {
+                self.plain.put_u64(field.len() as u64);
+                self.plain.put_slice(field);
+            }
+        }
+        let segment = self.zlib.write_all(&self.plain).and_then(|()| self.zlib.reset(HEADER.to_vec()));
+        segment.expect("writing to memory cannot fail")
+    }
+}
+
+/// Returns the records of one object, or `None` if the segment is corrupt or has an unknown format.
+pub fn decode<'a>(segment: &[u8], name: &'a str) -> Option<Vec<Record<'a>>> {
+    let mut plain = Vec::new();
+    ZlibDecoder::new(segment.strip_prefix(HEADER)?).take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
+    let (mut rest, mut records) = (&plain[..], Vec::new());
+    while !rest.is_empty() {
+        let (revision, time) = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
+        let roles = [Role::BeforeUpdate, Role::AfterUpdate, Role::BeforeDeletion];
+        let role = *roles.get(usize::from(rest.try_get_u8().ok()?))?;
+        let (found, body) = (field(&mut rest)?, field(&mut rest)?);
+        if found == name.as_bytes() {
+            records.push(Record { name, revision, time, role, body: Bytes::copy_from_slice(body) });
+        }
+    }
+    (!plain.is_empty()).then_some(records)
+}
+
+fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(rest.try_get_u64().ok()?).ok()?;
+    rest.split_off(..length)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    fn update(name: &str, size: usize) -> [Record<'_>; 2] {
+        let record = |role| Record { name, revision: 7, time: 9, role, body: vec![b'x'; size].into() };
+        [Role::BeforeUpdate, Role::AfterUpdate].map(record)
+    }
+
+    #[test]
+    fn records_round_trip_and_corruption_is_detected() {
+        let (mut rng, mut encoder) = (StdRng::seed_from_u64(1), Encoder::new());
+        for _ in 0..200 {
+            let records = ["a", "ab"].map(|name| update(name, rng.random_range(0..300))).concat();
+            let mut segment = encoder.encode(&records);
+            assert_eq!(decode(&segment, "a").as_deref(), Some(&records[..2]));
+            let at = rng.random_range(0..segment.len());
+            assert!(decode(&segment[..at], "a").is_none_or(|found| records.starts_with(&found)));
+            segment[at] = rng.random();
+            assert!(decode(&segment, "a").is_none_or(|found| found == records[..2]));
+        }
+    }
+
+    #[test]
+    fn only_large_updates_span_segments() {
+        let records = [1, 200 << 10, 1 << 20, 1].map(|size| update("a", size)).concat();
+        assert_eq!(Vec::from_iter(split(&records).iter().map(|segment| segment.len())), [4, 1, 1, 2]);
+    }
+}

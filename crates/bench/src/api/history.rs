@@ -1,0 +1,99 @@
+//! Measures what the object history costs: two servers, one with it and one without, take turns under the same load.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::connection::Ask;
+use super::flags::Plan;
+use super::pods::{self, Pods};
+use super::requests::{self, Kind};
+use super::server::Server;
+use crate::interrupts::unless_stopped;
+use crate::load;
+use crate::measure::{Round, median};
+use crate::process::Usage;
+
+/// With the warm-up, this keeps the last batch of history out of the other server's round.
+const SETTLE: Duration = Duration::from_millis(600);
+
+/// Runs the plan's write benchmarks for `rounds` rounds on each server, and prints the comparison.
+pub async fn run(plan: Plan, rounds: u16) -> Result<()> {
+    anyhow::ensure!(plan.kinds.iter().any(|kind| kind.writes), "--history needs a write benchmark in --only");
+    unless_stopped(Box::pin(compare_all(&plan, rounds))).await
+}
+
+async fn compare_all(plan: &Plan, rounds: u16) -> Result<()> {
+    println!("Medians of {rounds} rounds with history off and on. CPU is per write, of the API server and the store.");
+    println!("benchmark       pods clients   off/s    on/s  ratio  off µs   on µs  recorded  dropped");
+    let mut lines = Vec::new();
+    for &objects in &plan.objects {
+        for kind in plan.kinds.iter().filter(|kind| kind.writes) {
+            for &clients in &plan.clients {
+                lines.push(compare(plan, kind, objects, clients, rounds).await?);
+            }
+        }
+    }
+    println!("{}", lines.join("\n"));
+    Ok(())
+}
+
+/// Prints one table row and returns it as JSON. New servers keep earlier rows from using up the history's write rate.
+async fn compare(plan: &Plan, kind: &Kind, objects: usize, clients: usize, rounds: u16) -> Result<String> {
+    let mut off = Box::pin(Side::start(plan, objects, &["--history-retention=0"])).await?;
+    let mut on = Box::pin(Side::start(plan, objects, &[])).await?;
+    for round in 0..rounds {
+        for side in if round % 2 == 0 { [&mut off, &mut on] } else { [&mut on, &mut off] } {
+            side.measure(plan, kind, clients).await?;
+        }
+    }
+    let ratio = median(on.rounds.iter().zip(&off.rounds).map(|(on, off)| on.per_second / off.per_second));
+    let [rate_off, rate_on] = [&off, &on].map(|side| median(side.rounds.iter().map(|round| round.per_second)));
+    let [cpu_off, cpu_on] = [&off, &on].map(|side| median(side.rounds.iter().map(|round| round.server_cpu_us)));
+    let (name, (recorded, dropped)) = (kind.name, on.changes().await?);
+    println!(
+        "{name:<12} {objects:>7} {clients:>7} {rate_off:>7.0} {rate_on:>7.0} {ratio:>6.3} {cpu_off:>7.0} {cpu_on:>7.0} \
+         {recorded:>9} {dropped:>8}"
+    );
+    let row = json!({
+        "name": format!("history-{name}"), "objects": objects, "clients": clients, "ratio": ratio,
+        "per_second_off": rate_off, "per_second_on": rate_on, "cpu_us_off": cpu_off, "cpu_us_on": cpu_on,
+        "recorded": recorded, "dropped": dropped,
+    });
+    Ok(row.to_string())
+}
+
+struct Side {
+    server: Server,
+    pods: Pods,
+    rounds: Vec<Round>,
+}
+
+impl Side {
+    async fn start(plan: &Plan, objects: usize, flags: &[&str]) -> Result<Self> {
+        let binary = plan.bin.join("kube-apiserver");
+        let server = Server::start_with(&binary, &plan.bin, &plan.dir, plan.sync_delay_ms, flags).await?;
+        let pods = Pods::create(&server.connections(pods::WRITERS).await?, objects).await?;
+        Ok(Self { server, pods, rounds: Vec::new() })
+    }
+
+    async fn measure(&mut self, plan: &Plan, kind: &Kind, count: usize) -> Result<()> {
+        let server = &self.server;
+        let mut clients = requests::clients(kind, &self.pods, &server.connections(count).await?, count).await?;
+        let usage = || Ok((server.usage()?.and(server.usage_of_store()?), Usage::of(std::process::id())?));
+        self.rounds.push(load::run(&mut clients, plan.window, usage).await?);
+        tokio::time::sleep(SETTLE).await;
+        Ok(())
+    }
+
+    /// Returns how many changes the history recorded and how many it dropped.
+    async fn changes(&self) -> Result<(u64, u64)> {
+        let metrics = self.server.connections(1).await?[0].text(Ask::get("/metrics")).await?;
+        let sum = |prefix: &str| -> u64 {
+            metrics.lines().filter_map(|line| line.strip_prefix(prefix)?.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
+        };
+        let recorded = sum(r#"apiserver_history_changes_total{result="recorded"}"#);
+        Ok((recorded, sum("apiserver_history_changes_total") - recorded))
+    }
+}

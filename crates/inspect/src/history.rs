@@ -1,0 +1,124 @@
+//! The `coxswain history` command: reads an object's `history` subresource and prints diffs or a manifest.
+
+mod manifest;
+mod render;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{Error, TargetArgs, Transport, escape, get_json, json_text, resolve, yaml_text};
+
+/// The arguments of `coxswain history`.
+#[derive(Debug, clap::Args)]
+#[group(id = "history")]
+pub struct Args {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Print the version with this revision as a manifest for `kubectl apply -f -`
+    #[arg(long, conflicts_with = "last")]
+    revision: Option<u64>,
+    /// Print the last version as a manifest, also if the object was deleted
+    #[arg(long)]
+    last: bool,
+}
+
+/// The output format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Diffs, or YAML for a single version.
+    Text,
+    Json,
+    Yaml,
+}
+
+/// The result of the command. Control characters are escaped.
+#[derive(Debug)]
+pub struct Output {
+    /// The text for standard output.
+    pub text: String,
+    /// Messages for standard error.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct History {
+    #[serde(rename = "currentUID")]
+    current_uid: Option<String>,
+    redacted: bool,
+    retention_seconds: u32,
+    warnings: Vec<String>,
+    versions: Vec<Version>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    resource_version: String,
+    uid: String,
+    operation: String,
+    time: Option<String>,
+    manager: Option<String>,
+    object: Value,
+}
+
+impl History {
+    fn retention(&self) -> String {
+        format!("{:#}", jiff::SignedDuration::from_secs(self.retention_seconds.into()))
+    }
+
+    /// Returns the manifest of a revision, or of the last version.
+    fn manifest(&self, name: &str, revision: Option<u64>) -> Result<Value, Error> {
+        if self.redacted {
+            return Err(Error::Invalid(format!("cannot restore {name}: the history does not keep Secret values")));
+        }
+        let is_wanted =
+            |version: &&Version| revision.is_none_or(|wanted| version.resource_version.parse() == Ok(wanted));
+        let version = self.versions.iter().rfind(is_wanted).ok_or_else(|| {
+            Error::Invalid(format!("{name} has no such revision; run the command without --revision to list them"))
+        })?;
+        Ok(manifest::prepare(version.object.clone(), self.current_uid.as_ref() == Some(&version.uid)))
+    }
+}
+
+/// Runs the command.
+///
+/// # Errors
+///
+/// Fails if the API server has no history or denies access, if it knows neither the object nor the revision, or if a
+/// manifest of a Secret is requested.
+pub async fn run(api: &dyn Transport, namespace: &str, args: &Args, format: Format) -> Result<Output, Error> {
+    let target = args.target.parse()?;
+    let resource = resolve(api, &target.resource).await?;
+    let mut name = format!("{}/{}", resource.kind.to_lowercase(), target.name);
+    if resource.namespaced {
+        name = format!("{name} in namespace {namespace}");
+    }
+    let response = match get_json(api, &format!("{}/history", resource.path(namespace, &target.name))).await {
+        Ok(response) if response["kind"] == "ObjectHistory" => response,
+        Ok(_) | Err(Error::Api { code: 404, .. }) => {
+            let message = format!(
+                "the API server keeps no history of {}; object history needs Coxswain's kube-apiserver, and covers \
+                 only the resources that it stores",
+                resource.plural
+            );
+            return Err(Error::Api { code: 404, message });
+        }
+        Err(error) => return Err(error),
+    };
+    let history = History::deserialize(&response)
+        .map_err(|error| Error::Transport(format!("the API server returned an invalid history: {error}")))?;
+    if history.versions.is_empty() {
+        let missing = format!("{name} was not found, and has no history from the last {}", history.retention());
+        return Err(Error::Api { code: 404, message: [vec![missing], history.warnings].concat().join("; ") });
+    }
+    let encode = if format == Format::Json { json_text } else { yaml_text };
+    let text = if args.last || args.revision.is_some() {
+        encode(&history.manifest(&name, args.revision)?)
+    } else if format == Format::Text {
+        render::diffs(&name, &history)
+    } else {
+        encode(&response)
+    };
+    Ok(Output { text, warnings: history.warnings.iter().map(|warning| escape(warning)).collect() })
+}
