@@ -113,6 +113,8 @@ class StandIns:
         nginx["usr/share/nginx/html/index.html"] = text("<h1>Welcome to nginx!</h1>\n")
         self.add("nginx", "busybox", nginx, Cmd=["nginx", "-g", "daemon off;"])
         self.add_optional(suite)
+        # Specs compare the messages of busybox's own /bin/sh. Those that need bash find `sh` through PATH.
+        self.add("busybox", "busybox", {"bin/sh": link("busybox"), "usr/local/bin/sh": link("/bin/bash")}, Cmd=["sh"])
 
     def add_optional(self, suite: Path) -> None:
         for name in SINGLE_PROGRAMS:
