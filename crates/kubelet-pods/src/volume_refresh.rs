@@ -51,6 +51,9 @@ async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<Entry>, asked: Arc<Notify>, canc
     while cancel.run_until_cancelled(tokio::time::timeout(INTERVAL, asked.notified())).await.is_some() {
         let desired = entry.desired();
         for volume in volume::list(&desired.pod) {
+            if !desired.removed && !cancel.is_cancelled() {
+                Box::pin(pvc::expand_local(&*deps, &desired.pod, volume, &dir)).await;
+            }
             // All of them: a driver may have learnt to grow volumes, or be asked to publish them again, since.
             if csi::standing(volume, &dir).is_some()
                 && !desired.removed

@@ -14,6 +14,7 @@ mod nfs;
 pub mod projection;
 pub mod propagation;
 pub mod pvc;
+mod selinux;
 pub mod sub_path;
 pub mod token;
 pub mod usage_cache;

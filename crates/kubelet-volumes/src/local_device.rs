@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 
-use crate::mounts::{describe, is_mount};
+use crate::mounts::{describe, file_system, is_mount};
 use crate::volume::Result;
 
 /// The exit code of `blkid` for a device without a known signature.
@@ -68,6 +68,22 @@ impl Device {
         let no_reserve = fs_type.starts_with("ext").then_some("-m0");
         run(Command::new(format!("mkfs.{fs_type}")).args(no_reserve).arg(path), 0).map(drop)
     }
+}
+
+/// Grows the file system that is mounted at `target` to the size of its device.
+pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()> {
+    let device = device.canonicalize().map_err(describe(device))?;
+    let (fs_type, _) = file_system(target).ok_or("the volume is not mounted")?;
+    let (program, flags, path): (_, &[&str], _) = match &*fs_type {
+        "ext3" | "ext4" => ("resize2fs", &[], &*device),
+        "xfs" => ("xfs_growfs", &["-d"], target),
+        "btrfs" => ("btrfs", &["filesystem", "resize", "max"], target),
+        other => return Err(format!("cannot expand a file system of type {other}")),
+    };
+    let mut command = Command::new(program);
+    command.args(flags).arg(path);
+    let _guard = interruptible(locks.take(&format!("grow {}", device.display()))).await?;
+    blocking(move || run(&mut command, 0).map(drop)).await
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {

@@ -59,11 +59,16 @@ pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 /// Whether something else than memory is mounted on a directory. That is not the kubelet's, and may hang.
 pub fn is_covered(dir: &Path) -> bool {
-    let (table, dir) = (std::fs::read("/proc/self/mountinfo").unwrap_or_default(), resolved(dir));
+    file_system(dir).is_some_and(|(kind, _)| !matches!(&*kind, "tmpfs" | "hugetlbfs"))
+}
+
+/// Returns the type and the superblock options of the topmost mount at `dir`.
+pub(crate) fn file_system(dir: &Path) -> Option<(String, String)> {
+    let (table, dir) = (std::fs::read("/proc/self/mountinfo").ok()?, resolved(dir));
     let mut lines = table.rsplit(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' '));
-    let topmost = lines.find(|fields| fields.clone().nth(4).is_some_and(|point| unescape(point) == dir));
-    let kind = topmost.and_then(|fields| fields.skip_while(|field| *field != b"-").nth(1));
-    kind.is_some_and(|kind| !matches!(kind, b"tmpfs" | b"hugetlbfs"))
+    let topmost = lines.find(|fields| fields.clone().nth(4).is_some_and(|point| unescape(point) == dir))?;
+    let mut fields = topmost.skip_while(|field| *field != b"-").map(String::from_utf8_lossy);
+    Some((fields.nth(1)?.into_owned(), fields.nth(1)?.into_owned()))
 }
 
 /// The table is no text: a pod chooses the names of its subPaths' directories.

@@ -22,12 +22,14 @@ use serde::{Deserialize, Serialize};
 use crate::csi::{self, CsiDeps};
 use crate::directory::{apart, checked, give, seclude};
 use crate::fs_group::{Group, hand_over};
-use crate::local_device::{Device, is_device};
+use crate::local_device::{self, Device, is_device};
 use crate::mounts::{describe, is_mount, mounts_below, remove_tree};
-use crate::nfs;
 use crate::volume::{Result, VolumePath, place};
+use crate::{nfs, selinux};
 
-const LOCAL: &str = "local-volume";
+/// Part of every error about a volume mode.
+pub(crate) const WRONG_MODE: &str = "has volumeMode";
+pub(crate) const LOCAL: &str = "local-volume";
 const RETAINED: &str = "retained";
 const NOTES: &str = "provisioned";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -126,22 +128,55 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     {
         return Err("NodeAffinity check failed: no matching NodeSelectorTerms".to_owned());
     }
-    if said.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod") {
-        take_alone(&deps.settings().pods_dir(), pod_dir, &volume.name, &Exclusive(volume_name(&claim).to_owned()))?;
-    }
+    let is_exclusive = said.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod");
+    let exclusive = is_exclusive.then(|| Exclusive(volume_name(&claim).to_owned()));
+    let acquire = || exclusive.map_or(Ok(()), |it| take_alone(&deps.settings().pods_dir(), pod_dir, &volume.name, &it));
     if let Some(of_driver) = said.csi {
-        return csi::setup(
-            deps,
-            pod,
-            volume,
-            &csi::Source::persistent(deps, pod, volume, (claim, found), of_driver).await?,
-        )
-        .await;
+        let source = csi::Source::persistent(deps, pod, volume, (claim, found), of_driver).await?;
+        if let Some((_, found)) = source.claim.as_deref().filter(|_| source.rules.se_linux_mount == Some(true))
+            && csi::standing(volume, pod_dir).is_none()
+        {
+            selinux::reserve(deps.settings(), pod, &volume.name, found)?;
+        }
+        acquire()?;
+        return csi::setup(deps, pod, volume, &source).await;
     }
+    acquire()?;
     if let Some(source) = &said.nfs {
         return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
     }
-    Box::pin(on_host(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await
+    let must_expand = csi::expand::due(&claim, &found).is_some();
+    let path = Box::pin(on_host(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await?;
+    if must_expand {
+        Box::pin(expand_local(deps, pod, volume, pod_dir)).await;
+    }
+    Ok(path)
+}
+
+/// Completes a pending expansion of a `local` PV that the pod has set up. Does nothing for other volumes.
+///
+/// Only a file system that the kubelet mounted from a device needs to grow. Failures become events and PVC conditions.
+pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) {
+    let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
+    let Some(path) = linked(volume, pod_dir).filter(|_| is_written) else { return };
+    let (target, is_raw) = (place(pod_dir, LOCAL, volume), check_mode(pod, &volume.name, "Filesystem").is_err());
+    let is_mounted = target.parent().is_some_and(Path::exists) && is_mount(&target) == Ok(true);
+    if !is_raw && !is_mounted {
+        return;
+    }
+    let pair = match bound(deps.api(), pod, volume).await {
+        Ok(pair) => pair,
+        Err(error) => return tracing::debug!(error, volume = volume.name, "failed to check the size of a local PV"),
+    };
+    let Some(size) = csi::expand::due(&pair.0, &pair.1) else { return };
+    let grow = async {
+        let source = path.clone();
+        if is_raw || !apart(deps.locks(), &path, move || Ok(is_device(&source))).await? {
+            return Ok(());
+        }
+        local_device::grow(deps.locks(), &path, &target).await
+    };
+    csi::expand::run(deps.api(), deps.events(), pod, &pair.0, size, Box::pin(grow)).await;
 }
 
 async fn on_host(
@@ -185,7 +220,7 @@ fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
         "Block" => ("volumeMounts", all.flat_map(|c| c.volume_mounts.iter().flatten()).any(|it| it.name == name)),
         _ => ("volumeDevices", all.flat_map(|c| c.volume_devices.iter().flatten()).any(|it| it.name == name)),
     };
-    if is_there { Err(format!("volume {name} has volumeMode {mode}, but is specified in {field}")) } else { Ok(()) }
+    if is_there { Err(format!("volume {name} {WRONG_MODE} {mode}, but is specified in {field}")) } else { Ok(()) }
 }
 
 /// By some pod, from under which its files are not to be given to another group.
@@ -232,8 +267,11 @@ fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Res
     let said = volume.spec.clone().unwrap_or_default();
     if let Some(local) = &said.local {
         let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
-        let is_fit = found.is_dir() || is_device(local.path.as_ref()) || said.volume_mode.as_deref() == Some("Block");
-        return is_fit
+        if said.volume_mode.as_deref() == Some("Block") {
+            let error = || format!("local volume {} {WRONG_MODE} Block, but is not a device", local.path);
+            return if found.is_dir() || found.is_file() { Err(error()) } else { Ok(()) };
+        }
+        return (found.is_dir() || is_device(local.path.as_ref()))
             .then_some(())
             .ok_or_else(|| format!("local volume path {} is not a directory or a block device", local.path));
     }
@@ -363,6 +401,16 @@ mod tests {
             let claim: PersistentVolumeClaim = from_value(json!({"metadata": meta})).expect("a claim");
             assert_eq!(check_owner(&volume, &claim).is_ok(), expected, "{meta}");
         }
+    }
+
+    #[test]
+    fn a_directory_is_not_a_block_volume() {
+        let check = |mode: &str| {
+            let volume = from_value(json!({"spec": {"local": {"path": "/"}, "volumeMode": mode}})).expect("a volume");
+            prepare(Path::new(""), &volume, None)
+        };
+        assert_eq!(check("Filesystem"), Ok(()));
+        assert_eq!(check("Block"), Err("local volume / has volumeMode Block, but is not a device".into()));
     }
 
     #[test]

@@ -125,8 +125,24 @@ pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)>
     list(pod).iter().filter(|it| used.contains(&it.name)).map(|it| (&*it.name, plugin_name(it, pod_dir))).collect()
 }
 
+/// Whether the container runtime should apply the container's SELinux label to the files of a volume.
+///
+/// Host paths, NFS, images and read-only PVs keep their labels.
+pub fn needs_relabel(pod: &Pod, pod_dir: &Path, volumes: &Volumes, name: &str) -> bool {
+    let Some(volume) = list(pod).iter().find(|volume| volume.name == name) else { return false };
+    if pvc::is_one(volume) || volume.csi.is_some() {
+        let is_local = volumes.path(name) == Some(&place(pod_dir, pvc::LOCAL, volume));
+        return !volumes.is_read_only(name) && (is_local || csi::needs_relabel(volume, pod_dir));
+    }
+    let Volume { empty_dir, config_map, secret, downward_api, projected, .. } = volume;
+    empty_dir.is_some() || config_map.is_some() || secret.is_some() || downward_api.is_some() || projected.is_some()
+}
+
 /// Formats the message of a `FailedMount` event.
 pub fn failure_message(volume: &Volume, why: &str) -> String {
+    if why.contains(pvc::WRONG_MODE) {
+        return format!("Unable to attach or mount volumes: unmounted volumes=[{}]: {why}", volume.name);
+    }
     format!("MountVolume.SetUp failed for volume {:?} : {why}", volume.name)
 }
 

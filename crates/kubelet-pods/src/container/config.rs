@@ -18,7 +18,7 @@ use kubelet_runtime::downward_api::DownwardValues;
 use kubelet_runtime::images::LocalImage;
 use kubelet_runtime::{hosts, security};
 use kubelet_volumes::volume::Volumes;
-use kubelet_volumes::{image, pvc, sub_path};
+use kubelet_volumes::{image, pvc, sub_path, volume_manager};
 use podsync::{labels, pod as spec, resources};
 
 use super::env;
@@ -211,6 +211,7 @@ async fn mounts(
             container_path: absolute(&mount.mount_path),
             host_path: host.to_string_lossy().into_owned(),
             readonly: mount.read_only == Some(true) || wanted.volumes.is_read_only(&mount.name),
+            selinux_relabel: volume_manager::needs_relabel(wanted.pod, &pod_dir, wanted.volumes, &mount.name),
             propagation: match mount.mount_propagation.as_deref() {
                 Some("HostToContainer") => MountPropagation::PropagationHostToContainer,
                 Some("Bidirectional") => MountPropagation::PropagationBidirectional,
@@ -230,7 +231,7 @@ fn absolute(path: &str) -> String {
 
 fn bind(host: &Path, container: &str) -> Mount {
     let host_path = host.to_string_lossy().into_owned();
-    Mount { container_path: container.to_owned(), host_path, ..Mount::default() }
+    Mount { container_path: container.to_owned(), host_path, selinux_relabel: true, ..Mount::default() }
 }
 
 fn hosts_mount(settings: &Settings, wanted: &ContainerRequest<'_>, mounts: &[Mount]) -> Result<Option<Mount>, String> {

@@ -2,6 +2,7 @@
 //! https://kubernetes-csi.github.io/docs/volume-expansion.html
 
 use client::recorder::Type;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -31,7 +32,7 @@ fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// The size that the volume has, and its file system is to get.
-fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
+pub(crate) fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
     let (status, size) = (claim.status.as_ref()?, volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?);
     let is_ours = match state(claim) {
         Some(state) => matches!(state, "NodeResizePending" | "NodeResizeInProgress"),
@@ -56,28 +57,44 @@ pub(super) async fn if_due(
     let can = !source.read_only && driver.abilities.contains(&NodeCapability::ExpandVolume);
     let Some((claim, volume)) = source.claim.as_deref().filter(|_| can) else { return };
     let Some(size) = due(claim, volume) else { return };
+    let grow = async {
+        let asked = NodeExpandVolumeRequest {
+            volume_id: held.handle.clone(),
+            volume_path: text(Some(&held.target)),
+            capacity_range: Some(CapacityRange { required_bytes: quantity::value(size) }),
+            staging_target_path: text(held.staging.as_ref()),
+            volume_capability: Some(source.capability(pod, driver, held)),
+            secrets: source::secret(api, source.expand_secret.as_ref()).await?,
+        };
+        call(ASK, driver.client.clone().node_expand_volume(asked)).await.map(drop)
+    };
+    run(api, events, pod, claim, size, Box::pin(grow)).await;
+}
+
+/// Runs `grow`, and reports its progress in the PVC's status and its outcome in an event.
+pub(crate) async fn run(
+    api: Option<&kube::Client>,
+    events: &Events,
+    pod: &Pod,
+    claim: &PersistentVolumeClaim,
+    size: &Quantity,
+    grow: BoxFuture<'_, Result<()>>,
+) {
+    let name = api::volumes::volume_name(claim);
     let grown = async {
         let in_progress = json!({"allocatedResourceStatuses": {"storage": "NodeResizeInProgress"}});
         let claim = &match state(claim) {
             Some("NodeResizePending") => note(api, spec::namespace(pod), claim, in_progress).await?,
             _ => Box::new(claim.clone()),
         };
-        let asked = NodeExpandVolumeRequest {
-            volume_id: held.handle.clone(),
-            volume_path: text(Some(&held.target)),
-            capacity_range: Some(CapacityRange { required_bytes: quantity::value(size) }),
-            staging_target_path: text(held.staging.as_ref()),
-            volume_capability: Some(source.capability(pod, driver)),
-            secrets: source::secret(api, source.expand_secret.as_ref()).await?,
-        };
-        let answer = call(ASK, driver.client.clone().node_expand_volume(asked)).await;
+        let answer = grow.await;
         let status = answer.as_ref().map_or_else(|why| failure(claim, why, Timestamp::now()), |_| success(claim, size));
         let noted = note(api, spec::namespace(pod), claim, status).await;
         answer.and(noted.map(drop))
     };
     let (kind, reason, how) = match grown.await {
-        Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {:?}", source.name)),
-        Err(why) => (Type::Warning, "FileSystemResizeFailed", format!("failed for volume {:?} : {why}", source.name)),
+        Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {name:?}")),
+        Err(why) => (Type::Warning, "FileSystemResizeFailed", format!("failed for volume {name:?} : {why}")),
     };
     events.pod(pod, kind, reason, &format!("MountVolume.NodeExpandVolume {how}"));
 }

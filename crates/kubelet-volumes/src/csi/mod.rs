@@ -4,7 +4,7 @@
 //! Paths are upstream's, which drivers mount into their own pods. A volume that is attached is in the node's `volumesInUse` from
 //! before it is staged until it is unstaged.
 
-mod expand;
+pub(crate) mod expand;
 mod source;
 mod unstage;
 
@@ -30,10 +30,10 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use crate::directory::was_there;
-use crate::fs_group;
-use crate::mounts::{describe, is_mount};
+use crate::mounts::{describe, file_system, is_mount};
 use crate::token::HasTokens;
 use crate::volume::{Result, VolumePath};
+use crate::{fs_group, selinux};
 
 dependencies! {
     /// Dependencies of CSI volumes and PVCs.
@@ -68,6 +68,8 @@ struct VolumeState {
     /// The driver has mounted something at the target, which it need not.
     #[serde(default)]
     is_mount: bool,
+    /// The value of the `context` mount option.
+    selinux_context: Option<String>,
 }
 
 impl Checkpoint for VolumeState {
@@ -106,6 +108,15 @@ pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
 pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
     Some((held.target, held.read_only))
+}
+
+/// Whether a published volume supports SELinux labels and was mounted without a context.
+pub(crate) fn needs_relabel(volume: &Volume, pod_dir: &Path) -> bool {
+    let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name);
+    let Some(held) = held.filter(|held| held.selinux_context.is_none() && selinux::is_enabled()) else { return false };
+    // A driver need not mount anything at the target.
+    let mount = held.target.ancestors().find_map(file_system);
+    mount.is_some_and(|(_, options)| options.split(',').any(|option| option == "seclabel"))
 }
 
 /// How full a published volume is, if its driver tells.
@@ -162,6 +173,9 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
         let publish_context = attachment(deps.settings(), deps.api(), &held).await?;
         let request = interruptible(source.publication(deps, pod, &driver, &held, publish_context)).await??;
         if is_new {
+            if !held.is_asked {
+                unstage::if_context_differs(deps.settings(), deps.plugins(), &held).await?;
+            }
             let was_asked = std::mem::replace(&mut held.is_asked, true);
             checkpoint::write(&dir, &volume.name, &held)?;
             deps.node().report();
@@ -205,6 +219,7 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
         is_asked: false,
         published: None,
         is_mount: false,
+        selinux_context: selinux::mount_context(&settings.pod_dir(uid), &volume.name),
     }
 }
 

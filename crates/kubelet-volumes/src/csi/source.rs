@@ -118,11 +118,12 @@ impl Source {
         })
     }
 
-    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver) -> VolumeCapability {
+    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, held: &VolumeState) -> VolumeCapability {
+        let context = held.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
         let group = Group::of(pod).filter(|_| driver.abilities.contains(&NodeCapability::VolumeMountGroup));
         let mount = MountVolume {
             fs_type: self.fs_type.clone(),
-            mount_flags: self.mount_options.clone(),
+            mount_flags: self.mount_options.iter().cloned().chain(context).collect(),
             volume_mount_group: group.map(|group| group.id.to_string()).unwrap_or_default(),
         };
         let counts_writers = driver.abilities.contains(&NodeCapability::SingleNodeMultiWriter);
@@ -174,7 +175,7 @@ impl Source {
             publish_context,
             staging_target_path: text(held.staging.as_ref()),
             target_path: text(Some(&held.target)),
-            volume_capability: Some(self.capability(pod, driver)),
+            volume_capability: Some(self.capability(pod, driver, held)),
             readonly: self.read_only,
             secrets,
             volume_context: context,

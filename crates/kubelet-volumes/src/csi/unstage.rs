@@ -38,14 +38,31 @@ pub(super) async fn now_or_later(settings: &Settings, plugins: &Plugins, held: &
     }
 }
 
+/// Completes a pending unstage if the volume is now needed with another SELinux context, which a mount cannot change.
+/// The caller holds the volume's lock.
+pub(super) async fn if_context_differs(settings: &Settings, plugins: &Plugins, new: &VolumeState) -> Result<()> {
+    let differs = |old: &VolumeState| old.staging == new.staging && old.selinux_context != new.selinux_context;
+    let Some(old) = pending(settings).into_iter().find(differs) else { return Ok(()) };
+    if !is_used(settings, &old) {
+        now_or_later(settings, plugins, &old).await?;
+    }
+    if pending(settings).iter().any(differs) {
+        return Err("volume is still staged with a different SELinux context".to_owned());
+    }
+    Ok(())
+}
+
+fn is_used(settings: &Settings, held: &VolumeState) -> bool {
+    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    all.iter().any(|other| other.is_asked && other.staging == held.staging)
+}
+
 /// Retries the volumes that failed to unstage, except those that a pod uses again.
 pub async fn retry_unstaging(deps: &dyn CsiDeps) {
     let settings = deps.settings();
     for held in pending(settings) {
         let _guard = deps.locks().take(&held.unique_name()).await;
-        let is_same = |other: &VolumeState| other.is_asked && other.staging == held.staging;
-        let is_used = checkpoint::of_node::<VolumeState>(&settings.pods_dir()).iter().any(is_same);
-        if is_used || !pending(settings).iter().any(is_same) {
+        if is_used(settings, &held) || !pending(settings).iter().any(|other| other.staging == held.staging) {
             continue;
         }
         if let Err(error) = now_or_later(settings, deps.plugins(), &held).await {
