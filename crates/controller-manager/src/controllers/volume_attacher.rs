@@ -128,7 +128,7 @@ impl Cluster for Known {
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if &*key.namespace == VOLUMES {
-            return self.volume(&key.name);
+            return self.volume(&key.name, now);
         }
         let mut unneeded = self.unneeded.lock().remove(key).unwrap_or_default();
         let at = AtNode { name: &key.name, attachments: &self.known.by_node.get(&key.name), may_force: self.may_force };
@@ -141,7 +141,7 @@ impl Controller for Shell {
 }
 
 impl Shell {
-    fn volume(&self, name: &str) -> Plan {
+    fn volume(&self, name: &str, now: Timestamp) -> Plan {
         let known = &self.known;
         let twins = known.twins.get(name);
         let Some(volume) = twins.first() else {
@@ -157,6 +157,9 @@ impl Shell {
             attachments.extend(known.by_volume.get(twin.name()));
         }
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
-        attach::volume(&Observed { volume, attachments: &attachments, users: &users }, known)
+        let observed = Observed { volume, attachments: &attachments, users: &users };
+        let mut plan = attach::volume(&observed, known);
+        attach::report_timeouts(&observed, now, &mut plan);
+        plan
     }
 }

@@ -26,6 +26,8 @@ const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a node that is not ready is waited for to unmount.
 const UNMOUNT_SECONDS: i64 = 6 * 60;
+/// How long an attacher may stay silent before pods get an event.
+const ATTACH_SECONDS: i64 = 2 * 60;
 /// How the unique names of CSI volumes begin.
 const CSI: &str = "kubernetes.io/csi/";
 const FAILED: &str = "FailedAttachVolume";
@@ -232,6 +234,27 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster) -> Plan {
     let Some(name) = unique_name(observed.volume) else { return plan };
     attach(&name, observed, cluster, &mut plan);
     plan.each_aside()
+}
+
+/// Adds events for pods whose VolumeAttachment gets no response, usually because the driver has no attacher.
+pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
+    for attachment in observed.attachments.iter().filter(|it| !it.deleting()) {
+        if attachment.status.as_ref().is_some_and(|status| status.attached || status.attach_error.is_some()) {
+            continue;
+        }
+        let (deadline, spec) = (after_seconds(attachment.created(), ATTACH_SECONDS), &attachment.spec);
+        if now < deadline {
+            plan.requeue_at(deadline, now);
+            continue;
+        }
+        let message = format!(
+            "AttachVolume.Attach failed for volume {:?} : timed out waiting for external-attacher of {} CSI driver",
+            spec.source.persistent_volume_name.as_deref().unwrap_or_default(),
+            spec.attacher
+        );
+        let waiting = observed.users.iter().filter(|pod| needs_volumes(pod) && pods::node_name(pod) == spec.node_name);
+        plan.events.extend(waiting.map(|pod| warning(&reference(&**pod), FAILED, &message)));
+    }
 }
 
 /// Each pod gets it by the PersistentVolume of its own claim; a second node only if all that are in use allow it.

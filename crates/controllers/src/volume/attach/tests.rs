@@ -103,6 +103,18 @@ fn a_volume_goes_to_as_many_nodes_as_its_modes_allow() {
 }
 
 #[test]
+fn a_silent_attacher_is_reported_after_two_minutes() {
+    let world = world(&["a", "b"], json!({}));
+    let (volume, users) = (world.volume("v").expect("a PV"), [world.pods_on("a"), world.pods_on("b")].concat());
+    for (is_attached, age, expected) in [(false, 100, (0, Some(20))), (false, 120, (1, None)), (true, 120, (0, None))] {
+        let (attachments, mut plan) = ([world.attached("a", is_attached)], Plan::default());
+        let now = after_seconds(attachments[0].created(), age);
+        report_timeouts(&Observed { volume: &volume, attachments: &attachments, users: &users }, now, &mut plan);
+        assert_eq!((plan.events.len(), plan.requeue_after.map(|after| after.as_secs())), expected);
+    }
+}
+
+#[test]
 fn a_node_lists_what_is_attached_while_it_is_needed_or_mounted() {
     assert_eq!(world(&["a"], status(false, false, "True")).list(false), None);
     assert_eq!(world(&["a"], status(false, false, "True")).list(true), Some(1));
