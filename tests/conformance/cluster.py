@@ -17,8 +17,6 @@ TEST_HANDLER = """
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.test-handler]
   runtime_type = "io.containerd.runc.v2"
 """
-# Upstream's defaults. The short Lease of a local cluster does not survive the suite's load on a small host.
-LEASE = ("lease-duration=15s", "renew-deadline=10s", "retry-period=2s")
 
 
 class Cluster:
@@ -27,13 +25,11 @@ class Cluster:
         self.kubeconfig = self.dir / "admin.conf"
         self.command = [str(programs / "coxswain"), f"--dir={self.dir}"]
 
-    def up(self, nodes: int, proxy_mode: str, stand_ins: bool, extra_args: list[str]) -> None:
+    def up(self, nodes: int, proxy_mode: str, stand_ins: bool, dual_stack: bool, extra_args: list[str]) -> None:
         # Specs reach kube-proxy through localhost.
         proxy = [f"proxy-mode={proxy_mode}", "healthz-bind-address=0.0.0.0:10256", "metrics-bind-address=0.0.0.0:10249"]
         extra = [f"kube-proxy=--{flag}" for flag in proxy]
-        for daemon in ("kube-controller-manager", "kube-scheduler"):
-            extra += [f"{daemon}=--leader-elect-{flag}" for flag in LEASE]
-        flags = [f"--nodes={nodes}"]
+        flags = [f"--nodes={nodes}"] + (["--dual-stack"] if dual_stack else [])
         if stand_ins:
             resolv_conf = self.work / "resolv.conf"
             resolv_conf.write_text(f"nameserver {offline.ADDRESS}\n")

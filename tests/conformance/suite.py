@@ -145,7 +145,7 @@ def run_batches(args: argparse.Namespace, batches: list[list[specs.Spec]], journ
         if args.images == "stand-ins":
             (work / "blobs").mkdir()
             offline.serve(StandIns(args.suite, args.bin / "pause", work / "blobs"))
-        cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.extra_arg)
+        cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.dual_stack, args.extra_arg)
         if args.wide:
             cluster.prepare_wide(args.suite / "manifests")
         print(f"To inspect the cluster: nsenter -n -t {os.getpid()} kubectl --kubeconfig {cluster.kubeconfig} ...")
@@ -191,6 +191,7 @@ def main() -> int:
             print(excluded.get(spec.name, "serial" if spec.is_serial else "parallel"), spec.name, sep="\t")
         return 0
 
+    args.dual_stack = any("[Feature:IPv6DualStack]" in spec.name for spec in selected if spec.name not in excluded)
     args.dir.mkdir(parents=True, exist_ok=True)
     try:
         fcntl.flock(os.open(args.dir, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)

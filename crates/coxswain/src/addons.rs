@@ -8,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kubeadm::built_ins::{self, Disabled};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, DOMAIN, SERVICE_CIDR};
+use crate::cluster::{Cluster, DOMAIN};
 use crate::config::BuiltIn;
 
 const RETRY: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ pub fn apply(cluster: &Cluster, extra: Option<&Path>) -> anyhow::Result<()> {
 fn kubeadm_config(cluster: &Cluster) -> Value {
     let configuration = kubeadm::stored_configuration(&json!({
         "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration", "clusterName": cluster.name,
-        "networking": {"dnsDomain": DOMAIN, "podSubnet": cluster.pod_cidr().to_string(), "serviceSubnet": SERVICE_CIDR},
+        "networking": {"dnsDomain": DOMAIN, "podSubnet": cluster.pod_cidrs(), "serviceSubnet": cluster.service_cidrs()},
     }));
     json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kubeadm-config", "namespace": "kube-system"},

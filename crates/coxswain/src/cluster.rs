@@ -1,6 +1,9 @@
 //! The record of a local cluster, and the names, addresses and paths that are derived from it.
 
+mod ipv6;
+
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
@@ -96,6 +99,9 @@ pub struct Cluster {
     pub created_dir: bool,
     pub node_subnet: Option<Ipv4Net>,
     pub pod_subnet: Option<Ipv4Net>,
+    /// Whether nodes, pods and Services also have IPv6 addresses.
+    #[serde(default)]
+    pub dual_stack: bool,
     /// The ports of a control-plane-only cluster.
     pub free_ports: Option<Ports>,
     /// The path of the volumes directory inside nodes. PersistentVolumes refer to it, so it stays if the cluster moves.
@@ -252,9 +258,38 @@ impl Cluster {
         if self.has_nodes() { self.subnet_address(1) } else { Ipv4Addr::LOCALHOST }
     }
 
-    /// The address range for Services of type LoadBalancer.
+    /// The IPv6 prefix, if the cluster is dual-stack.
+    pub(crate) fn ipv6(&self) -> Option<ipv6::Prefix> {
+        self.dual_stack.then_some(ipv6::Prefix(self.index))
+    }
+
+    /// A comma-separated list with one value for each IP family of the cluster.
+    fn per_family<T: Display>(&self, ipv4: impl Display, ipv6: impl FnOnce(ipv6::Prefix) -> T) -> String {
+        self.ipv6().map_or_else(|| ipv4.to_string(), |prefix| format!("{ipv4},{}", ipv6(prefix)))
+    }
+
+    pub(crate) fn node_ips(&self, node: &Node) -> String {
+        self.per_family(node.address, |prefix| prefix.address(node.address))
+    }
+
+    pub(crate) fn node_cidrs(&self) -> String {
+        self.per_family(self.subnet(), ipv6::Prefix::nodes)
+    }
+
+    pub(crate) fn pod_cidrs(&self) -> String {
+        self.per_family(self.pod_cidr(), ipv6::Prefix::pods)
+    }
+
+    pub(crate) fn service_cidrs(&self) -> String {
+        self.per_family(SERVICE_CIDR, ipv6::Prefix::services)
+    }
+
+    /// The comma-separated address ranges for Services of type LoadBalancer.
     pub fn balancer_addresses(&self) -> String {
-        format!("{}-{}", self.subnet_address(200), self.subnet_address(250))
+        let (first, last) = (self.subnet_address(200), self.subnet_address(250));
+        self.per_family(format!("{first}-{last}"), |prefix| {
+            format!("{}-{}", prefix.address(first), prefix.address(last))
+        })
     }
 
     /// The pod network. It differs between clusters, because the host has routes to the pods of each.

@@ -50,6 +50,8 @@ pub struct Config {
     pub hollow_nodes: Option<u16>,
     pub node_subnet: Option<Ipv4Net>,
     pub pod_subnet: Option<Ipv4Net>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dual_stack: Option<bool>,
     pub ports: Vec<Port>,
     pub mounts: Vec<Mount>,
     pub registries: BTreeMap<String, Registry>,

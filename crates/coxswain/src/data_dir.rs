@@ -13,7 +13,7 @@ const MAX_SOCKET_PATH: usize = 104;
 const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 /// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
 /// deletion can be repeated.
-const ENTRIES: [&str; 17] = [
+const ENTRIES: [&str; 19] = [
     "nodes",
     "volumes",
     "images",
@@ -29,6 +29,8 @@ const ENTRIES: [&str; 17] = [
     "run",
     "kubectl-cache",
     "addons.yaml",
+    "kube-controller-manager.identity",
+    "kube-scheduler.identity",
     "lock",
     RECORD,
 ];

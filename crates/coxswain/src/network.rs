@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, MAX_NODES, Node};
@@ -18,6 +18,7 @@ pub const NAMESPACES: &str = "/run/netns";
 /// iproute2 mounts [`NAMESPACES`] on first use and never unmounts it. This file records that a cluster caused that.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
+pub(crate) const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 /// Routes with a shorter prefix are default routes. VPN clients install two /1 routes.
 const SHORTEST_PREFIX: u8 = 8;
 
@@ -93,6 +94,16 @@ fn mac(address: Ipv4Addr) -> String {
     format!("02:c0:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }
 
+fn set_ipv6(link: &str, setting: &str, value: &str) -> anyhow::Result<()> {
+    fs::write(format!("{IPV6_SETTINGS}/{link}/{setting}"), value)
+        .with_context(|| format!("failed to set net.ipv6.conf.{link}.{setting}"))
+}
+
+/// Enables IPv6 on a link, without router advertisements or the delay of duplicate address detection.
+fn enable_ipv6(link: &str) -> anyhow::Result<()> {
+    ["accept_dad", "accept_ra", "disable_ipv6"].into_iter().try_for_each(|setting| set_ipv6(link, setting, "0"))
+}
+
 /// Creates the bridge with the control plane's address, enables forwarding, and adds the firewall rules.
 pub fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
     let (_lock, bridge) = (lock_host()?, cluster.bridge());
@@ -103,35 +114,53 @@ pub fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
     }
     run("ip", &["link", "set", &bridge, "alias", &cluster.dir.to_string_lossy(), "up"])?;
     ip(&format!("address replace {}/24 dev {bridge}", cluster.address()))?;
+    if let Some(prefix) = cluster.ipv6() {
+        // IPv6 forwarding is left as it is: enabling it would drop the host's routes from router advertisements.
+        enable_ipv6(&bridge)?;
+        ip(&format!("address replace {}/64 dev {bridge} nodad", prefix.address(cluster.address())))?;
+    }
     fs::write(IP_FORWARD, "1").context("failed to set net.ipv4.ip_forward")?;
     for_each_rule(cluster, |iptables, table, chain, rule| {
         if iptables.exists(table, chain, rule)? { Ok(()) } else { iptables.append(table, chain, rule) }
     })
 }
 
-/// Visits the host's rules for a cluster. They admit the nodes' traffic under a DROP policy, as Docker and ufw set.
-fn for_each_rule(
-    cluster: &Cluster,
-    mut visit: impl FnMut(&iptables::IPTables, &str, &str, &str) -> Result<(), Box<dyn std::error::Error>>,
-) -> anyhow::Result<()> {
-    let (bridge, subnet, address) = (cluster.bridge(), cluster.subnet(), cluster.address());
-    let input = |protocol: &str, port: u16| format!("-i {bridge} -d {address} -p {protocol} --dport {port} -j ACCEPT");
-    let rules = [
+/// The host's rules for one node subnet. They admit the nodes' traffic under a DROP policy, as Docker and ufw set.
+fn rules(cluster: &Cluster, subnet: IpNet) -> Vec<(&'static str, &'static str, String)> {
+    let (bridge, address) = (cluster.bridge(), cluster.address());
+    let mut rules = vec![
         // Store members must connect to each other from the address in their certificates.
         ("nat", "POSTROUTING", format!("-s {subnet} -o lo -j RETURN")),
         ("nat", "POSTROUTING", format!("-s {subnet} ! -o {bridge} -j MASQUERADE")),
         ("filter", "FORWARD", format!("-i {bridge} -j ACCEPT")),
         ("filter", "FORWARD", format!("-o {bridge} -j ACCEPT")),
-        ("filter", "INPUT", input("tcp", cluster.ports().apiserver)),
-        ("filter", "INPUT", input("tcp", 53)),
-        ("filter", "INPUT", input("udp", 53)),
     ];
-    let program = crate::host::which("iptables").context("iptables is not installed")?;
-    let cmd = program.to_string_lossy().into_owned().leak();
-    let iptables = iptables::IPTables { cmd, has_check: true, has_wait: true, is_numeric: false };
-    rules.iter().try_for_each(|(table, chain, rule)| {
-        visit(&iptables, table, chain, rule).map_err(|error| anyhow!("iptables rule `{chain} {rule}` failed: {error}"))
-    })
+    let port = |protocol: &str, port: u16| format!("-d {address} -p {protocol} --dport {port}");
+    let inputs = match subnet {
+        IpNet::V4(_) => vec![port("tcp", cluster.ports().apiserver), port("tcp", 53), port("udp", 53)],
+        // For neighbour discovery. The control plane listens on IPv4 only.
+        IpNet::V6(_) => vec!["-p icmpv6".to_owned()],
+    };
+    rules.extend(inputs.iter().map(|input| ("filter", "INPUT", format!("-i {bridge} {input} -j ACCEPT"))));
+    rules
+}
+
+/// Visits the host's rules for each IP family of a cluster.
+fn for_each_rule(
+    cluster: &Cluster,
+    mut visit: impl FnMut(&iptables::IPTables, &str, &str, &str) -> Result<(), Box<dyn std::error::Error>>,
+) -> anyhow::Result<()> {
+    let ipv6 = cluster.ipv6().map(|prefix| ("ip6tables", IpNet::V6(prefix.nodes())));
+    for (name, subnet) in [("iptables", IpNet::V4(cluster.subnet()))].into_iter().chain(ipv6) {
+        let program = crate::host::which(name).with_context(|| format!("{name} is not installed"))?;
+        let cmd = program.to_string_lossy().into_owned().leak();
+        let iptables = iptables::IPTables { cmd, has_check: true, has_wait: true, is_numeric: false };
+        for (table, chain, rule) in rules(cluster, subnet) {
+            visit(&iptables, table, chain, &rule)
+                .map_err(|error| anyhow!("{name} rule `{chain} {rule}` failed: {error}"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates a node's network namespace with a link to the bridge, an address and a default route.
@@ -152,7 +181,15 @@ pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
         fs::write(IP_FORWARD, "1").context("failed to set net.ipv4.ip_forward")?;
         ip("link set lo up")?;
         ip(&format!("address replace {}/24 dev eth0", node.address))?;
+        if cluster.dual_stack {
+            ["default", "lo", "eth0"].into_iter().try_for_each(enable_ipv6)?;
+            set_ipv6("all", "forwarding", "1")?;
+        }
         ip("link set eth0 up")?;
+        if let Some(prefix) = cluster.ipv6() {
+            ip(&format!("address replace {}/64 dev eth0 nodad", prefix.address(node.address)))?;
+            ip(&format!("-6 route replace default via {}", prefix.address(cluster.address())))?;
+        }
         ip(&format!("route replace default via {}", cluster.address())).map(drop)
     })
 }
@@ -160,6 +197,13 @@ pub fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
 /// Adds the host's route to a node's pods, which the API server uses for webhooks and proxying.
 pub fn route_pods(node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
     ip(&format!("route replace {} via {}", pod_cidr.parse::<Ipv4Net>()?, node.address)).map(drop)
+}
+
+/// Like [`route_pods`], for either IP family. Ignores IPv6 unless the cluster is dual-stack.
+pub(crate) fn route_via(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
+    let Ok(net) = pod_cidr.parse::<Ipv6Net>() else { return route_pods(node, pod_cidr) };
+    let Some(prefix) = cluster.ipv6() else { return Ok(()) };
+    ip(&format!("route replace {net} via {}", prefix.address(node.address))).map(drop)
 }
 
 /// Removes what [`ensure_node`] created.

@@ -30,6 +30,7 @@ pub fn check(cluster: &Cluster) -> anyhow::Result<()> {
     if cluster.has_nodes() {
         problems
             .extend([prerequisites(), kernel(&cluster.dir), host_files(cluster), published_ports(cluster)].concat());
+        problems.extend(cluster.dual_stack.then(ipv6).flatten());
     }
     report(&problems)
 }
@@ -94,6 +95,14 @@ fn kernel(dir: &Path) -> Vec<String> {
             .push(format!("{dir} is on overlayfs or NFS, which cannot hold containers: use a --dir on a local disk"));
     }
     problems
+}
+
+fn ipv6() -> Option<String> {
+    if !Path::new(network::IPV6_SETTINGS).exists() {
+        return Some("the kernel has no IPv6: enable it, or create a cluster without --dual-stack".to_owned());
+    }
+    let error = host::run("ip6tables", &["-w", "-t", "nat", "-S", "POSTROUTING"]).err().filter(|_| host::is_root())?;
+    Some(format!("--dual-stack needs IPv6 NAT ({error:#}): install ip6tables and its kernel modules"))
 }
 
 fn host_files(cluster: &Cluster) -> Vec<String> {

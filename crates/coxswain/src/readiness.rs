@@ -64,10 +64,11 @@ pub fn node(cluster: &Cluster, node: &Node, booted: Option<Timestamp>) -> anyhow
         );
         Ok(object)
     })?;
-    network::route_pods(node, object["spec"]["podCIDR"].as_str().unwrap_or_default())?;
+    let route = |cidr: &str| network::route_via(cluster, node, cidr);
+    each(&object["spec"]["podCIDRs"]).filter_map(Value::as_str).try_for_each(route)?;
     if !cluster.has(BuiltIn::Podnet) && cluster.nodes().first() == Some(node) {
         // Another plugin may assign addresses outside the nodes' pod CIDRs.
-        network::route_pods(node, &cluster.pod_cidr().to_string())?;
+        cluster.pod_cidrs().split(',').try_for_each(route)?;
     }
     Ok(pressures(&object))
 }

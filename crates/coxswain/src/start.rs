@@ -41,7 +41,7 @@ pub fn cluster(cluster: &mut Cluster, development: Option<&Development<'_>>) -> 
     let (name, seconds) = (&cluster.name, steps.elapsed().as_secs_f64());
     eprintln!("\nCluster {name} is ready after {seconds:.1} s. Its data and logs are in {}.", cluster.dir.display());
     if cluster.has_nodes() && !cluster.has(BuiltIn::Podnet) {
-        eprintln!("kube-podnet is disabled, so nodes need a CNI plugin for {} to be Ready.", cluster.pod_cidr());
+        eprintln!("kube-podnet is disabled, so nodes need a CNI plugin for {} to be Ready.", cluster.pod_cidrs());
     }
     if cluster.has_nodes() && cluster.environment_proxy.https.as_ref().is_some_and(|url| !url.is_empty()) {
         eprintln!("HTTPS_PROXY is set, so kubectl needs {} in NO_PROXY.", cluster.address());

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, SERVICE_CIDR, Store};
+use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
 use crate::forward;
 use crate::host::which;
@@ -139,21 +139,20 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
         .flag("service-account-issuer", format!("https://kubernetes.default.svc.{DOMAIN}"))
         .flag("service-account-key-file", pki.join("sa.pub"))
         .flag("service-account-signing-key-file", pki.join("sa.key"))
-        .flag("service-cluster-ip-range", SERVICE_CIDR)
+        .flag("service-cluster-ip-range", cluster.service_cidrs())
         .flag("authorization-mode", "Node,RBAC")
         .flag("allow-privileged", "true")
 }
 
-/// The Lease is short enough for a quick restart, and long enough for unoptimized daemons on a busy machine.
 fn elected(cluster: &Cluster, unit: Unit) -> Unit {
     if !cluster.has_nodes() {
         // Tests often overload their machine, which would cost a leader its Lease.
         return unit.flag("leader-elect", "false");
     }
+    let identity = cluster.dir.join(format!("{}.identity", unit.name));
     unit.flag("leader-elect", "true")
-        .flag("leader-elect-lease-duration", "6s")
-        .flag("leader-elect-renew-deadline", "5s")
-        .flag("leader-elect-retry-period", "500ms")
+        .flag("leader-elect-solo-lease-duration", "60s")
+        .flag("leader-elect-identity-file", identity)
 }
 
 pub fn controller_manager(cluster: &Cluster) -> Unit {
@@ -173,7 +172,7 @@ pub fn controller_manager(cluster: &Cluster) -> Unit {
         .flag("cluster-signing-key-file", pki.join("ca.key"))
         .flag("client-ca-file", pki.join("ca.crt"))
         .flag("allocate-node-cidrs", cluster.has_nodes().to_string())
-        .flag("cluster-cidr", cluster.pod_cidr().to_string())
+        .flag("cluster-cidr", cluster.pod_cidrs())
 }
 
 pub fn scheduler(cluster: &Cluster) -> Unit {
@@ -226,7 +225,8 @@ pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
 /// The proxy variables for image pulls. The cluster's own networks bypass the proxy.
 fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
     let proxy = cluster.proxy();
-    let own = format!("localhost,{},{},{SERVICE_CIDR},.svc,.{DOMAIN}", cluster.subnet(), cluster.pod_cidr());
+    let networks = [cluster.node_cidrs(), cluster.pod_cidrs(), cluster.service_cidrs()].join(",");
+    let own = format!("localhost,{networks},.svc,.{DOMAIN}");
     let bypass = Vec::from_iter(proxy.no_proxy.into_iter().chain([own])).join(",");
     let values = [("HTTP_PROXY", proxy.http), ("HTTPS_PROXY", proxy.https), ("NO_PROXY", Some(bypass))];
     let both_cases = |(name, value): (&str, Option<String>)| {
@@ -240,7 +240,7 @@ pub fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
         .flag("kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
         .flag("config", node.dir.join("kubelet.yaml"))
         .flag("hostname-override", &node.name)
-        .flag("node-ip", node.address.to_string())
+        .flag("node-ip", cluster.node_ips(node))
         .flag("root-dir", &layout.kubelet)
 }
 
@@ -248,7 +248,7 @@ pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
     let unit = node_unit(cluster, node, "kube-proxy")
         .flag("kubeconfig", cluster.dir.join("kube-proxy.conf"))
         .flag("hostname-override", &node.name)
-        .flag("cluster-cidr", cluster.pod_cidr().to_string())
+        .flag("cluster-cidr", cluster.pod_cidrs())
         .flag("healthz-bind-address", format!("{}:10256", node.address))
         .flag("metrics-bind-address", format!("{}:10249", node.address));
     match std::env::var_os("COXSWAIN_PROXY_MODE") {
@@ -262,7 +262,7 @@ pub fn podnet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
         .flag("kubeconfig", cluster.dir.join("kube-podnet.conf"))
         .flag("node-kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
         .flag("node-name", &node.name)
-        .flag("cluster-cidr", cluster.pod_cidr().to_string())
+        .flag("cluster-cidr", cluster.pod_cidrs())
         .flag("cni-conf-dir", &layout.cni_conf)
         .flag("cni-state-dir", &layout.cni_state)
         .flag("metrics-bind-address", format!("{}:10244", node.address))

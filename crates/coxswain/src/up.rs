@@ -61,6 +61,7 @@ fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) 
     let store = config.store.take().and_then(|store| store.parse::<Store>().ok());
     let (node_subnet, pod_subnet) = (config.node_subnet.take(), config.pod_subnet.take());
     let (control_plane_only, nodes) = (config.control_plane_only.take(), config.nodes.take());
+    let dual_stack = config.dual_stack.take();
     let mut cluster = previous.cloned().unwrap_or_else(|| Cluster {
         version: Some(FORMAT_VERSION),
         name: name.to_owned(),
@@ -68,6 +69,7 @@ fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) 
         store: store.unwrap_or_default(),
         node_subnet,
         pod_subnet,
+        dual_stack: dual_stack.unwrap_or_default(),
         dir: dir.to_owned(),
         ..Cluster::default()
     });
@@ -79,6 +81,7 @@ fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) 
         ("change --control-plane-only", control_plane_only == Some(cluster.has_nodes())),
         ("change --node-subnet", node_subnet.is_some_and(|net| net != cluster.subnet())),
         ("change --pod-subnet", pod_subnet.is_some_and(|net| net != cluster.pod_cidr())),
+        ("change --dual-stack", dual_stack == Some(!cluster.dual_stack)),
         ("lower --hollow-nodes", hollow_nodes < cluster.hollow_nodes),
     ];
     if let Some((change, _)) = impossible.into_iter().find(|(_, is_requested)| *is_requested) {
@@ -200,7 +203,9 @@ mod tests {
 
     #[test]
     fn repeating_or_omitting_the_creation_flags_changes_nothing() {
-        for json in [r#"{"nodes": 3, "store": "3"}"#, r#"{"controlPlaneOnly": true, "hollowNodes": 2}"#] {
+        for json in
+            [r#"{"nodes": 3, "store": "3", "dualStack": true}"#, r#"{"controlPlaneOnly": true, "hollowNodes": 2}"#]
+        {
             let first = planned(None, json).expect("valid");
             assert_eq!(planned(Some(&first), json).as_ref(), Ok(&first));
             assert_eq!(planned(Some(&first), "{}").as_ref(), Ok(&first));
@@ -215,6 +220,7 @@ mod tests {
             (r#"{"store": "etcd"}"#, "cannot change --store"),
             (r#"{"controlPlaneOnly": true}"#, "cannot change --control-plane-only"),
             (r#"{"podSubnet": "10.1.0.0/16"}"#, "cannot change --pod-subnet"),
+            (r#"{"dualStack": true}"#, "cannot change --dual-stack"),
             (r#"{"ports": ["80@node-3"]}"#, "no node \"node-3\""),
         ] {
             assert!(planned(Some(&first), json).is_err_and(|error| error.contains(message)), "{json}");

@@ -59,6 +59,9 @@ pub struct Flags {
     /// The /16 for pod addresses [default: 10.244.0.0/16, or another that is free]
     #[arg(long, value_name = "CIDR")]
     pub pod_subnet: Option<Ipv4Net>,
+    /// Give nodes and pods IPv6 addresses too, and allow IPv6 Services. Fixed at creation
+    #[arg(long)]
+    pub dual_stack: bool,
     /// Comma-separated built-ins to leave out, so that add-ons can replace them. Without a value, enables all again
     #[arg(long, value_name = "BUILT_INS", value_enum, value_delimiter = ',', num_args = 0..=1)]
     pub disable: Option<Vec<BuiltIn>>,
@@ -84,6 +87,7 @@ impl Flags {
         config.hollow_nodes = flags.hollow_nodes.or(config.hollow_nodes);
         config.node_subnet = flags.node_subnet.or(config.node_subnet);
         config.pod_subnet = flags.pod_subnet.or(config.pod_subnet);
+        config.dual_stack = flags.dual_stack.then_some(true).or(config.dual_stack);
         config.proxy =
             Proxy { http: flags.http_proxy, https: flags.https_proxy, no_proxy: flags.no_proxy }.or(config.proxy);
         if let Some(disable) = flags.disable {
