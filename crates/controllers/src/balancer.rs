@@ -2,6 +2,7 @@
 //! MetalLB's layer 2 has it.
 
 pub mod external;
+pub mod finalizer;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -41,7 +41,10 @@ prints lb.test kubectl get service taken
 
 # Once the add-ons are gone, the next start restores the built-ins.
 kubectl delete -f "$chart/templates"
+kubectl create service loadbalancer pooled --tcp=80
+eventually prints load-balancer-cleanup kubectl get service pooled -o yaml
 coxswain down && coxswain up --disable load-balancer
+kubectl delete service pooled --timeout=60s
 kubectl create service loadbalancer waiting --tcp=80
 prints kube-metrics metrics_backend
 kubectl -n kube-system get endpointslice kube-dns

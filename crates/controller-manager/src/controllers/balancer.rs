@@ -1,8 +1,8 @@
 //! Woken by services; by one that gives its addresses back on behalf of those that wait for some. One worker: addresses are
-//! handed out one after the other. Without a pool it does nothing: somebody else may give them.
+//! handed out one after the other. Without a pool it only removes the finalizers that it added earlier.
 
 use client::{Change, Key};
-use controllers::balancer::{self, Observed, Range, Reserved};
+use controllers::balancer::{self, Observed, Range, Reserved, finalizer};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -22,7 +22,14 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("service");
     let pool = setup.flags.load_balancer_addresses.clone();
-    if !pool.is_empty() {
+    if pool.is_empty() {
+        let waker = work.clone();
+        setup.informers.services.on_change(move |change| {
+            if finalizer::is_owned(change.object()) {
+                waker.add(Key::of(change.object().as_ref()));
+            }
+        });
+    } else {
         work.on_self(&mut setup.informers.services);
         let waits = |service: &Service| balancer::is_waiting(service).then(String::new);
         let (waker, waiting) = (work.clone(), Index::follow(&mut setup.informers.services, waits));
@@ -47,7 +54,16 @@ pub fn build(setup: &mut Setup) -> Built {
 impl Controller for Shell {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(service) = self.services.get(key) else { return Plan::default() };
-        let observed = Observed { service: &service, services: &self.services.list(), pool: &self.pool };
-        balancer::plan(&observed, &mut self.reserved.lock())
+        let mut plan = Plan::default();
+        // Listing all Services for each ordinary one would take quadratic time.
+        if !self.pool.is_empty() && (balancer::is_balanced(&service) || !balancer::ingress(&service).is_empty()) {
+            let observed = Observed { service: &service, services: &self.services.list(), pool: &self.pool };
+            plan = balancer::plan(&observed, &mut self.reserved.lock());
+        }
+        // A second write would conflict with the first, which queues the Service again.
+        if plan.ops.is_empty() {
+            plan.ops.extend(finalizer::update(&service, &self.pool));
+        }
+        plan
     }
 }

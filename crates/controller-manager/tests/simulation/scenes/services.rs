@@ -64,7 +64,8 @@ fn address(service: &Value) -> Option<&str> {
 fn balancer(api: &Api, service: &Value) -> Vec<String> {
     let is_left = api.store.each("services").filter_map(address).count() < ADDRESSES;
     let wants = service["spec"]["type"] == "LoadBalancer";
-    unless(if address(service).is_some() { wants } else { !(wants && is_left) }, service)
+    let is_held = meta::finalizers(service).contains(&"service.kubernetes.io/load-balancer-cleanup");
+    unless(if address(service).is_some() { wants && is_held } else { !(is_held || wants && is_left) }, service)
 }
 
 fn mirrored(api: &Api, service: &Value) -> Vec<String> {
