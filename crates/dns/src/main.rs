@@ -1,8 +1,7 @@
-use clap::Parser;
 use dns::config::{Config, Flags};
 
 fn main() -> anyhow::Result<()> {
-    let flags = Flags::parse();
+    let flags: Flags = daemon::empty_flags::parse();
     daemon::telemetry::init(&flags.log);
     let config = Config::load(flags)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

@@ -88,6 +88,37 @@ mod tests {
     use super::*;
     use crate::config::{Config, DetectLocalMode};
 
+    /// Upstream's v1.36 flags for Linux with their defaults, except `--help`, `--version` and [`WITHOUT_DEFAULT`].
+    const DEFAULTS: &str = "bind-address=0.0.0.0 bind-address-hard-fail=false cleanup=false cluster-cidr=
+        config-sync-period=15m0s conntrack-max-per-core=32768 conntrack-min=131072 conntrack-tcp-be-liberal=false
+        conntrack-tcp-timeout-close-wait=1h0m0s conntrack-tcp-timeout-established=24h0m0s conntrack-udp-timeout=0
+        conntrack-udp-timeout-stream=0 detect-local-mode= feature-gates= healthz-bind-address=0.0.0.0:10256
+        healthz-port=10256 hostname-override= init-only=false iptables-localhost-nodeports=true
+        iptables-masquerade-bit=14 iptables-min-sync-period=1s iptables-sync-period=30s ipvs-exclude-cidrs=
+        ipvs-min-sync-period=1s ipvs-scheduler= ipvs-strict-arp=false ipvs-sync-period=30s ipvs-tcp-timeout=0
+        ipvs-tcpfin-timeout=0 ipvs-udp-timeout=0 kube-api-burst=10
+        kube-api-content-type=application/vnd.kubernetes.protobuf kube-api-qps=5 log-flush-frequency=5s
+        log-json-info-buffer-size=0 log-json-split-stream=false log-text-info-buffer-size=0 log-text-split-stream=false
+        logging-format=text masquerade-all=false metrics-bind-address=127.0.0.1:10249 metrics-port=10249
+        nodeport-addresses= oom-score-adj=-999 pod-bridge-interface= pod-interface-name-prefix= profiling=false
+        proxy-mode= show-hidden-metrics-for-version= v=0 vmodule= write-config-to=";
+    const WITHOUT_DEFAULT: &str = "config=/c kubeconfig=/k master=https://api";
+
+    #[test]
+    fn every_upstream_flag_is_known_and_accepts_its_default() {
+        let flags =
+            [DEFAULTS, WITHOUT_DEFAULT].into_iter().flat_map(str::split_whitespace).map(|flag| format!("--{flag}"));
+        let mut line =
+            CommandLine::try_parse_from(["kube-proxy".to_owned()].into_iter().chain(flags)).expect("known flags");
+        assert!(line.flags.config.take().is_some());
+        Config::load_with(&line.flags, &line.overrides).expect("a valid configuration");
+        for (name, _, reason) in REFUSED {
+            let error =
+                CommandLine::try_parse_from(["kube-proxy", &format!("--{name}=true")]).expect_err(name).to_string();
+            assert!(error.contains(name) && error.contains(reason), "{error}");
+        }
+    }
+
     #[test]
     fn upstream_flags_reach_the_configuration() {
         let line = "kube-proxy --kubeconfig=/k --iptables-masquerade-bit=3 --conntrack-min=7 --conntrack-tcp-be-liberal \

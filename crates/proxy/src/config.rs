@@ -40,7 +40,7 @@ pub struct Flags {
     /// Path to a KubeProxyConfiguration file. Flags override its values
     #[arg(long)]
     pub config: Option<PathBuf>,
-    /// Path to the kubeconfig file with authorization information
+    /// Path to the kubeconfig file. Defaults to clientConnection.kubeconfig, then to the in-cluster configuration
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// URL of the API server; overrides the server in the kubeconfig
@@ -197,7 +197,6 @@ impl Config {
         ensure!(file.nftables.localhost_node_ports.is_none(), "nftables: unknown field \"localhostNodePorts\"");
         let section = if mode == Mode::Nftables { &file.nftables } else { &file.iptables };
         let kubeconfig = flags.kubeconfig.clone().unwrap_or(file.client.kubeconfig);
-        ensure!(!kubeconfig.as_os_str().is_empty(), "--kubeconfig or clientConnection.kubeconfig is required");
         let sync_period = |flag: &Option<String>, field: &str, name: &'static str, default| {
             duration(flag.as_deref().unwrap_or(field), default).with_context(|| format!("{}.{name}", mode.as_str()))
         };
@@ -475,8 +474,7 @@ mod tests {
         check("", &["--proxy-mode=ipvs"], "unsupported proxy mode \"ipvs\"");
         check("", &["--cluster-cidr=10.0.0.0/8,11.0.0.0/8"], "only one CIDR per IP family");
         check("", &["--nodeport-addresses=primary,10.0.0.0/8"], "cannot be combined");
-        let error = load(None, &[]).expect_err("a kubeconfig is required");
-        assert!(error.to_string().contains("kubeconfig"), "{error}");
+        assert_eq!(load(None, &[]).expect("in-cluster").kubeconfig, PathBuf::new());
     }
 
     #[test]

@@ -1,10 +1,9 @@
 use anyhow::Context;
-use clap::Parser;
 use proxy::command_line::CommandLine;
 use proxy::config::{Config, EXTERNAL_IPS};
 
 fn main() -> anyhow::Result<()> {
-    let CommandLine { flags, overrides } = CommandLine::parse();
+    let CommandLine { flags, overrides } = daemon::empty_flags::parse_overrides();
     daemon::telemetry::init(&flags.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {

@@ -75,8 +75,12 @@ pub async fn run_with(config: Config, external_ips: bool, token: CancellationTok
 }
 
 fn connect(config: &Config) -> anyhow::Result<kube::Client> {
-    let Some(server) = config.master.clone() else { return client::connect(&config.kubeconfig, "kube-proxy") };
-    let file = client::kubeconfig::read(&config.kubeconfig)?;
+    let Some(server) = config.master.clone() else {
+        return client::connect::connect_at(&config.kubeconfig, "", "kube-proxy");
+    };
+    let file = client::in_cluster::unless_kubeconfig(&config.kubeconfig)?;
+    let is_in_cluster = config.kubeconfig.as_os_str().is_empty();
+    anyhow::ensure!(!is_in_cluster || server.scheme_str() == Some("https"), "--master must use https");
     anyhow::ensure!(
         file.others.is_empty(),
         "--master cannot be used with a kubeconfig that lists multiple API servers"

@@ -3,7 +3,6 @@
 //!
 //! The chains are named like those of Services, so that whoever cleans up after another kube-proxy removes them, too.
 
-use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::config::{Config, Family};
@@ -27,15 +26,17 @@ pub(crate) fn chain(bucket: u8) -> String {
 /// The body of [`CLUSTER_IPS`]. One rule marks for all Services; a packet that none has taken comes to the same rule again,
 /// and leaves as it came. So a packet for a cluster IP that others have marked already is not masqueraded.
 pub(crate) fn dispatch(config: &Config) -> String {
-    let address = |last: u8| match config.family {
+    let flip = |matches| format!("-A {CLUSTER_IPS}{matches} -j MARK --xor-mark {}\n", config.mark());
+    let flip = config.if_masqueraded().map(flip).unwrap_or_default();
+    let jumps = String::from_iter((0..COUNT).map(|bucket| jump(CLUSTER_IPS, bucket, config.family)));
+    format!("{flip}{jumps}{flip}")
+}
+
+/// The rule in the chain `from` that leads to a bucket.
+pub(crate) fn jump(from: &str, bucket: u8, family: Family) -> String {
+    let address = |last: u8| match family {
         Family::V4 => IpAddr::from(Ipv4Addr::from_bits(last.into())),
         Family::V6 => IpAddr::from(Ipv6Addr::from_bits(last.into())),
     };
-    let flip = |matches| format!("-A {CLUSTER_IPS}{matches} -j MARK --xor-mark {}\n", config.mark());
-    let flip = config.if_masqueraded().map(flip).unwrap_or_default();
-    let mut body = flip.clone();
-    for bucket in 0..COUNT {
-        let _ = writeln!(body, "-A {CLUSTER_IPS} -d {}/{} -j {}", address(bucket), address(MASK), chain(bucket));
-    }
-    body + &flip
+    format!("-A {from} -d {}/{} -j {}\n", address(bucket), address(MASK), chain(bucket))
 }

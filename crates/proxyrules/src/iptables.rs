@@ -18,7 +18,7 @@ pub(crate) struct Iptables {
     touched: BTreeSet<(Table, String)>,
     shared_changed: [bool; SHARED.len()],
     compact: bool,
-    changed_buckets: BTreeSet<u8>,
+    changed_buckets: BTreeSet<(Table, u8)>,
 }
 
 impl Iptables {
@@ -28,8 +28,8 @@ impl Iptables {
             return false;
         }
         self.shared_changed.fill(true);
-        self.changed_buckets.extend(0..buckets::COUNT);
-        self.put(CLUSTER_IPS.to_owned(), compact.then(|| buckets::dispatch(config)));
+        self.changed_buckets.extend((0..buckets::COUNT).map(|bucket| (Table::Nat, bucket)));
+        self.put(Table::Nat, CLUSTER_IPS.to_owned(), compact.then(|| buckets::dispatch(config)));
         true
     }
 
@@ -41,8 +41,8 @@ impl Iptables {
         for (changed, shared) in self.shared_changed.iter_mut().zip(&SHARED) {
             *changed |= (shared.part)(&old) != (shared.part)(&new);
         }
-        if old.bucket != new.bucket {
-            self.changed_buckets.extend(old.bucket.iter().chain(&new.bucket).map(|(bucket, _)| bucket));
+        if old.buckets().ne(new.buckets()) {
+            self.changed_buckets.extend(old.buckets().chain(new.buckets()).map(|(bucket, _)| bucket));
         }
         self.replace_chains(&old, &new);
         if !ports.is_empty() {
@@ -52,12 +52,12 @@ impl Iptables {
 
     /// Writes only the chains that changed.
     pub fn changes(&mut self, config: &Config) -> Option<String> {
+        self.fill_buckets(config);
         let changed = std::mem::take(&mut self.shared_changed);
         for (_, shared) in changed.iter().zip(&SHARED).filter(|(changed, _)| **changed) {
             self.rules.set(shared.table, shared.chain, self.shared_body(shared, config));
             self.touched.insert((shared.table, shared.chain.to_owned()));
         }
-        self.fill_buckets();
         let touched = std::mem::take(&mut self.touched);
         let mut change = Change::default();
         for (table, chain) in &touched {
@@ -71,8 +71,8 @@ impl Iptables {
 
     /// Writes every chain, puts back the jumps that are missing, and deletes chains of ports that no longer exist.
     pub fn everything(&mut self, config: &Config, observed: &Observed) -> String {
-        self.fill_buckets();
-        self.put(CLUSTER_IPS.to_owned(), self.compact.then(|| buckets::dispatch(config)));
+        self.fill_buckets(config);
+        self.put(Table::Nat, CLUSTER_IPS.to_owned(), self.compact.then(|| buckets::dispatch(config)));
         self.touched.clear();
         self.shared_changed = Default::default();
         base::render(config, &mut self.rules);
@@ -100,38 +100,41 @@ impl Iptables {
         let kept = BTreeSet::from_iter(new.chains.iter().map(|(chain, _)| chain));
         for (chain, _) in &old.chains {
             if !kept.contains(chain) {
-                self.put(chain.clone(), None);
+                self.put(Table::Nat, chain.clone(), None);
             }
         }
         for (chain, body) in &new.chains {
-            self.put(chain.clone(), Some(body.clone()));
+            self.put(Table::Nat, chain.clone(), Some(body.clone()));
         }
     }
 
-    fn fill_buckets(&mut self) {
+    fn fill_buckets(&mut self, config: &Config) {
         let changed = std::mem::take(&mut self.changed_buckets);
         if changed.is_empty() {
             return;
         }
-        let mut bodies: BTreeMap<u8, String> = changed.into_iter().map(|bucket| (bucket, String::new())).collect();
-        for (bucket, lines) in self.fragments.values().filter_map(|fragments| fragments.bucket.as_ref()) {
-            if let Some(body) = bodies.get_mut(bucket) {
+        let mut bodies = BTreeMap::from_iter(changed.into_iter().map(|bucket| (bucket, String::new())));
+        for (bucket, lines) in self.fragments.values().flat_map(Fragments::buckets) {
+            if let Some(body) = bodies.get_mut(&bucket) {
                 body.push_str(lines);
             }
         }
-        for (bucket, body) in bodies {
-            self.put(buckets::chain(bucket), self.compact.then_some(body));
+        for ((table, bucket), body) in bodies {
+            // Most Services have endpoints, so the filter table has only the buckets in use.
+            let is_needed = self.compact && (table == Table::Nat || !body.is_empty());
+            self.put(table, buckets::chain(bucket), is_needed.then_some(body));
         }
+        self.put(Table::Filter, base::SERVICES.to_owned(), Some(self.shared_body(&FILTER_SERVICES, config)));
     }
 
-    /// A chain of the nat table, or its end.
-    fn put(&mut self, chain: String, body: Option<String>) {
+    /// Sets a chain, or deletes it if there is no body.
+    fn put(&mut self, table: Table, chain: String, body: Option<String>) {
         let has_changed = match body {
-            Some(body) => self.rules.set(Table::Nat, &chain, body),
-            None => self.rules.remove(Table::Nat, &chain),
+            Some(body) => self.rules.set(table, &chain, body),
+            None => self.rules.remove(table, &chain),
         };
         if has_changed {
-            self.touched.insert((Table::Nat, chain));
+            self.touched.insert((table, chain));
         }
     }
 
@@ -142,6 +145,10 @@ impl Iptables {
                 body.insert_str(0, &format!("-A {} -j {CLUSTER_IPS}\n", base::SERVICES));
             }
             body.push_str(&base::node_port_jumps(config));
+        } else if self.compact && shared.chain == base::SERVICES {
+            let used =
+                (0..buckets::COUNT).filter(|bucket| self.rules.get(shared.table, &buckets::chain(*bucket)).is_some());
+            body.extend(used.map(|bucket| buckets::jump(base::SERVICES, bucket, config.family)));
         }
         body
     }
@@ -154,10 +161,11 @@ struct Shared {
     part: fn(&Fragments) -> &str,
 }
 
+const FILTER_SERVICES: Shared = Shared { table: Table::Filter, chain: base::SERVICES, part: |f| &f.filter_services };
 const SHARED: [Shared; 6] = [
     Shared { table: Table::Nat, chain: base::SERVICES, part: |f| &f.nat_services },
     Shared { table: Table::Nat, chain: base::NODE_PORTS, part: |f| &f.nat_node_ports },
-    Shared { table: Table::Filter, chain: base::SERVICES, part: |f| &f.filter_services },
+    FILTER_SERVICES,
     Shared { table: Table::Filter, chain: base::EXTERNAL_SERVICES, part: |f| &f.filter_external },
     Shared { table: Table::Filter, chain: base::NODE_PORTS, part: |f| &f.filter_node_ports },
     Shared { table: Table::Filter, chain: base::PROXY_FIREWALL, part: |f| &f.filter_firewall },

@@ -15,6 +15,7 @@ use crate::buckets;
 use crate::config::Config;
 use crate::endpoint::Endpoint;
 use crate::names::{ServiceChains, endpoint_chain};
+use crate::rules::Table;
 use crate::service::ServicePort;
 use crate::topology::Decided;
 
@@ -26,11 +27,21 @@ pub(crate) struct Fragments {
     pub bucket: Option<(u8, String)>,
     pub nat_node_ports: String,
     pub filter_services: String,
+    /// Like `bucket`, in the filter table, for ports without endpoints.
+    pub filter_bucket: Option<(u8, String)>,
     pub filter_external: String,
     pub filter_node_ports: String,
     pub filter_firewall: String,
     /// Names and bodies, all in the nat table.
     pub chains: Vec<(String, String)>,
+}
+
+impl Fragments {
+    /// The Service's bucket in each table, with its lines.
+    pub fn buckets(&self) -> impl Iterator<Item = ((Table, u8), &str)> {
+        let tables = [(Table::Nat, &self.bucket), (Table::Filter, &self.filter_bucket)].into_iter();
+        tables.filter_map(|(table, part)| part.as_ref().map(|(bucket, lines)| ((table, *bucket), lines.as_str())))
+    }
 }
 
 /// Appends the rules of a service port to `out`.
@@ -135,6 +146,10 @@ impl<'a> Port<'a> {
                     self.name
                 ),
             );
+        } else if self.compact {
+            let (bucket, lines) =
+                out.filter_bucket.get_or_insert((buckets::of(self.service.cluster_ip), String::new()));
+            line(lines, format_args!("-A {} {destination} -j {}", buckets::chain(*bucket), self.refusal().1));
         } else {
             let (comment, target) = self.refusal();
             line(

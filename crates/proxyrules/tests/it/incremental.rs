@@ -93,6 +93,21 @@ fn a_large_cluster_rewrites_one_bucket_and_a_small_one_has_none() {
     assert_eq!(model.rules().cloned(), small);
 }
 
+#[test]
+fn a_service_without_endpoints_rewrites_one_bucket_of_a_large_cluster() {
+    let numbered = |n: u8| service("ns", &format!("svc{n}"), &format!("172.30.0.{n}"), json!({}));
+    let mut model = model(Config { compact_above: 0, ..config() }, &[1, 2, 3].map(numbered), &[]);
+    model.full_sync(&Observed::default());
+    model.apply_service(&numbered(130));
+    let restore = model.sync().restore.expect("a change");
+    assert_eq!(chains_named(&restore), ["KUBE-SVC-IPS-2"]);
+    assert_eq!(restore.matches("-j REJECT").count(), 2, "{restore}");
+    model.delete_service(&ServiceKey::new("ns", "svc3"));
+    let restore = model.sync().restore.expect("a change");
+    assert!(restore.contains("-X KUBE-SVC-IPS-3\n"), "{restore}");
+    assert_eq!(restore.matches("-A KUBE-SERVICES ").count(), 2, "{restore}");
+}
+
 /// A slice of ns/svc with so many endpoints on this node, each of which has a chain.
 fn crowd(count: u16) -> EndpointSlice {
     let ips = Vec::from_iter((0..count).map(|n| format!("10.180.{}.{}", n / 256, n % 256)));
