@@ -1,8 +1,7 @@
-use clap::Parser;
 use podnet::config::{Config, Flags};
 
 fn main() -> anyhow::Result<()> {
-    let flags = Flags::parse();
+    let flags: Flags = daemon::empty_flags::parse();
     daemon::telemetry::init(&flags.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {

@@ -4,12 +4,10 @@
 //! are pure. [`table`] writes it, and [`run`] says when. Each node filters what its own pods send and receive, so a
 //! connection between two nodes is judged twice: as egress on one, as ingress on the other.
 
-pub mod dns;
-pub mod plan;
-pub mod pods;
 pub mod render;
-pub mod rule;
 pub mod run;
 pub mod table;
 #[cfg(test)]
 mod tests;
+
+pub use netpolicy::{dns, plan, pods, rule};

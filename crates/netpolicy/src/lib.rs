@@ -1,0 +1,8 @@
+//! Resolves NetworkPolicies to the addresses and ports that they allow.
+//!
+//! This crate is pure. kube-podnet enforces the resulting [`plan::Plan`], and `coxswain why` explains it.
+
+pub mod dns;
+pub mod plan;
+pub mod pods;
+pub mod rule;
