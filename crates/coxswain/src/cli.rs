@@ -7,17 +7,22 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
+use inspect::{Verdict, history};
 use serde_json::{Value, json};
 
 use crate::catalog::{Catalog, Selector};
 use crate::cluster::Cluster;
 use crate::status::{self, State, Status};
-use crate::{config, down, forward, host, images, kubeconfig, node_root, nodes, supervisor, up};
+use crate::{api_commands, config, down, forward, host, images, kubeconfig, node_root, nodes, supervisor, up};
 
 /// The exit code of `status` for a cluster that is not fully running. `systemctl status` uses the same.
 const NOT_RUNNING: u8 = 3;
+/// The exit code of `why` when it finds a cause.
+const CAUSE_FOUND: u8 = 3;
+/// The exit code of `why` when it finds no cause and cannot confirm that the object is healthy.
+const INCONCLUSIVE: u8 = 4;
 
-/// Run local Kubernetes clusters
+/// Run local Kubernetes clusters, and inspect any cluster
 #[derive(Debug, Parser)]
 #[command(name = "coxswain", version = daemon::VERSION)]
 pub struct Cli {
@@ -34,6 +39,7 @@ pub struct Cli {
 enum Format {
     Text,
     Json,
+    Yaml,
 }
 
 #[derive(Debug, Subcommand)]
@@ -74,6 +80,13 @@ enum Command {
     /// Load container images into the nodes
     #[command(subcommand)]
     Image(ImageCommand),
+    /// Explain why an object is broken
+    #[command(after_help = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.")]
+    Why(api_commands::Why),
+    /// Show earlier versions of an object as diffs, or print one version as a manifest
+    History(api_commands::History),
+    /// Serve the web dashboard on loopback with your kubeconfig, and print a one-time link
+    Dashboard(api_commands::Dashboard),
     /// Print a shell completion script
     Completion {
         /// Shell to print the script for
@@ -158,7 +171,10 @@ impl Cli {
                 return Ok(if status.state == State::Running { ExitCode::SUCCESS } else { NOT_RUNNING.into() });
             }
             Command::Logs { component, follow, tail } => {
-                anyhow::ensure!(matches!(output, Format::Text), "logs are printed as they were written; omit -o json");
+                anyhow::ensure!(
+                    matches!(output, Format::Text),
+                    "logs are printed as they were written; omit -o json or -o yaml"
+                );
                 let log = status::find_log(&selector.load()?, &component)?;
                 let lines = tail.map_or_else(|| "+1".to_owned(), |lines| lines.to_string());
                 let mut tail = std::process::Command::new("tail");
@@ -182,6 +198,22 @@ impl Cli {
                 let text = String::from_iter(names.iter().map(|name| format!("Loaded {name}\n")));
                 output.print(&json!({"images": names}), &text)?;
             }
+            Command::Why(why) => {
+                let report = why.run(&selector)?;
+                output.print(&json!(report), &report.to_string())?;
+                return Ok(match report.verdict {
+                    Verdict::Healthy => ExitCode::SUCCESS,
+                    Verdict::Problem => CAUSE_FOUND.into(),
+                    Verdict::Unknown => INCONCLUSIVE.into(),
+                });
+            }
+            Command::History(command) => {
+                let history::Output { text, warnings } = command.run(&selector, output.for_history())?;
+                warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+                write_stdout(text.as_bytes())?;
+            }
+            // JSON is also valid YAML.
+            Command::Dashboard(dashboard) => dashboard.exec(&selector, !matches!(output, Format::Text))?,
             Command::Completion { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Self::command(), "coxswain", &mut script);
@@ -214,7 +246,16 @@ impl Format {
     fn print(self, json: &Value, text: &str) -> anyhow::Result<()> {
         match self {
             Self::Text => write_stdout(text.as_bytes()),
-            Self::Json => write_stdout(format!("{json:#}\n").as_bytes()),
+            Self::Json => write_stdout(inspect::json_text(json).as_bytes()),
+            Self::Yaml => write_stdout(inspect::yaml_text(json).as_bytes()),
+        }
+    }
+
+    fn for_history(self) -> history::Format {
+        match self {
+            Self::Text => history::Format::Text,
+            Self::Json => history::Format::Json,
+            Self::Yaml => history::Format::Yaml,
         }
     }
 }

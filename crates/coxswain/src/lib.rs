@@ -6,6 +6,7 @@
 //! daemons between commands.
 
 mod addons;
+mod api_commands;
 pub mod catalog;
 pub mod cli;
 pub mod cluster;

@@ -1,0 +1,108 @@
+//! `why`, `history` and `dashboard`, which work with any cluster through a kubeconfig.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use anyhow::{Context as _, anyhow, ensure};
+use inspect::{ConnectArgs, Report, TargetArgs, history};
+
+use crate::catalog::Selector;
+use crate::host;
+
+#[derive(Debug, clap::Args)]
+pub struct Why {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Check a connection from the pod to service/[NAMESPACE/]NAME:PORT, pod/[NAMESPACE/]NAME:PORT or IP:PORT. Append
+    /// /udp or /sctp for those protocols
+    #[arg(long, value_name = "DESTINATION")]
+    to: Option<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+impl Why {
+    pub fn run(self, selector: &Selector) -> anyhow::Result<Report> {
+        let connect = select_cluster(self.connect, selector)?;
+        let mut report = block_on(async {
+            let (target, client) = (self.target.parse()?, connect.connect().await?);
+            inspect::why(&client, client.default_namespace(), &target, self.to.as_deref()).await
+        })?;
+        // Suggested commands must reach the same cluster.
+        for flag in cluster_flags(&connect) {
+            let word = inspect::shell_word(&flag);
+            report.findings.iter_mut().for_each(|finding| finding.command += &format!(" {word}"));
+        }
+        Ok(report)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct History {
+    #[command(flatten)]
+    args: history::Args,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+impl History {
+    pub fn run(self, selector: &Selector, format: history::Format) -> anyhow::Result<history::Output> {
+        let connect = select_cluster(self.connect, selector)?;
+        block_on(async {
+            let client = connect.connect().await?;
+            history::run(&client, client.default_namespace(), &self.args, format).await
+        })
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Dashboard {
+    /// Loopback port to listen on; 0 picks a free one
+    #[arg(long, default_value_t = 0)]
+    port: u16,
+    /// Open the link in the default browser. Other local users can see it in the process list until it is used
+    #[arg(long)]
+    open: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+impl Dashboard {
+    /// Replaces this process with kube-dashboard, so it returns only on failure.
+    pub fn exec(self, selector: &Selector, json: bool) -> anyhow::Result<()> {
+        let connect = select_cluster(self.connect, selector)?;
+        let program = host::bin_dir()?.join("kube-dashboard");
+        let error = Command::new(&program)
+            .args(["--local", &format!("--port={}", self.port)])
+            .args(cluster_flags(&connect))
+            .args(connect.namespace.map(|namespace| format!("--namespace={namespace}")))
+            .args(self.open.then_some("--open"))
+            .args(json.then_some("--json"))
+            .exec();
+        Err(error).with_context(|| format!("failed to run {}", program.display()))
+    }
+}
+
+/// `--name` and `--dir` select the administrator's kubeconfig of a local cluster.
+fn select_cluster(mut connect: ConnectArgs, selector: &Selector) -> anyhow::Result<ConnectArgs> {
+    if selector.name.is_some() || selector.dir.is_some() {
+        ensure!(
+            connect.kubeconfig.is_none() && connect.context.is_none(),
+            "--name and --dir select a local cluster, and cannot be combined with --kubeconfig or --context"
+        );
+        connect.kubeconfig = Some(selector.load()?.kubeconfig());
+    }
+    Ok(connect)
+}
+
+fn cluster_flags(connect: &ConnectArgs) -> Vec<String> {
+    let kubeconfig = connect.kubeconfig.iter().map(|file| format!("--kubeconfig={}", file.display()));
+    kubeconfig.chain(connect.context.iter().map(|context| format!("--context={context}"))).collect()
+}
+
+/// Runs API requests, and escapes their error, which may quote the server.
+fn block_on<T>(requests: impl Future<Output = Result<T, inspect::Error>>) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let result = runtime.context("failed to start the async runtime")?.block_on(requests);
+    result.map_err(|error| anyhow!(inspect::escape(&error.to_string())))
+}

@@ -1,0 +1,255 @@
+//! Image pulls, crashes, OOM kills and probes of one container.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::events::{Event, Events};
+use crate::investigation::{Investigation, Lookup};
+use crate::object::{Object as _, containers, elapsed};
+use crate::report::{Cause, Finding};
+use crate::source::SECRET;
+use crate::text::{self, kubectl, shell_word};
+
+pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
+/// The kubelet resets the restart back-off of a container that has run this long.
+const STABLE_SECONDS: i64 = 600;
+/// Allows for the delay of status updates.
+const SLACK_SECONDS: i64 = 10;
+
+/// Fragments of lowercase pull errors, their meaning and the fix. The first match applies.
+const PULL_ERRORS: [(&[&str], &str, &str); 7] = [
+    (
+        &["errimageneverpull"],
+        "it is not on the node, and imagePullPolicy is Never",
+        "Load the image or change the policy.",
+    ),
+    (&["invalidimagename"], "the name is invalid", "Correct the image name."),
+    (
+        &["toomanyrequests", "too many requests"],
+        "the registry is rate limiting",
+        "Add imagePullSecrets or use a mirror.",
+    ),
+    (
+        &["unauthorized", "403 forbidden", "access denied", "authorization failed", "no basic auth"],
+        "the registry denied access",
+        "Check the repository name and the pod's imagePullSecrets.",
+    ),
+    (&["x509:", "tls:", "http response to https"], "TLS to the registry failed", "Configure the registry on the node."),
+    (
+        &["dial tcp", "no such host", "i/o timeout"],
+        "the registry is unreachable",
+        "Check the registry's address, and the node's DNS and proxy settings.",
+    ),
+    (
+        &["not found", "manifest unknown"],
+        "the registry does not have it",
+        "Correct the name or tag, or push the image.",
+    ),
+];
+
+pub fn has_run(status: &Value) -> bool {
+    status.has("/state/running") || status.has("/state/terminated") || status.has("/lastState/terminated")
+}
+
+/// Whether a running container was recently OOM-killed, or has not yet clearly outlived a short previous run.
+pub fn is_unstable(status: &Value, now: Timestamp) -> bool {
+    let last = status.at("/lastState/terminated");
+    let (Some(started), Some(finished)) = (status.time("/state/running/startedAt"), last.time("/finishedAt")) else {
+        return false;
+    };
+    let (uptime, last_run) = (elapsed(Some(started), now), elapsed(last.time("/startedAt"), finished));
+    match last.text("/reason") {
+        "OOMKilled" => uptime < STABLE_SECONDS,
+        // The node or its runtime restarted.
+        "Unknown" | "ContainerStatusUnknown" => false,
+        _ => last_run < STABLE_SECONDS && uptime < STABLE_SECONDS.min(2 * last_run + SLACK_SECONDS),
+    }
+}
+
+pub fn note_restarts(cx: &mut Investigation<'_>, status: &Value) {
+    let last = status.at("/lastState/terminated");
+    if last.has("/finishedAt") {
+        let (name, ago) = (status.text("/name"), text::duration(cx.age(last, "/finishedAt")));
+        cx.note(&format!("is ready. Container {name} last restarted {ago} ago ({})", last.text("/reason")));
+    }
+}
+
+pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &Events) {
+    let name = status.text("/name");
+    let spec = containers(pod).find(|spec| spec["name"] == name).unwrap_or(&Value::Null);
+    let container = Container { pod, name, spec, status, events };
+    let (current, last) = (status.at("/state/terminated"), status.at("/lastState/terminated"));
+    let keeps_failing = status.int("/restartCount") > 1 || last["reason"] == "OOMKilled";
+    match status.text("/state/waiting/reason") {
+        "ErrImagePull"
+        | "ImagePullBackOff"
+        | "ErrImageNeverPull"
+        | "InvalidImageName"
+        | "ImageInspectError"
+        | "RegistryUnavailable"
+        | "SignatureValidationFailed" => container.report_pull(cx),
+        "CrashLoopBackOff" => container.report_exit(cx, last),
+        reason if reason.ends_with("Error") => container.report_start(cx, status.at("/state/waiting")),
+        _ if !current.is_null() && container.is_failure(current) => container.report_exit(cx, current),
+        _ if keeps_failing && is_unstable(status, cx.now) => container.report_exit(cx, last),
+        _ if status.has("/state/running") && !status.flag("/ready") => container.check_readiness(cx),
+        _ => {}
+    }
+}
+
+struct Container<'a> {
+    pod: &'a Value,
+    name: &'a str,
+    spec: &'a Value,
+    status: &'a Value,
+    events: &'a Events,
+}
+
+impl Container<'_> {
+    fn is_init(&self) -> bool {
+        self.pod.items("/spec/initContainers").any(|spec| spec["name"] == self.name)
+    }
+
+    fn title(&self) -> String {
+        format!("{} {}", if self.is_init() { "Init container" } else { "Container" }, self.name)
+    }
+
+    fn restart_policy(&self) -> &str {
+        match (self.spec["restartPolicy"].as_str(), self.pod.text("/spec/restartPolicy")) {
+            (Some(own), _) => own,
+            (None, "Always") if self.is_init() => "OnFailure",
+            (None, policy) => policy,
+        }
+    }
+
+    /// Sidecars are killed when their pod finishes, so their exit codes mean nothing then.
+    fn is_failure(&self, exit: &Value) -> bool {
+        if self.restart_policy() == "Always" { !self.pod.is_finished() } else { exit.int("/exitCode") != 0 }
+    }
+
+    fn event(&self, fragment: &str) -> Option<&Event> {
+        self.events.latest(|event| event.container == self.name && event.message.contains(fragment))
+    }
+
+    fn report_pull(&self, cx: &mut Investigation<'_>) {
+        let image = self.spec.text("/image");
+        let event = self.event(&format!("Failed to pull image {image:?}"));
+        let error = event.map_or_else(|| text::reason(self.status.at("/state/waiting")), Event::describe);
+        let lowercase = error.replace(&format!("{image:?}"), "").to_lowercase();
+        let known = PULL_ERRORS.iter().find(|(fragments, ..)| fragments.iter().any(|part| lowercase.contains(part)));
+        let mut evidence = vec![error];
+        for secret in self.pod.items("/spec/imagePullSecrets").filter_map(|secret| secret["name"].as_str()) {
+            if let Lookup::Missing = cx.get(SECRET, self.pod.namespace(), secret) {
+                evidence.push(format!("Image pull Secret {secret} does not exist"));
+            }
+        }
+        let meaning = known.map(|(_, meaning, _)| format!(": {meaning}")).unwrap_or_default();
+        cx.report(Cause::ImagePull, &format!("{} cannot pull image {image}{meaning}", self.title()))
+            .facts(evidence)
+            .fix(known.map_or("Check the image name and the node's access to the registry.", |(.., fix)| fix));
+    }
+
+    fn report_start(&self, cx: &mut Investigation<'_>, state: &Value) {
+        cx.report(Cause::ContainerStart, &format!("{} cannot start", self.title()))
+            .fact(text::reason(state))
+            .fix("Correct the command, mount or setting that the error names.");
+    }
+
+    fn report_exit(&self, cx: &mut Investigation<'_>, exit: &Value) {
+        if matches!(exit.text("/reason"), "StartError" | "ContainerCannotRun") {
+            return self.report_start(cx, exit);
+        }
+        let (namespace, pod) = (self.pod.namespace(), self.pod.name());
+        let previous = !self.status.has("/state/terminated");
+        let logs = cx.source.logs(namespace, pod, self.name, previous);
+        let logs = cx.checked(&format!("the log of container {} in pod {pod}", self.name), logs);
+        let (code, restarts) = (exit.int("/exitCode"), self.status.int("/restartCount"));
+        let ago = text::duration(cx.age(exit, "/finishedAt"));
+        let flag = if previous { " --previous" } else { "" };
+        let finding = self.classify_exit(cx, exit);
+        finding
+            .fact(format!("Exited {ago} ago with code {code} ({}); restart count {restarts}", text::reason(exit)))
+            .facts(logs.as_ref().filter(|logs| logs.is_empty()).map(|_| "The log is empty".to_owned()))
+            .next(format!("{} -c {}{flag}", kubectl("logs", pod, namespace), shell_word(self.name)));
+        finding.logs = logs.unwrap_or_default().lines().map(str::to_owned).collect();
+    }
+
+    fn classify_exit<'c>(&self, cx: &'c mut Investigation<'_>, exit: &Value) -> &'c mut Finding {
+        let (title, code) = (self.title(), exit.int("/exitCode"));
+        if exit["reason"] == "OOMKilled" {
+            let limits = [self.spec, &self.pod["spec"]].map(|of| of.at("/resources/limits/memory").as_str());
+            return match limits.into_iter().flatten().next() {
+                Some(limit) => cx
+                    .report(Cause::OOMKilled, &format!("{title} ran out of memory; its limit is {limit}"))
+                    .fix("Raise resources.limits.memory, or reduce the program's memory use."),
+                None => cx
+                    .report(Cause::OOMKilled, &format!("{title} has no memory limit, and its node ran out of memory"))
+                    .fix("Set resources.requests.memory to what the program needs."),
+            };
+        }
+        // Events are rate limited, so an earlier kill also explains an exit that looks like one.
+        let started = cx.age(exit, "/startedAt");
+        let explains = |event: &Event| event.age <= started || matches!(code, 0 | 137 | 143);
+        for (probe, cause) in [("Liveness", Cause::LivenessProbe), ("Startup", Cause::StartupProbe)] {
+            let kind = probe.to_lowercase();
+            if self.event(&format!("failed {kind} probe")).is_some_and(explains) {
+                return cx
+                    .report(cause, &format!("{title} is killed because its {kind} probe fails"))
+                    .fact(describe_probe(&self.spec[format!("{kind}Probe")]))
+                    .facts(self.event(&format!("{probe} probe ")).map(Event::describe))
+                    .fix("Correct the probe, or raise its failureThreshold if the program is only slow.");
+            }
+        }
+        let finding = if self.pod.is_finished() || self.restart_policy() == "Never" {
+            cx.report(Cause::ContainerFailed, &format!("{title} failed with exit code {code}"))
+        } else {
+            cx.report(Cause::CrashLoop, &format!("{title} keeps exiting with code {code}"))
+        };
+        let hook = self.events.latest(|event| event.container == self.name && event.reason == "FailedPostStartHook");
+        finding.facts(hook.map(Event::describe)).fix(match code {
+            _ if hook.is_some_and(explains) => "Fix the postStart hook. The container is killed when it fails.",
+            0 => "Keep the program in the foreground, or run it as a Job.",
+            126 | 127 => "Check that the command exists in the image and is executable.",
+            137 => "Code 137 is SIGKILL. Check the memory limit, because runtimes do not report every OOM kill.",
+            _ => "Fix the error that makes the program exit.",
+        })
+    }
+
+    fn check_readiness(&self, cx: &mut Investigation<'_>) {
+        let probe = &self.spec["readinessProbe"];
+        if self.status["started"] == false && self.spec.has("/startupProbe") {
+            return cx.note(&format!("is waiting for the startup probe of container {}", self.name));
+        }
+        let uptime = cx.age(self.status, "/state/running/startedAt");
+        let event = self.event("Readiness probe ").filter(|event| event.is_warning && event.age <= uptime);
+        let attempts = probe.int("/failureThreshold").max(probe.int("/successThreshold"));
+        let allowed = probe.int("/initialDelaySeconds") + attempts * probe.int("/periodSeconds");
+        if !probe.is_null() && (event.is_some() || uptime > allowed + SLACK_SECONDS) {
+            cx.report(Cause::ReadinessProbe, &format!("{} is running, but its readiness probe fails", self.title()))
+                .fact(describe_probe(probe))
+                .facts(event.map(Event::describe))
+                .fact(format!("The container started {} ago", text::duration(uptime)))
+                .fix("Correct the probe, or find out why the program does not pass it.")
+                .next(format!(
+                    "{} -c {}",
+                    kubectl("logs", self.pod.name(), self.pod.namespace()),
+                    shell_word(self.name)
+                ));
+        }
+    }
+}
+
+fn describe_probe(probe: &Value) -> String {
+    let action = if probe.has("/httpGet") {
+        format!("GET {} on port {}", probe.text("/httpGet/path"), probe.scalar("/httpGet/port"))
+    } else if probe.has("/tcpSocket") {
+        format!("TCP port {}", probe.scalar("/tcpSocket/port"))
+    } else if probe.has("/grpc") {
+        format!("gRPC port {}", probe.scalar("/grpc/port"))
+    } else {
+        format!("exec {}", probe.at("/exec/command"))
+    };
+    let [period, timeout, failures] =
+        ["/periodSeconds", "/timeoutSeconds", "/failureThreshold"].map(|at| probe.int(at));
+    format!("Probe: {action} every {period}s, timeout {timeout}s, failureThreshold {failures}")
+}

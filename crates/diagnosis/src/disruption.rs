@@ -1,0 +1,100 @@
+//! PodDisruptionBudgets, and the drains that they block.
+
+use serde_json::{Value, json};
+
+use crate::investigation::Investigation;
+use crate::object::Object as _;
+use crate::pod_set::PodSet;
+use crate::report::Cause;
+use crate::source::{PDB, POD};
+use crate::text;
+
+pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
+    let has_failed = budget.condition("DisruptionAllowed", "False").is_some_and(|it| it["reason"] == "SyncFailed");
+    if budget.int("/status/expectedPods") == 0 && budget.int("/status/currentHealthy") == 0 && !has_failed {
+        cx.note("covers no pods");
+    } else if budget.int("/status/disruptionsAllowed") == 0 {
+        report(cx, budget, "allows no evictions, so it blocks drains");
+    }
+}
+
+/// A pod that a drain has to evict.
+struct Evictee {
+    /// Only the name, namespace and labels.
+    pod: Value,
+    is_ready: bool,
+    budgets: Vec<String>,
+}
+
+pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
+    let (mut evictees, mut terminating, now) = (Vec::new(), PodSet::default(), cx.now);
+    cx.list(POD.within("").fields(&format!("spec.nodeName={}", node.name())), &mut |pod| {
+        let is_ignored = pod.has("/metadata/annotations/kubernetes.io~1config.mirror")
+            || pod.items("/metadata/ownerReferences").any(|owner| owner["kind"] == "DaemonSet");
+        if pod.is_deleted() {
+            terminating.add(pod, now);
+        } else if !is_ignored && !pod.is_finished() && pod.phase() != "Pending" {
+            let metadata =
+                json!({"name": pod.name(), "namespace": pod.namespace(), "labels": pod.at("/metadata/labels")});
+            evictees.push(Evictee {
+                pod: json!({"metadata": metadata}),
+                is_ready: pod.is_ready(),
+                budgets: Vec::new(),
+            });
+        }
+    });
+    let mut blocking = Vec::new();
+    cx.list(PDB.within(""), &mut |budget| {
+        let (selector, mut blocked) = (budget.selector(), Vec::new());
+        for Evictee { pod, is_ready, budgets } in &mut evictees {
+            if pod.namespace() == budget.namespace() && pod.is_selected_by(&selector) {
+                blocked.extend((budgets.is_empty() && blocks(&budget, *is_ready)).then(|| pod.name().to_owned()));
+                budgets.push(budget.name().to_owned());
+            }
+        }
+        if !blocked.is_empty() {
+            blocking.push((budget, text::list(blocked)));
+        }
+    });
+    for (budget, pods) in blocking {
+        cx.within(&budget, &mut |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
+    }
+    for Evictee { pod, budgets, .. } in evictees.iter().filter(|evictee| evictee.budgets.len() > 1) {
+        cx.report(
+            Cause::DisruptionBudget,
+            &format!("Pod {} cannot be evicted, because it has several PDBs", pod.name()),
+        )
+        .fact(format!("PodDisruptionBudgets: {}", text::list(budgets)))
+        .fix("Change their selectors so that they do not overlap.")
+        .next(text::kubectl("get", "pdb", pod.namespace()));
+    }
+    terminating.follow(cx);
+}
+
+/// Whether the eviction API refuses a running pod.
+fn blocks(budget: &Value, is_ready: bool) -> bool {
+    let allows_unready = budget.text("/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow"
+        || (1..=budget.int("/status/currentHealthy")).contains(&budget.int("/status/desiredHealthy"));
+    budget.int("/status/disruptionsAllowed") == 0 && (is_ready || !allows_unready)
+}
+
+fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
+    let [healthy, desired, expected] =
+        ["/status/currentHealthy", "/status/desiredHealthy", "/status/expectedPods"].map(|at| budget.int(at));
+    let field = if budget.has("/spec/maxUnavailable") { "maxUnavailable" } else { "minAvailable" };
+    let value = budget["spec"][field].scalar("");
+    let error = budget.condition("DisruptionAllowed", "False").filter(|condition| condition["reason"] == "SyncFailed");
+    cx.report(Cause::DisruptionBudget, &format!("PodDisruptionBudget {} {effect}", budget.name()))
+        .fact(format!("{healthy} of {expected} pods are healthy, and {field}: {value} requires {desired}"))
+        .facts(error.map(text::condition))
+        .fix(match field {
+            _ if desired < expected => "Fix the unhealthy pods, or relax the budget.",
+            "minAvailable" => "Add a replica on another node, or lower minAvailable.",
+            _ => "Raise maxUnavailable.",
+        });
+    if healthy < expected
+        && let Some(pods) = PodSet::of(cx, budget, &mut |pod| !pod.is_finished())
+    {
+        pods.follow(cx);
+    }
+}

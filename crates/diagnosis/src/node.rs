@@ -1,0 +1,61 @@
+//! Nodes.
+
+use serde_json::Value;
+
+use crate::investigation::{Investigation, Lookup};
+use crate::object::Object as _;
+use crate::report::Cause;
+use crate::source::{LEASE, NODE};
+use crate::{disruption, text};
+
+const PRESSURES: [(&str, &str); 4] = [
+    ("MemoryPressure", "Free memory on the node, or move pods off it."),
+    ("DiskPressure", "Free disk space or inodes on the node."),
+    ("PIDPressure", "Find the pod that creates too many processes."),
+    ("NetworkUnavailable", "Check the network plugin on the node."),
+];
+
+pub fn check(cx: &mut Investigation<'_>, node: &Value) {
+    check_readiness(cx, node);
+    for (name, fix) in PRESSURES {
+        if let Some(condition) = node.condition(name, "True") {
+            cx.report(Cause::NodePressure, &format!("Node {} reports {name}", node.name()))
+                .fact(text::condition(condition))
+                .fix(fix);
+        }
+    }
+    if node.flag("/spec/unschedulable") {
+        cx.note("is cordoned");
+        disruption::check_drain(cx, node);
+    }
+}
+
+/// Reports a pod's node if it is missing or not Ready, and returns whether it did.
+pub fn follow_readiness(cx: &mut Investigation<'_>, name: &str) -> bool {
+    match cx.get(NODE, "", name) {
+        Lookup::Found(node) => cx.within(&node, &mut |cx| check_readiness(cx, &node)),
+        Lookup::Missing => {
+            cx.report(Cause::NodeNotReady, &format!("The pod is assigned to node {name}, which does not exist"))
+                .fix("Correct spec.nodeName, or register the node again.")
+                .next(text::kubectl("get", "nodes", ""));
+            true
+        }
+        Lookup::Unchecked => false,
+    }
+}
+
+fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
+    let name = node.name();
+    if let Some(condition) = node.condition("Ready", "False") {
+        cx.report(Cause::NodeNotReady, &format!("The kubelet reports that node {name} is not Ready"))
+            .fact(text::condition(condition))
+            .fix("Fix the component that the condition names. The kubelet's log has details.");
+    } else if !node.is_ready() {
+        let lease = cx.get(LEASE, "kube-node-lease", name).found();
+        let heartbeat = lease.map(|lease| text::duration(cx.age(&lease, "/spec/renewTime")));
+        cx.report(Cause::NodeNotReady, &format!("Node {name} is not Ready: its kubelet is not reporting"))
+            .facts(node.condition("Ready", "Unknown").map(text::condition))
+            .facts(heartbeat.map(|age| format!("The last heartbeat was {age} ago")))
+            .fix("Check that the machine and its kubelet are running, and can reach the API server.");
+    }
+}

@@ -1,0 +1,118 @@
+//! The ConfigMaps and Secrets that a pod refers to.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+use crate::investigation::{Investigation, Lookup};
+use crate::object::{Object as _, containers, statuses};
+use crate::report::Cause;
+use crate::source::{CONFIG_MAP, SECRET};
+use crate::text::{self, kubectl};
+
+/// Shorter values occur in ordinary text, where masking them would reveal them.
+const MIN_MASKED_BYTES: usize = 4;
+
+struct Use<'a> {
+    user: String,
+    keys: Vec<&'a str>,
+    is_optional: bool,
+    is_volume: bool,
+}
+
+/// The uses of each object, by whether it is a Secret and by name.
+fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    // A suffix completes the field names `configMap` and `secret`. Volumes have none.
+    let mut add = |parent: &'a Value, suffix: &str, user: String| {
+        for (is_secret, field) in [(false, "configMap"), (true, "secret")] {
+            let source = &parent[format!("{field}{suffix}")];
+            let Some(name) = source["name"].as_str().or(source["secretName"].as_str()) else { continue };
+            let keys = source.items("/items").chain([source]).filter_map(|item| item["key"].as_str()).collect();
+            let (is_optional, is_volume) = (source.flag("/optional"), suffix.is_empty());
+            all.entry((is_secret, name)).or_default().push(Use { user: user.clone(), keys, is_optional, is_volume });
+        }
+    };
+    for container in containers(pod) {
+        let name = container.text("/name");
+        for variable in container.items("/env") {
+            add(&variable["valueFrom"], "KeyRef", format!("variable {} of container {name}", variable.text("/name")));
+        }
+        container.items("/envFrom").for_each(|source| add(source, "Ref", format!("envFrom of container {name}")));
+    }
+    // The kubelet ignores volumes that no container mounts.
+    let mounts = Vec::from_iter(containers(pod).flat_map(|container| container.items("/volumeMounts")));
+    for volume in pod.items("/spec/volumes").filter(|volume| mounts.iter().any(|mount| mount["name"] == volume["name"]))
+    {
+        for source in volume.items("/projected/sources").chain([volume]) {
+            add(source, "", format!("volume {}", volume.text("/name")));
+        }
+    }
+    all
+}
+
+/// Reports required objects and keys that do not exist.
+pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
+    let namespace = pod.namespace();
+    for ((is_secret, name), mut uses) in uses(pod) {
+        uses.retain(|usage| !usage.is_optional);
+        if uses.is_empty() {
+            continue;
+        }
+        let (kind, cause) =
+            if is_secret { (SECRET, Cause::MissingSecret) } else { (CONFIG_MAP, Cause::MissingConfigMap) };
+        match cx.get(kind, namespace, name) {
+            Lookup::Found(object) => uses.iter().for_each(|usage| check_keys(cx, &object, usage)),
+            Lookup::Missing => {
+                cx.report(cause, &format!("{} {name} does not exist in namespace {namespace}", kind.kind))
+                    .fact(format!("Required by {}", text::list(uses.iter().map(|usage| &usage.user))))
+                    .fix("Create it, correct the name, or mark the reference optional.")
+                    .next(kubectl("get", kind.plural, namespace));
+            }
+            Lookup::Unchecked => {}
+        }
+    }
+}
+
+fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
+    let binary = object.pairs("/binaryData").into_iter().filter(|_| usage.is_volume);
+    let present = Vec::from_iter(object.pairs("/data").into_iter().chain(binary).map(|(key, _)| key));
+    for key in usage.keys.iter().filter(|key| !present.contains(key)) {
+        cx.report(Cause::MissingKey, &format!("{} {} has no key {key}", object.text("/kind"), object.name()))
+            .fact(format!("Required by {}", usage.user))
+            .fact(format!("Available keys: {}", text::list(&present)))
+            .fix("Add the key, correct its name, or mark the reference optional.")
+            .next(crate::Reference::to(object).kubectl("describe"));
+    }
+}
+
+/// Masks the values of the pod's Secrets in the findings from `first` on, since programs and probes may print them.
+pub fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
+    let could_have_values = |status: &Value| {
+        crate::container::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError")
+    };
+    if !statuses(pod).any(could_have_values) {
+        return;
+    }
+    let mut values = Vec::new();
+    for (_, name) in uses(pod).into_keys().filter(|(is_secret, _)| *is_secret) {
+        let secret = cx.source.get(SECRET, pod.namespace(), name);
+        let secret = cx.checked(&format!("the container output for values of Secret {name}"), secret).flatten();
+        for (_, encoded) in secret.iter().flat_map(|secret| secret.pairs("/data")) {
+            let decoded = STANDARD.decode(encoded).unwrap_or_default();
+            let decoded = String::from_utf8_lossy(&decoded);
+            let lines = || cx.findings[first..].iter().flat_map(|finding| finding.evidence.iter().chain(&finding.logs));
+            let parts = decoded.lines().map(str::trim).chain([encoded]).filter(|part| part.len() >= MIN_MASKED_BYTES);
+            values.extend(parts.filter(|part| lines().any(|line| line.contains(part))).map(str::to_owned));
+        }
+    }
+    // One value may contain another.
+    values.sort_by_key(|value| Reverse(value.len()));
+    for line in cx.findings[first..].iter_mut().flat_map(|finding| finding.evidence.iter_mut().chain(&mut finding.logs))
+    {
+        values.iter().for_each(|value| *line = line.replace(value, "***"));
+    }
+}

@@ -1,0 +1,78 @@
+Node:
+  kind: Node
+  metadata: {namespace: null, labels: {zone: a}}
+  status: {allocatable: {cpu: '2', memory: 4Gi, pods: '110'}, conditions: [{type: Ready, status: 'True'}]}
+DownNode:
+  base: Node
+  spec: {taints: [{key: node.kubernetes.io/unreachable, effect: NoSchedule}]}
+  status: {conditions: [{type: Ready, status: Unknown}]}
+Cordoned: {base: Node, spec: {unschedulable: true, taints: [{key: node.kubernetes.io/unschedulable, effect: NoSchedule}]}}
+Pod:
+  kind: Pod
+  metadata: {labels: {app: web}, creationTimestamp: T-9000}
+  spec: {nodeName: n1, restartPolicy: Always}
+  status: {phase: Running, conditions: [{type: Ready, status: 'True'}], podIPs: [{ip: 10.0.0.2}]}
+  container: {name: c, image: app, ports: [{name: http, containerPort: 8080}], volumeMounts: [{name: v, mountPath: /v}]}
+  state: {name: c, ready: true, state: {running: {startedAt: T-3600}}}
+Client: {base: Pod, metadata: {labels: {app: client}}, status: {podIPs: [{ip: 10.0.0.1}]}}
+Unready: {base: Pod, status: {conditions: []}, state: {ready: false}}
+Creating: {base: Unready, status: {phase: Pending}, state: {state: {running: null, waiting: {reason: ContainerCreating}}}}
+Crashing:
+  base: Unready
+  state:
+    restartCount: 3
+    state: {running: null, waiting: {reason: CrashLoopBackOff}}
+    lastState: {terminated: {exitCode: 1, reason: Error, startedAt: T-30, finishedAt: T-20}}
+Failed: {base: Unready, status: {phase: Failed}, spec: {restartPolicy: Never}, state: {state: {running: null, terminated: {exitCode: 2}}}}
+Pending:
+  base: Pod
+  state: null
+  spec: {nodeName: null}
+  status: {phase: Pending, conditions: [{type: PodScheduled, status: 'False', message: 0/1 nodes are available}]}
+AntiAffine:
+  base: Pending
+  spec:
+    affinity:
+      podAntiAffinity:
+        requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {app: web}}}]
+Claiming: {base: Pending, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}
+Event: {type: Warning, lastTimestamp: T-25, involvedObject: {uid: p, fieldPath: 'spec.containers{c}'}}
+Rejection: {base: Event, kind: Event, reason: FailedCreate, involvedObject: {uid: rs}}
+ReplicaSet: {apiVersion: apps/v1, owner: d, metadata: {labels: {app: web}}, spec: {replicas: 1, selector: {matchLabels: {app: web}}}}
+StatefulSet: {base: ReplicaSet}
+DaemonSet: {base: ReplicaSet, status: {desiredNumberScheduled: 1}}
+Deployment: {base: ReplicaSet, owner: null, spec: {template: {metadata: {labels: {app: web}}}}, status: {updatedReplicas: 1, availableReplicas: 1}}
+Job: {base: ReplicaSet, apiVersion: batch/v1, spec: {parallelism: 1}}
+CronJob: {apiVersion: batch/v1}
+PDB:
+  apiVersion: policy/v1
+  kind: PodDisruptionBudget
+  spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}
+  status: {expectedPods: 1, currentHealthy: 1, desiredHealthy: 1, disruptionsAllowed: 0}
+PVC:
+  kind: PersistentVolumeClaim
+  metadata: {creationTimestamp: T-100}
+  spec: {storageClassName: fast, resources: {requests: {storage: 2Gi}}}
+  status: {phase: Pending}
+PersistentVolume: {metadata: {namespace: null}, spec: {capacity: {storage: 1Gi}}, status: {phase: Available}}
+StorageClass: {apiVersion: storage.k8s.io/v1, metadata: {namespace: null}, provisioner: example.test/disk}
+Namespace: {metadata: {namespace: null}}
+Service: {spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}
+EndpointSlice:
+  apiVersion: discovery.k8s.io/v1
+  metadata: {labels: {kubernetes.io/service-name: web}}
+  ports: [{port: 8080}]
+  endpoints: [{addresses: [10.0.0.2], targetRef: {kind: Pod, name: p}}]
+DNSService: {kind: Service, metadata: {namespace: kube-system}, spec: {ports: [{port: 53, protocol: UDP}]}}
+DNSSlice:
+  base: EndpointSlice
+  kind: EndpointSlice
+  metadata:
+    namespace: kube-system
+    labels: {kubernetes.io/service-name: kube-dns, k8s-app: kube-dns, endpointslice.kubernetes.io/managed-by: addons.coxswain.io}
+  ports: [{port: 53, protocol: UDP}]
+  endpoints: [{addresses: [10.9.0.1]}]
+Ingress: {apiVersion: networking.k8s.io/v1, spec: {defaultBackend: {service: {name: web, port: {number: 81}}}}}
+Inbound: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {}, policyTypes: [Ingress]}}
+Outbound: {base: Inbound, spec: {policyTypes: [Egress]}}
+Widget: {apiVersion: example.test/v1}

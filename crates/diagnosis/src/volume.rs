@@ -1,0 +1,185 @@
+//! PersistentVolumeClaims and PersistentVolumes.
+
+use serde_json::Value;
+
+use crate::events::{Event, Events};
+use crate::investigation::{Investigation, Lookup};
+use crate::object::{Object as _, decode};
+use crate::report::Cause;
+use crate::source::{POD, PV, PVC, STORAGE_CLASS};
+use crate::text::{self, kubectl};
+
+/// A provisioner that reports no error has this long to create a volume.
+const PROVISION_SECONDS: i64 = 30;
+const MAX_MISMATCHES: usize = 5;
+
+/// The StorageClass of a PVC or PersistentVolume.
+pub fn class_name(object: &Value) -> &str {
+    let legacy = object.at("/metadata/annotations/volume.beta.kubernetes.io~1storage-class");
+    legacy.as_str().unwrap_or(object.text("/spec/storageClassName"))
+}
+
+fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
+    let ephemeral = volume.has("/ephemeral").then(|| format!("{}-{}", pod.name(), volume.text("/name")));
+    volume.at("/persistentVolumeClaim/claimName").as_str().map(str::to_owned).or(ephemeral)
+}
+
+/// The pods that refer to a PVC.
+pub fn users(cx: &mut Investigation<'_>, claim: &Value) -> Option<Vec<Value>> {
+    cx.select(POD.within(claim.namespace()), &|pod| {
+        pod.items("/spec/volumes").filter_map(|volume| claim_name(pod, volume)).any(|name| name == claim.name())
+    })
+}
+
+pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
+    let namespace = pod.namespace();
+    for volume in pod.items("/spec/volumes") {
+        let Some(name) = claim_name(pod, volume) else { continue };
+        match cx.get(PVC, namespace, &name) {
+            Lookup::Found(claim) if claim.is_deleted() => _ = cx.follow(&claim),
+            Lookup::Found(claim) => _ = cx.within(&claim, &mut |cx| check_for_pod(cx, &claim, pod)),
+            Lookup::Missing => {
+                let events = Events::of(cx, pod);
+                cx.report(Cause::MissingPVC, &format!("PVC {name} does not exist in namespace {namespace}"))
+                    .fact(format!("Required by volume {}", volume.text("/name")))
+                    .facts(events.unresolved(&["FailedBinding"], &[]).map(Event::describe))
+                    .fix("Create the PVC, or correct the volume.")
+                    .next(kubectl("get", "pvc", namespace));
+            }
+            Lookup::Unchecked => {}
+        }
+    }
+}
+
+fn check_for_pod(cx: &mut Investigation<'_>, claim: &Value, pod: &Value) {
+    if check_binding(cx, claim) == Binding::WaitsForPod && pod.has("/spec/nodeName") {
+        cx.report(
+            Cause::UnboundPVC,
+            &format!("PVC {} waits for the scheduler, but its pod sets nodeName", claim.name()),
+        )
+        .fix("Use a nodeSelector instead of spec.nodeName with WaitForFirstConsumer.");
+    }
+}
+
+pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
+    if check_binding(cx, claim) != Binding::WaitsForPod {
+        return;
+    }
+    let Some(mut pods) = users(cx, claim) else { return };
+    pods.retain(|pod| !pod.is_finished());
+    if pods.is_empty() {
+        cx.note("is Pending until a pod uses it, because its StorageClass has WaitForFirstConsumer");
+    } else if !cx.follow_all(&pods) {
+        cx.unexplained("is waiting for its pod to be scheduled");
+    }
+}
+
+#[derive(PartialEq)]
+enum Binding {
+    WaitsForPod,
+    Checked,
+}
+
+fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
+    let (name, class, volume) = (claim.name(), class_name(claim), claim.text("/spec/volumeName"));
+    match claim.phase() {
+        "Bound" => {}
+        "Lost" => {
+            cx.report(Cause::UnboundPVC, &format!("PVC {name} lost its PersistentVolume {volume}"))
+                .fix("Restore the PersistentVolume, or recreate the PVC.");
+        }
+        _ if class.is_empty() || !volume.is_empty() => check_static(cx, claim),
+        _ => match cx.get(STORAGE_CLASS, "", class) {
+            Lookup::Found(class) => return check_class(cx, claim, &class),
+            Lookup::Missing => {
+                cx.report(Cause::UnboundPVC, &format!("PVC {name} needs StorageClass {class}, which does not exist"))
+                    .fix("Create the StorageClass or a matching PersistentVolume, or recreate the PVC with another class.")
+                    .next(kubectl("get", "storageclasses", ""));
+            }
+            Lookup::Unchecked => check_provisioning(cx, claim, None),
+        },
+    }
+    Binding::Checked
+}
+
+fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> Binding {
+    let has_node = claim.has("/metadata/annotations/volume.kubernetes.io~1selected-node");
+    match class.text("/provisioner") {
+        _ if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node => return Binding::WaitsForPod,
+        "kubernetes.io/no-provisioner" => check_static(cx, claim),
+        provisioner => check_provisioning(cx, claim, Some(provisioner)),
+    }
+    Binding::Checked
+}
+
+fn check_provisioning(cx: &mut Investigation<'_>, claim: &Value, provisioner: Option<&str>) {
+    let (events, age) = (Events::of(cx, claim), cx.age(claim, "/metadata/creationTimestamp"));
+    if let Some(event) = events.unresolved(&["ProvisioningFailed", "FailedBinding"], &["ProvisioningSucceeded"]) {
+        cx.report(Cause::UnboundPVC, &format!("No volume could be provided for PVC {}", claim.name()))
+            .fact(event.describe());
+    } else if let Some(provisioner) = provisioner.filter(|_| age >= PROVISION_SECONDS) {
+        cx.report(
+            Cause::UnboundPVC,
+            &format!("Provisioner {provisioner} has not created a volume for PVC {}", claim.name()),
+        )
+        .fact(format!("The PVC has been Pending for {}", text::duration(age)))
+        .facts(events.latest(|_| true).map(Event::describe))
+        .fix("Check that the provisioner is installed and running, and read its log.");
+    } else {
+        cx.unexplained("is not bound yet");
+    }
+}
+
+/// Checks a PVC that can only bind to an existing PersistentVolume.
+fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
+    let (wanted, mut mismatches, mut has_match) = (claim.text("/spec/volumeName"), Vec::new(), false);
+    let listed = cx.list(PV.within(""), &mut |volume| {
+        if volume.name() == wanted || (wanted.is_empty() && volume.phase() != "Bound") {
+            match mismatch(&volume, claim) {
+                Some(reason) => mismatches.push(format!("PersistentVolume {}: {reason}", volume.name())),
+                None => has_match = true,
+            }
+            mismatches.truncate(MAX_MISMATCHES);
+        }
+    });
+    if listed.is_none() {
+        return check_provisioning(cx, claim, None);
+    }
+    if has_match {
+        return cx.unexplained("is not bound yet, although a PersistentVolume matches");
+    }
+    let problem = match wanted {
+        "" => "matches no PersistentVolume, and has no StorageClass that provisions one".to_owned(),
+        _ if mismatches.is_empty() => format!("needs PersistentVolume {wanted}, which does not exist"),
+        _ => format!("cannot bind to PersistentVolume {wanted}"),
+    };
+    let modes = text::list(claim.items("/spec/accessModes").map(|mode| mode.text("")));
+    cx.report(Cause::UnboundPVC, &format!("PVC {} {problem}", claim.name()))
+        .fact(format!("It requests {} with {modes}", claim.text("/spec/resources/requests/storage")))
+        .facts(mismatches)
+        .fix("Create a matching PersistentVolume, or recreate the PVC with a StorageClass that has a provisioner.")
+        .next(kubectl("get", "pv,storageclasses", ""));
+}
+
+fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
+    let (typed_volume, typed_claim) = (decode(volume).ok()?, decode(claim).ok()?);
+    if volume.has("/spec/claimRef") && !api::volumes::is_promised(&typed_volume, &typed_claim) {
+        return Some(format!("{} and reserved for PVC {}", volume.phase(), volume.text("/spec/claimRef/name")));
+    }
+    let selector = api::selector::Selector::from_value(claim.at("/spec/selector")).ok()?;
+    let is_excluded = !selector.is_nothing() && !volume.is_selected_by(&selector);
+    let reason = api::volumes::misfit(&typed_volume, &typed_claim);
+    reason.or(is_excluded.then_some("labels do not match the selector")).map(str::to_owned)
+}
+
+pub fn check_volume(cx: &mut Investigation<'_>, volume: &Value) {
+    match volume.phase() {
+        "Failed" => {
+            cx.report(Cause::VolumeFailed, "The PersistentVolume could not be reclaimed")
+                .fact(text::reason(&volume["status"]));
+        }
+        "Released" => cx.note("is Released: its PVC was deleted, and it cannot bind again while it has spec.claimRef"),
+        "Pending" => cx.unexplained("is Pending"),
+        _ => {}
+    }
+}

@@ -1,0 +1,22 @@
+//! The API client of `coxswain why` and `coxswain history`, shared with the dashboard.
+//!
+//! All requests are GETs through a [`Transport`], which supplies the server and the user's credentials.
+
+mod connect;
+mod discovery;
+pub mod history;
+mod page;
+mod target;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod why;
+mod yaml;
+
+pub use connect::ConnectArgs;
+pub use diagnosis::{Report, Resource, Verdict, escape, json_text, shell_word};
+pub use discovery::resolve;
+pub use target::{Target, TargetArgs};
+pub use transport::{BoxError, Error, Transport, credentials_error, get_bytes, get_json};
+pub use why::why;
+pub use yaml::yaml_text;

@@ -1,0 +1,105 @@
+use futures::future::BoxFuture;
+use kube::client::Body;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::{Value, json};
+
+use crate::{BoxError, Target, Transport, Verdict, resolve, why};
+
+/// Serves discovery, and passes other paths to the function.
+struct Server(fn(&str) -> (u16, Value));
+
+impl Transport for Server {
+    fn get<'a>(&'a self, path: &'a str, _: &'a str) -> BoxFuture<'a, Result<http::Response<Body>, BoxError>> {
+        let resources = |plural: &str, kind: &str, short: &str| {
+            json!({"resources": [{"name": format!("{plural}/status"), "kind": kind},
+                {"name": plural, "kind": kind, "shortNames": [short], "namespaced": true}]})
+        };
+        let group = |name| json!({"name": name, "versions": [{"version": "v1"}, {"version": "v2"}], "preferredVersion": {"version": "v2"}});
+        let (status, body) = match path {
+            "/api/v1" => (200, resources("services", "Service", "svc")),
+            "/apis" => (200, json!({"groups": [group("down.test"), group("example.test")]})),
+            "/apis/example.test/v1" | "/apis/example.test/v2" => (200, resources("widgets", "Widget", "wd")),
+            _ => self.0(path),
+        };
+        let response = http::Response::builder().status(status).header("date", "Thu, 01 Jan 2015 00:05:00 GMT");
+        Box::pin(async move { Ok(response.body(Body::from(body.to_string().into_bytes()))?) })
+    }
+}
+
+async fn diagnose(server: fn(&str) -> (u16, Value)) -> Result<crate::Report, crate::Error> {
+    why(&Server(server), "n", &"svc/web".parse()?, None).await
+}
+
+#[tokio::test]
+async fn names_resolve_although_a_group_is_unavailable() {
+    let server = Server(|_| (503, Value::Null));
+    for (names, path) in [
+        (&["svc", "Service", "services", "services.", "service.v1."][..], "/api/v1/namespaces/n/services/a%3Fb"),
+        (
+            &["wd", "WIDGET", "widgets.example", "widget.example.test"],
+            "/apis/example.test/v2/namespaces/n/widgets/a%3Fb",
+        ),
+        (&["widgets.v1.example.test"], "/apis/example.test/v1/namespaces/n/widgets/a%3Fb"),
+    ] {
+        for name in names {
+            assert_eq!(resolve(&server, name).await.expect(name).path("n", "a?b"), path);
+        }
+    }
+    assert!(resolve(&server, "services.example.test").await.is_err());
+    assert!(resolve(&server, "nothing").await.expect_err("unknown").to_string().contains("down.test/v1 failed"));
+}
+
+#[tokio::test]
+async fn lists_continue_and_oversized_pages_shrink() {
+    let report = diagnose(|path| match path.rsplit_once('&').map(|(_, limit)| limit) {
+        None => (200, json!({"metadata": {"name": "web"}})),
+        Some("limit=250") => (200, json!({"padding": "x".repeat(2 << 20)})),
+        _ if path.contains("continue=a%2Bb") => (200, json!({"items": [{"endpoints": [{}]}]})),
+        _ => (200, json!({"items": null, "metadata": {"continue": "a+b"}})),
+    });
+    assert_eq!(report.await.expect("a report").verdict, Verdict::Healthy);
+}
+
+#[tokio::test]
+async fn only_an_unreadable_target_is_an_error() {
+    assert_eq!(diagnose(|_| (403, Value::Null)).await.expect_err("forbidden").code(), 403);
+    let report =
+        diagnose(|path| (if path.ends_with("/web") { 200 } else { 403 }, json!({"metadata": {}, "message": "no"})));
+    let report = report.await.expect("a report");
+    assert_eq!((report.verdict, &*report.unchecked[0].reason), (Verdict::Unknown, "no"));
+}
+
+#[tokio::test]
+async fn ages_use_the_server_clock() {
+    let report =
+        diagnose(|_| (200, json!({"metadata": {"deletionTimestamp": "2015-01-01T00:00:00Z", "finalizers": ["a"]}})));
+    assert_eq!(report.await.expect("a report").findings[0].evidence, ["Deletion has been due for 5m"]);
+}
+
+#[test]
+fn no_proxy_matches_hosts_domains_and_networks() {
+    let bypasses = |host| crate::connect::bypasses_proxy(host, "a.test, 10.0.0.0/8,");
+    assert_eq!(["a.test", "b.a.test", "10.1.1.1", "127.0.0.1", "[::1]"].map(bypasses), [true; 5]);
+    assert_eq!(["ba.test", "11.1.1.1", "other."].map(bypasses), [false; 3]);
+}
+
+#[test]
+fn random_arguments_round_trip_or_fail_and_print_safely() {
+    let parts =
+        ["svc/a", "pod/a", "/", "/b", ":80", ":", "0", "/udp", "[::1]", "10.0.0.1", "..", "é", "\x1b", "\u{9b}", "\n"];
+    let (mut rng, mut accepted) = (rand::rngs::StdRng::seed_from_u64(1), 0);
+    for _ in 0..3000 {
+        let text = String::from_iter((0..rng.random_range(0..5)).map(|_| parts[rng.random_range(0..parts.len())]));
+        if let Ok(destination) = text.parse::<diagnosis::Destination>() {
+            assert_eq!(destination.to_string().parse(), Ok(destination));
+            accepted += 1;
+        }
+        if let Ok(Target { resource, name }) = text.parse() {
+            assert!(format!("{resource}/{name}") == text && name != ".." && !name.contains('/'));
+        }
+        let json = crate::json_text(&json!(text));
+        assert!(!(crate::escape(&text) + json.trim_end()).contains(char::is_control), "{text:?}");
+        assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), text);
+    }
+    assert!(accepted > 20);
+}

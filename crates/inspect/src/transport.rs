@@ -1,0 +1,128 @@
+//! GET requests with a deadline and a size limit.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use http::{Request, Response, header};
+use http_body_util::BodyExt as _;
+use kube::client::Body;
+use serde_json::Value;
+
+pub const JSON: &str = "application/json";
+pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Any error of a [`Transport`].
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Sends requests to an API server as one user.
+pub trait Transport: Send + Sync {
+    /// Requests `path`, which includes the query. A response with any status is `Ok`.
+    fn get<'a>(&'a self, path: &'a str, accept: &'a str) -> BoxFuture<'a, Result<Response<Body>, BoxError>>;
+}
+
+impl Transport for kube::Client {
+    fn get<'a>(&'a self, path: &'a str, accept: &'a str) -> BoxFuture<'a, Result<Response<Body>, BoxError>> {
+        Box::pin(async move {
+            let request = Request::get(path).header(header::ACCEPT, accept).body(Body::from(Vec::new()))?;
+            Ok(self.send(request).await?)
+        })
+    }
+}
+
+/// A failed operation. Messages may contain text from the cluster: [`crate::escape`] them for a terminal.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An argument or the kubeconfig is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The API server refused the request.
+    #[error("{message}")]
+    Api { code: u16, message: String },
+    /// There was no usable response.
+    #[error("{0}")]
+    Transport(String),
+}
+
+impl Error {
+    /// The HTTP status code that represents this error.
+    pub fn code(&self) -> u16 {
+        match self {
+            Self::Invalid(_) => 400,
+            Self::Api { code, .. } => *code,
+            Self::Transport(_) => 502,
+        }
+    }
+}
+
+/// Reads a JSON document. Fails like [`get_bytes`], or if the body is not JSON.
+pub async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
+    parse(&get_bytes(api, path, JSON).await?)
+}
+
+/// Reads a response body. Fails on an error status, after 30 seconds, or beyond 16 MiB.
+pub async fn get_bytes(api: &dyn Transport, path: &str, accept: &str) -> Result<Vec<u8>, Error> {
+    Ok(fetch(api, path, accept, MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?.into_body())
+}
+
+pub fn too_large() -> Error {
+    Error::Transport(format!("the response is larger than {} MiB", MAX_RESPONSE_BYTES >> 20))
+}
+
+pub fn parse(body: &[u8]) -> Result<Value, Error> {
+    serde_json::from_slice(body).map_err(|error| Error::Transport(format!("the response is not JSON: {error}")))
+}
+
+/// Returns `None` if the body is longer than `limit`.
+pub async fn fetch(
+    api: &dyn Transport,
+    path: &str,
+    accept: &str,
+    limit: usize,
+) -> Result<Option<Response<Vec<u8>>>, Error> {
+    let exchange = async {
+        let (head, mut body) = api.get(path, accept).await.map_err(|error| failed(&*error))?.into_parts();
+        let mut bytes = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let data = frame.map_err(|error| failed(&error))?.into_data().unwrap_or_default();
+            if bytes.len() + data.len() > limit {
+                return Ok(None);
+            }
+            bytes.extend_from_slice(&data);
+        }
+        if head.status.is_success() {
+            return Ok(Some(Response::from_parts(head, bytes)));
+        }
+        let message = parse(&bytes).unwrap_or_default()["message"].as_str().map(str::to_owned);
+        let message = message.unwrap_or_else(|| format!("the API server responded with {}", head.status));
+        Err(Error::Api { code: head.status.as_u16(), message })
+    };
+    let late = |_| Error::Transport(format!("the API server did not respond within {TIMEOUT:?}"));
+    tokio::time::timeout(TIMEOUT, exchange).await.map_err(late)?
+}
+
+fn failed(error: &(dyn std::error::Error + 'static)) -> Error {
+    let chain = || std::iter::successors(Some(error), |error| error.source());
+    Error::Transport(match chain().find_map(|error| error.downcast_ref()) {
+        Some(error) => credentials_error(error),
+        None => format!("failed to reach the API server: {}", chain().last().unwrap_or(error)),
+    })
+}
+
+/// Describes a failure to get credentials.
+///
+/// kube's own messages quote the plugin's environment and output, which may hold credentials.
+pub fn credentials_error(error: &kube::client::AuthError) -> String {
+    use kube::client::AuthError::{AuthExecParse, AuthExecRun};
+    match error {
+        AuthExecRun { out, .. } => {
+            format!(
+                "the exec credential plugin failed ({}) {}",
+                out.status,
+                String::from_utf8_lossy(&out.stderr).trim()
+            )
+        }
+        AuthExecParse(_) => "the exec credential plugin did not print a valid ExecCredential".to_owned(),
+        other => format!("failed to get credentials: {other}"),
+    }
+}
