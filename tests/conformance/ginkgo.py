@@ -89,13 +89,21 @@ def collect(reports: list[Report], directory: Path) -> dict[str, Result]:
 
 
 def run(
-    suite: Path, kubeconfig: Path, batch: list[Spec], procs: int, directory: Path, should_stop: Callable[[], bool]
+    suite: Path,
+    kubeconfig: Path,
+    nodes: int,
+    batch: list[Spec],
+    procs: int,
+    directory: Path,
+    should_stop: Callable[[], bool],
 ) -> dict[str, Result]:
     """Runs one batch without retries, and interrupts it when `should_stop` returns true."""
     command = [str(suite / "ginkgo"), f"--procs={procs}", "--timeout=24h", "--no-color", "--silence-skips", "-v"]
     command += ["--json-report=report.json", f"--output-dir={directory}", *focus_flags([spec.name for spec in batch])]
     command += [str(suite / "e2e.test"), "--", f"--kubeconfig={kubeconfig}", "--provider=skeleton"]
     command += ["--disable-log-dump", "--node-schedulable-timeout=5m", f"--e2e-output-dir={directory}"]
+    # Only the first worker counts the nodes itself. The others would skip every spec that needs two.
+    command.append(f"--num-nodes={nodes}")
     if kubectl := shutil.which("kubectl"):
         # One spec copies kubectl into a pod, where a symbolic link would be broken.
         command.append(f"--kubectl-path={Path(kubectl).resolve()}")

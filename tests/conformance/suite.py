@@ -155,7 +155,7 @@ def run_batches(args: argparse.Namespace, batches: list[list[specs.Spec]], journ
             procs, output = 1 if batch[0].is_serial else min(args.procs, len(batch)), logs / f"batch-{index}"
             output.mkdir(parents=True)
             print(f"Batch {index} of {len(batches)}: {len(batch)} specs, {procs} at a time; see {output}/ginkgo.log")
-            results = ginkgo.run(args.suite, cluster.kubeconfig, batch, procs, output, should_stop)
+            results = ginkgo.run(args.suite, cluster.kubeconfig, args.nodes, batch, procs, output, should_stop)
             journal.add(results)
             counts = Counter(result.state for result in results.values())
             print(f"  {counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
