@@ -5,6 +5,8 @@
 //! Taking over is work. On a slow machine it can cost a short lease, and again the next time, for ever. So who has failed to renew
 //! asks for twice as long next time, until its renewals have been prompt for a while.
 
+pub mod candidate;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -30,6 +32,12 @@ pub const RETRY_PERIOD: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(16);
 /// Prompt renewals in a row, after which a lease is as short as it was configured.
 const CALM: u32 = 120;
+/// A standby sets this Lease annotation, and each new term clears it.
+const STANDBY: &str = "coxswain.io/standby";
+/// Renewals without a standby before the leader asks for the solo duration.
+const SOLO_AFTER: u32 = 5;
+/// The longest pause after a failed attempt to acquire the Lease, for example while the API server starts.
+const ACQUIRE_RETRY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
 pub struct Election {
@@ -61,6 +69,11 @@ impl Tenure {
         self.0.lock().is_some_and(|until| Instant::now() >= until)
     }
 
+    fn end_within(&self, limit: Duration) {
+        let mut until = self.0.lock();
+        *until = until.map(|until| until.min(Instant::now() + limit));
+    }
+
     /// Returns when it has.
     pub async fn lapse(&self) {
         while !self.has_lapsed() {
@@ -84,6 +97,22 @@ impl Election {
             retry_period: RETRY_PERIOD,
             doublings: Arc::default(),
             tenure: Tenure::default(),
+        }
+    }
+
+    /// Returns the timing of a leader without a standby, which is never shorter than the configured one.
+    fn solo(&self, lease_duration: Duration) -> Self {
+        // A Lease holds whole seconds in 32 bits.
+        let lease_duration = Duration::from_secs(lease_duration.as_secs().min(i32::MAX.unsigned_abs().into()));
+        if lease_duration <= self.stretched(self.lease_duration) {
+            return self.clone();
+        }
+        Self {
+            lease_duration,
+            renew_deadline: (lease_duration * 2 / 3).max(self.stretched(self.renew_deadline)),
+            retry_period: (lease_duration / 6).max(self.retry_period),
+            doublings: Arc::default(),
+            ..self.clone()
         }
     }
 
@@ -112,6 +141,17 @@ struct Observed {
     duration: Duration,
     /// When our last write was sent. Others count from when it took effect, which may be long before its answer.
     sent: Option<Instant>,
+    /// Whether the Lease had the [`STANDBY`] annotation when it was last read.
+    has_standby: bool,
+}
+
+/// What a candidate does with the [`STANDBY`] annotation.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    /// Sets it while another instance leads, and clears it on acquiring the Lease.
+    Announcing,
+    /// Leaves it unchanged.
+    Passive,
 }
 
 impl Observed {
@@ -130,6 +170,10 @@ impl Observed {
     }
 }
 
+fn has_standby(lease: &Lease) -> bool {
+    lease.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(STANDBY))
+}
+
 fn holder(lease: &Lease) -> &str {
     lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
 }
@@ -142,16 +186,36 @@ where
     F: FnOnce(CancellationToken) -> Fut,
     Fut: Future<Output = ()> + Send,
 {
+    run_with(client, election, Duration::ZERO, token, work).await
+}
+
+/// Like [`run`]. Unless `solo` is zero, a leader without a standby holds the Lease for that long and renews it less
+/// often, and a standby announces itself to restore the configured timing.
+pub async fn run_with<F, Fut>(
+    client: kube::Client,
+    election: Election,
+    solo: Duration,
+    token: CancellationToken,
+    work: F,
+) -> bool
+where
+    F: FnOnce(CancellationToken) -> Fut,
+    Fut: Future<Output = ()> + Send,
+{
+    let role = if solo.is_zero() { Role::Passive } else { Role::Announcing };
     let api: Api<Lease> = Api::namespaced(client.clone(), &election.namespace);
     metrics::lead(&election.name, false);
     let mut observed = Observed::default();
     loop {
-        match attempt(&api, &election, &mut observed).await {
+        match attempt(&api, &election, role, &mut observed).await {
             Ok(true) => break,
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, "failed to acquire leader election Lease; will retry"),
         }
-        tokio::select! { () = token.cancelled() => return false, () = stand_by(&api, &election, &mut observed) => {} }
+        tokio::select! {
+            () = token.cancelled() => return false,
+            () = stand_by(&api, &election, role, &mut observed) => {}
+        }
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     announce(&client, &election, true);
@@ -160,7 +224,8 @@ where
     let mut work = std::pin::pin!(work(leading.clone()));
     // Who is told to stop renews no more: a write that hangs must not keep the standby waiting longer than a death would.
     let term = async {
-        if token.run_until_cancelled(hold(&api, &election, &mut observed)).await.is_none() {
+        if token.run_until_cancelled(hold(&api, &election, solo, &mut observed)).await.is_none() {
+            election.tenure.end_within(election.stretched(election.renew_deadline));
             election.tenure.lapse().await;
         }
     };
@@ -196,10 +261,10 @@ fn announce(client: &kube::Client, election: &Election, leads: bool) {
 }
 
 /// Returns when the lease may be free, or after a while when that cannot be seen.
-async fn stand_by(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
+async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) {
     if observed.left().is_zero() {
         // It was free, and somebody else was faster; or the API server does not answer.
-        return tokio::time::sleep(election.retry_period).await;
+        return tokio::time::sleep(election.retry_period.min(ACQUIRE_RETRY)).await;
     }
     let params = WatchParams::default().fields(&format!("metadata.name={}", election.name));
     let from = observed.version.clone().unwrap_or_default();
@@ -212,6 +277,9 @@ async fn stand_by(api: &Api<Lease>, election: &Election, observed: &mut Observed
         match event {
             Some(Ok(WatchEvent::Added(lease) | WatchEvent::Modified(lease))) if !holder(&lease).is_empty() => {
                 observed.note(&lease);
+                if role == Role::Announcing && !has_standby(&lease) {
+                    return;
+                }
             }
             Some(Ok(WatchEvent::Added(_) | WatchEvent::Modified(_) | WatchEvent::Deleted(_))) => return,
             Some(Ok(WatchEvent::Bookmark(_))) => {}
@@ -223,29 +291,36 @@ async fn stand_by(api: &Api<Lease>, election: &Election, observed: &mut Observed
 }
 
 /// Returns when the lease could not be renewed in time, or is somebody else's.
-async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
+async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &mut Observed) {
     let sent = |observed: &Observed| observed.sent.expect("the lease has been written");
     let (mut renewed, mut prompt) = (sent(observed), 0);
     let mut why = "timed out renewing the Lease".to_owned();
-    while renewed.elapsed() < election.stretched(election.renew_deadline) {
-        let left = || election.stretched(election.renew_deadline).saturating_sub(renewed.elapsed());
-        tokio::time::sleep(election.retry_period.min(left())).await;
-        match tokio::time::timeout(left(), attempt(api, election, observed)).await {
+    let solo = &election.solo(solo);
+    let (mut current, mut pause, mut alone) = (election, election.retry_period, 0);
+    while renewed.elapsed() < current.stretched(current.renew_deadline) {
+        let left = move || current.stretched(current.renew_deadline).saturating_sub(renewed.elapsed());
+        tokio::time::sleep(pause.min(left())).await;
+        let requested = if alone >= SOLO_AFTER { solo } else { election };
+        match tokio::time::timeout(left(), attempt(api, requested, Role::Passive, observed)).await {
             Ok(Ok(true)) => {
                 let took = std::mem::replace(&mut renewed, sent(observed)).elapsed();
                 prompt =
-                    if took < (election.retry_period + election.renew_deadline) / 2 { CALM.min(prompt + 1) } else { 0 };
+                    if took < (current.retry_period + current.renew_deadline) / 2 { CALM.min(prompt + 1) } else { 0 };
                 if prompt == CALM {
                     election.doublings.store(0, Ordering::Relaxed);
                 }
-                election.extend_tenure(observed);
+                alone = if observed.has_standby { 0 } else { (alone + 1).min(SOLO_AFTER + 1) };
+                // The long deadline applies only while both the last write and the next have the long duration.
+                current = if alone > SOLO_AFTER { solo } else { election };
+                pause = current.retry_period;
+                current.extend_tenure(observed);
             }
             Ok(Ok(false)) => {
                 why = "another instance holds the Lease".to_owned();
                 break;
             }
             // Also when somebody else wrote to it: whose it is then is seen the next time.
-            Ok(Err(error)) => why = error.to_string(),
+            Ok(Err(error)) => (why, pause) = (error.to_string(), election.retry_period),
             Err(_) => break,
         }
     }
@@ -253,7 +328,7 @@ async fn hold(api: &Api<Lease>, election: &Election, observed: &mut Observed) {
 }
 
 /// Takes or renews the lease; false when somebody else holds it.
-async fn attempt(api: &Api<Lease>, election: &Election, observed: &mut Observed) -> kube::Result<bool> {
+async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) -> kube::Result<bool> {
     let Some(mut lease) = api.get_opt(&election.name).await? else {
         let mut lease = Lease::default();
         lease.metadata.name = Some(election.name.clone());
@@ -266,9 +341,21 @@ async fn attempt(api: &Api<Lease>, election: &Election, observed: &mut Observed)
     if holder != election.identity && !holder.is_empty() {
         observed.note(&lease);
         if !observed.left().is_zero() {
+            if role == Role::Announcing && !has_standby(&lease) {
+                lease.metadata.annotations.get_or_insert_default().insert(STANDBY.into(), election.identity.clone());
+                // Notes only the version: this write does not extend the holder's term.
+                observed.version =
+                    api.replace(&election.name, &PostParams::default(), &lease).await?.metadata.resource_version;
+            }
             return Ok(false);
         }
     }
+    if role == Role::Announcing
+        && let Some(annotations) = &mut lease.metadata.annotations
+    {
+        annotations.remove(STANDBY);
+    }
+    observed.has_standby = has_standby(&lease);
     observed.sent = Some(Instant::now());
     lease.spec = Some(claim(election, lease.spec.as_ref(), Timestamp::now()));
     api.replace(&election.name, &PostParams::default(), &lease).await.map(|_| true)
@@ -348,6 +435,7 @@ mod tests {
                 let refused = written && refuses(seen.fetch_add(usize::from(written), Ordering::Relaxed));
                 if written && !refused {
                     *lease.lock() = serde_json::from_slice(&body).expect("a lease");
+                    lease.lock()["metadata"]["resourceVersion"] = seen.load(Ordering::Relaxed).to_string().into();
                 }
                 let conflict = json!({"status": "Failure", "message": "", "reason": "Conflict", "code": 409});
                 let (code, answer) = if refused { (409, conflict) } else { (200, lease.lock().clone()) };
@@ -424,5 +512,45 @@ mod tests {
         assert!(tokio::time::timeout(10 * LEASE_DURATION, &mut leader).await.is_err() && !tenure.has_lapsed());
         tokio::time::sleep(RENEW_DEADLINE).await;
         assert!(tenure.has_lapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_renews_slowly_only_without_a_standby() {
+        const SOLO: Duration = Duration::from_secs(60);
+        let (client, writes) = server(|_| false);
+        let start = |name: &str| {
+            let (election, token) = (Election::new("x", name.into()), CancellationToken::new());
+            tokio::spawn(run_with(client.clone(), election, SOLO, token, |_| std::future::pending()))
+        };
+        // The holder, the duration and the writes per minute.
+        let settled = async || {
+            tokio::time::sleep(Duration::from_millis(30_100)).await;
+            let before = writes.load(Ordering::Relaxed);
+            tokio::time::sleep(SOLO).await;
+            let lease: Lease = Api::default_namespaced(client.clone()).get("x").await.expect("it is there");
+            let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).expect("a duration");
+            format!("{} {seconds} {}", holder(&lease), writes.load(Ordering::Relaxed) - before)
+        };
+        let first = start("a");
+        assert_eq!(settled().await, "a 60 6");
+        first.abort();
+        let restarted = start("a");
+        assert_eq!(settled().await, "a 60 6");
+        let _standby = start("b");
+        assert_eq!(settled().await, "a 15 30");
+        restarted.abort();
+        assert_eq!(settled().await, "b 60 6");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_solo_deadline_applies_only_after_it_is_written() {
+        let before = server(|write| write > SOLO_AFTER as usize).0;
+        let after = server(|write| write > SOLO_AFTER as usize + 1).0;
+        for (client, seconds) in [(before, 10 + 10), (after, 12 + 40)] {
+            let (election, began) = (Election::new("x", "me".into()), Instant::now());
+            let work = CancellationToken::cancelled_owned;
+            assert!(run_with(client, election, Duration::from_secs(60), CancellationToken::new(), work).await);
+            assert_eq!(began.elapsed().as_secs(), seconds);
+        }
     }
 }

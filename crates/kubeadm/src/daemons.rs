@@ -229,9 +229,8 @@ fn elected(name: &str) -> String {
         tls-cert-file={PKI}/{name}.crt
         tls-private-key-file={PKI}/{name}.key
         client-ca-file={PKI}/ca.crt
-        leader-elect-lease-duration=2s
-        leader-elect-renew-deadline=1500ms
-        leader-elect-retry-period=500ms"
+        leader-elect-solo-lease-duration=60s
+        leader-elect-identity-file=/var/lib/kube-{name}/leader-identity"
     )
 }
 

@@ -7,6 +7,7 @@ pub const PKI: &str = "/etc/kubernetes/pki";
 pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";
 /// With whom the store began; of no concern once it has data.
+pub const CONTROLLER_MANAGER: &str = "/var/lib/kube-controller-manager";
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
 /// The digest of the backup whose restore has not come to its end.
 pub const RESTORING: &str = "/etc/kubernetes/restoring";

@@ -197,7 +197,14 @@ impl Plan {
         let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Not the backups: a restore begins with a reset.
-        let remove = vec![paths::KUBELET, paths::STORE, paths::DECISIONS, paths::ETC, paths::RELEASES];
+        let remove = vec![
+            paths::KUBELET,
+            paths::STORE,
+            paths::DECISIONS,
+            paths::CONTROLLER_MANAGER,
+            paths::ETC,
+            paths::RELEASES,
+        ];
         Self::default()
             .then("preflight", [])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])

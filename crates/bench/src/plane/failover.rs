@@ -12,7 +12,7 @@ use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, QUIET, post, workload};
 use crate::api::connection::Ask;
 use crate::process::Process;
 
-/// As kubeadm gives it.
+/// The fast failover setting of the manual.
 const ELECTION: [&str; 4] = [
     "--leader-elect=true",
     "--leader-elect-lease-duration=2s",

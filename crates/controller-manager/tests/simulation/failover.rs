@@ -13,7 +13,7 @@ use crate::server::Line;
 use crate::world::{Figures, World};
 use crate::{clock, run, scenes};
 
-/// As the units of a cluster have it.
+/// The fast failover setting of the manual.
 fn election(identity: &str) -> Election {
     Election {
         lease_duration: Duration::from_secs(2),
