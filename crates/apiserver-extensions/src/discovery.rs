@@ -4,17 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use apiserver_model::catalog::Catalog;
-use apiserver_model::catalog::documents::Document;
 use apiserver_model::http::reply::{JSON, Reply};
 use apiserver_request::request::Request;
 use http::{HeaderValue, header};
-use schema::discovery::{self, Aggregated};
+use schema::discovery;
 
-use crate::aggregation::{self, Form};
-use crate::etag;
+use crate::aggregation::discovery_cache::Scope;
+use crate::{aggregation, etag};
 
 const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 
 /// Serves `/api` if `legacy` is set, otherwise `/apis`. Uses aggregated discovery if the client accepts it.
 pub fn discover(
@@ -26,7 +24,6 @@ pub fn discover(
 ) -> Reply {
     let known = aggregated.discovery(catalog);
     let accept: String = request.header("accept").split_whitespace().collect();
-    let shapes = [("v=v2", Aggregated::V2, AGGREGATED_V2), ("v=v2beta1", Aggregated::V2Beta1, AGGREGATED_V2_BETA1)];
     for clause in accept.split(',') {
         let parts: Vec<&str> = clause.split(';').collect();
         if !(parts.contains(&"as=APIGroupDiscoveryList") && parts.contains(&"g=apidiscovery.k8s.io"))
@@ -34,17 +31,11 @@ pub fn discover(
         {
             continue;
         }
-        if let Some(nth) = shapes.iter().position(|(version, ..)| parts.contains(version)) {
-            let (_, shape, content_type) = &shapes[nth];
-            let document = known.aggregated[nth][usize::from(legacy)].get_or_init(|| {
-                let mut groups = discovery::aggregated(&catalog.table, legacy, *shape);
-                if !legacy {
-                    known.merge(&mut groups["items"], Form::Aggregated);
-                }
-                Document::json(&groups)
-            });
+        if parts.contains(&"v=v2") {
+            let groups = if parts.contains(&"profile=nopeer") { Scope::LocalGroups } else { Scope::AllGroups };
+            let document = known.aggregated(&catalog.table, if legacy { Scope::Core } else { groups });
             let mut reply = etag::document(request, document, None);
-            reply.content_type = HeaderValue::from_static(content_type);
+            reply.content_type = HeaderValue::from_static(AGGREGATED_V2);
             return reply.with(header::VARY, HeaderValue::from_static("Accept"));
         }
     }

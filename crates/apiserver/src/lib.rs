@@ -8,6 +8,7 @@ pub mod config;
 pub mod filters;
 mod log_check;
 pub mod memory_limit;
+mod peers;
 pub mod preauth;
 mod request_tracing;
 pub mod routes;

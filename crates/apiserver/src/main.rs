@@ -25,6 +25,7 @@ async fn serve(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()
     daemon::telemetry::init(&flags.log);
     daemon::core_dump::omit_memory();
     apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
+    options.check_gates(&flags.feature_gates)?;
     let config = flags.validate()?;
     let stop = daemon::shutdown::token()?;
     let (address, shares_port) = (config.bind, options.permit_port_sharing);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use api::ApiError;
 use apiserver_extensions::aggregation::{self, authentication};
 use apiserver_extensions::crd;
-use apiserver_rest::bootstrap::{control_plane, flow_control, identity_lease, rbac};
+use apiserver_rest::bootstrap::control_plane::ControlPlaneContext as _;
+use apiserver_rest::bootstrap::{control_plane, flow_control, identity_lease, legacy_tokens, rbac};
 use daemon::health::Health;
 
 use crate::state::Api;
@@ -63,6 +64,7 @@ const CHECKS: &[(&str, Step)] = &[
     ("poststarthook/start-cluster-authentication-info-controller", Step::Controllers),
     ("poststarthook/start-kube-apiserver-identity-lease-controller", Step::Controllers),
     ("poststarthook/start-kube-apiserver-identity-lease-garbage-collector", Step::Controllers),
+    ("poststarthook/start-legacy-token-tracking-controller", Step::Controllers),
     ("poststarthook/crd-informer-synced", Step::CustomResources),
     ("poststarthook/start-apiextensions-controllers", Step::CustomResources),
     ("autoregister-completion", Step::LocalApiServices),
@@ -127,6 +129,8 @@ impl Startup {
             authentication::keep(&*api, &api.config.client_ca, api.config.front_proxies.as_ref(), stop.clone()),
             control_plane::keep(&*api, api.leaving.clone()),
             identity_lease::keep(&*api, stop.clone()),
+            legacy_tokens::keep(&*api),
+            stop.run_until_cancelled(api.options.peers.run(&*api, api.peers.as_ref(), api.advertised())),
             control_plane::keep_addresses(&*api, stop.clone()),
             stop.run_until_cancelled(ready),
         );

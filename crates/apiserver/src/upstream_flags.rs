@@ -38,7 +38,6 @@ const IGNORED: &[(&str, &[&str])] = &[
 ];
 
 const NO_EMULATION: &str = "older versions cannot be emulated";
-const NO_PEER_PROXY: &str = "requests are not proxied to API servers of other versions";
 
 /// Each flag with its accepted values, and the reason for refusing others.
 const REFUSED: &[(&str, &[&str], &str)] = &[
@@ -57,9 +56,6 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("kubelet-port", &["10250"], "each kubelet's port is read from its Node"),
     ("kubernetes-service-node-port", &["0"], "the kubernetes Service is always of type ClusterIP"),
     ("max-connection-bytes-per-sec", &["0"], "streams cannot be throttled"),
-    ("peer-advertise-ip", &[], NO_PEER_PROXY),
-    ("peer-advertise-port", &[], NO_PEER_PROXY),
-    ("peer-ca-file", &[], NO_PEER_PROXY),
     ("runtime-config-emulation-forward-compatible", &["false"], NO_EMULATION),
     ("service-account-lookup", &["true"], "tokens of deleted ServiceAccounts and Secrets are always rejected"),
     ("storage-backend", &["etcd3"], "there is no other backend"),

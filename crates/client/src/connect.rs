@@ -12,17 +12,20 @@ use kube::client::middleware::BaseUriLayer;
 use tower::{BoxError, Service, ServiceBuilder};
 
 use crate::accounts::Accounts;
+use crate::in_cluster;
 use crate::kubeconfig::{self, Kubeconfig};
 use crate::pool::{Narrow, Pool};
 
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
 pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
+    ensure!(!kubeconfig.as_os_str().is_empty(), "the kubeconfig path is empty");
     connect_at(kubeconfig, "", user_agent)
 }
 
-/// Like [`connect`]. Unless it is empty, `master` replaces the server URL of the kubeconfig.
+/// Like [`connect`]. Unless it is empty, `master` replaces the server URL of the kubeconfig. An empty `kubeconfig`
+/// selects the in-cluster configuration.
 pub fn connect_at(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::Result<kube::Client> {
-    connect_to(with_master(kubeconfig::read(kubeconfig)?, master)?, user_agent)
+    connect_to(with_master(in_cluster::unless_kubeconfig(kubeconfig)?, master)?, user_agent)
         .with_context(|| format!("failed to create an API client from kubeconfig {}", kubeconfig.display()))
 }
 
@@ -51,7 +54,7 @@ pub fn connect_accounts_at(
     namespace: &'static str,
     own: kube::Client,
 ) -> anyhow::Result<Accounts> {
-    let config = with_master(kubeconfig::read(kubeconfig)?, master)?;
+    let config = with_master(in_cluster::unless_kubeconfig(kubeconfig)?, master)?;
     let nobody = |all| Kubeconfig { identity: None, ..all };
     Ok(Accounts { transport: Transport::new(config, nobody, user_agent)?, own, namespace })
 }

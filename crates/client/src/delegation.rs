@@ -10,6 +10,8 @@ use k8s_openapi::api::authorization::v1::{NonResourceAttributes, SubjectAccessRe
 use kube::api::{Api, PostParams};
 use tokio::sync::Semaphore;
 
+use crate::connect::connect_at;
+
 /// Reviews of tokens under way: strangers cannot have more than that asked of the API server in this daemon's name.
 static AT_A_TIME: Semaphore = Semaphore::const_new(2);
 /// The same for reviews of known users, who do not wait behind strangers.
@@ -18,8 +20,8 @@ static OF_USERS: Semaphore = Semaphore::const_new(2);
 #[derive(Debug, clap::Args)]
 #[group(id = "delegation")]
 pub struct Args {
-    /// Kubeconfig file used to create TokenReviews. If unset, the secure port rejects bearer tokens and allows any
-    /// client certificate signed by --client-ca-file
+    /// Kubeconfig file used to create TokenReviews. If unset, a daemon without a kubeconfig uses its pod's
+    /// ServiceAccount; any other rejects bearer tokens and allows any client certificate signed by --client-ca-file
     #[arg(long)]
     authentication_kubeconfig: Option<PathBuf>,
     /// Kubeconfig file used to create SubjectAccessReviews. Defaults to --authentication-kubeconfig
@@ -28,10 +30,14 @@ pub struct Args {
 }
 
 impl Args {
+    pub(crate) fn default_to_in_cluster(&mut self) {
+        self.authentication_kubeconfig.get_or_insert_default();
+    }
+
     pub fn guard(&self, health: &Health, name: &'static str) -> anyhow::Result<()> {
         let Some(first) = &self.authentication_kubeconfig else { return Ok(()) };
-        let tokens = Api::all(crate::connect(first, name)?);
-        let rights = Api::all(crate::connect(self.authorization_kubeconfig.as_ref().unwrap_or(first), name)?);
+        let tokens = Api::all(connect_at(first, "", name)?);
+        let rights = Api::all(connect_at(self.authorization_kubeconfig.as_ref().unwrap_or(first), "", name)?);
         health.review_with(move |shown, path| {
             let (tokens, rights) = (tokens.clone(), rights.clone());
             Box::pin(async move {

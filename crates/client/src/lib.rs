@@ -5,6 +5,7 @@ pub mod accounts;
 pub mod connect;
 pub mod delegation;
 mod dial;
+pub mod in_cluster;
 pub mod informer;
 pub mod kubeconfig;
 pub mod leader;

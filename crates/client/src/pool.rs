@@ -155,7 +155,9 @@ async fn follow(path: PathBuf, narrow: Narrow, pool: Weak<Mutex<State>>, mut wat
 
 fn reload(path: &std::path::Path, narrow: Narrow, state: &Mutex<State>) -> anyhow::Result<()> {
     let said = |of: &Kubeconfig| (of.ca.clone(), of.others.clone(), of.identity.as_ref().map(|own| own.cert.clone()));
-    let (new, mut state) = (narrow(kubeconfig::read(path)?), state.lock());
+    let server = state.lock().config.server.clone();
+    let new = if path.is_dir() { crate::in_cluster::load(path, server)? } else { kubeconfig::read(path)? };
+    let (new, mut state) = (narrow(new), state.lock());
     if said(&new) != said(&state.config) || new.token != state.config.token {
         *state = State::new(new, state.turn)?;
         tracing::info!(kubeconfig = %path.display(), "reloaded kubeconfig");

@@ -73,6 +73,14 @@ pub struct Args {
 }
 
 impl Args {
+    /// Delegates authentication and authorization through the in-cluster configuration if the daemon itself uses it,
+    /// that is, if its `kubeconfig` is empty.
+    pub fn inherit_in_cluster(&mut self, kubeconfig: &Path) {
+        if kubeconfig.as_os_str().is_empty() {
+            self.delegation.default_to_in_cluster();
+        }
+    }
+
     /// Binds now, so that a port that is taken stops the start; serves until the token is cancelled. Port 0 serves nothing.
     pub async fn serve(
         &self,

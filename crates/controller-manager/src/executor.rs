@@ -186,6 +186,10 @@ impl Executor {
         &self.client
     }
 
+    pub fn lister(&self) -> &Client {
+        &self.lister
+    }
+
     pub async fn execute(&self, plan: &Plan) -> Done {
         plan.events.iter().for_each(|event| self.tell(event, "", ""));
         let mut done = Done { samples: plan.samples.clone(), ..Done::default() };

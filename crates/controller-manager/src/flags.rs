@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use controllers::balancer::Range;
 use controllers::node_ipam::Pool;
 use daemon::LogArgs;
@@ -50,7 +51,6 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("enable-hostpath-provisioner", &["false"], "use the coxswain.io/local provisioner instead"),
     ("enable-leader-migration", &["false"], NO_MIGRATION),
     ("leader-migration-config", &[], NO_MIGRATION),
-    ("legacy-service-account-token-clean-up-period", &["8760h0m0s"], "legacy token Secrets are never cleaned up"),
     ("mirroring-max-endpoints-per-subset", &["1000"], "the mirroring limit is fixed"),
     ("pv-recycler-increment-timeout-nfs", &["30"], NO_RECYCLER),
     ("pv-recycler-minimum-timeout-hostpath", &["60"], NO_RECYCLER),
@@ -62,13 +62,7 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 
 /// The [`ABSENT`] controllers that upstream would run. The others need a cloud provider or a feature gate that is off,
 /// or run in the API server.
-const UNIMPLEMENTED: [&str; 5] = [
-    "legacy-service-account-token-cleaner",
-    "legacy-serviceaccount-token-cleaner-controller",
-    "selinux-warning-controller",
-    "ttl",
-    "ttl-controller",
-];
+const UNIMPLEMENTED: [&str; 1] = ["selinux-warning-controller"];
 
 fn feature_gates() -> clap::Arg {
     let check = |text: &str| Gates::kubernetes(text, &[]);
@@ -84,8 +78,9 @@ fn feature_gates() -> clap::Arg {
 #[command(args = daemon::flags::common())]
 #[command(arg = feature_gates())]
 pub struct Args {
-    /// Path to a kubeconfig file with authorization information
-    #[arg(long)]
+    /// Path to the kubeconfig file. Defaults to the in-cluster configuration
+    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub kubeconfig: PathBuf,
     /// URL of the API server. Overrides the server in the kubeconfig
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -111,6 +106,8 @@ pub struct Args {
     /// Namespace of the Lease used for leader election
     #[arg(long, default_value = "kube-system")]
     pub leader_elect_resource_namespace: String,
+    #[command(flatten)]
+    pub(crate) candidacy: client::leader::candidate::Args,
     /// HTTPS port for health checks and metrics; 0 disables it
     #[arg(long, default_value_t = 10257)]
     pub secure_port: u16,
@@ -143,6 +140,10 @@ pub struct Args {
     /// is disabled
     #[arg(long)]
     pub service_account_private_key_file: Option<PathBuf>,
+    /// How long an auto-generated ServiceAccount token Secret must be unused before it is invalidated, and again before
+    /// it is deleted
+    #[arg(long, value_parser = duration, default_value = "8760h0m0s")]
+    pub(crate) legacy_service_account_token_clean_up_period: Duration,
     #[command(flatten)]
     signing: authorities::Args,
     /// Maximum validity of signed certificates. A CSR can request less with spec.expirationSeconds
@@ -316,6 +317,10 @@ impl Flags {
             args.leader_elect_lease_duration > args.leader_elect_renew_deadline,
             "--leader-elect-lease-duration must be greater than --leader-elect-renew-deadline"
         );
+        ensure!(
+            !args.legacy_service_account_token_clean_up_period.is_zero(),
+            "--legacy-service-account-token-clean-up-period must be positive"
+        );
         let pools = if args.allocate_node_cidrs { pools(&args)? } else { Vec::new() };
         let read = |flag: &str, path: &Path| {
             std::fs::read_to_string(path).with_context(|| format!("{flag}: cannot read {}", path.display()))
@@ -399,9 +404,9 @@ mod tests {
         check("-job-controller,*", false);
         check("nodeipam", false);
         check("job", true);
-        check("*,-ttl", true);
+        check("*,-selinux-warning-controller", true);
         check("job,route,-svm,validatingadmissionpolicy-status-controller", true);
-        assert!(flags(&["--controllers", "ttl"]).is_err());
+        assert!(flags(&["--controllers", "selinux-warning-controller"]).is_err());
         assert!(flags(&["--controllers", "nonsense"]).is_err());
         let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(ONLY_BY_NAME[0], "");
         assert!(!named("*") && named("*,bootstrap-signer-controller"));

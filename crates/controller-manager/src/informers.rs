@@ -103,6 +103,10 @@ impl<K: Object> Cache<K> {
         self.inner.informer.get().map(|informer| informer.list_in(namespace)).unwrap_or_default()
     }
 
+    pub fn count(&self) -> usize {
+        self.inner.informer.get().map_or(0, Informer::len)
+    }
+
     pub fn is_served(&self) -> bool {
         self.inner.informer.get().is_some()
     }
@@ -257,6 +261,10 @@ informers! {
     token_secrets: Secret = Feed::selected(&format!("type={}", controllers::service_account_token::SECRET_TYPE)),
     config_maps: ConfigMap = Feed::named(controllers::service_account::ROOT_CA),
     cluster_infos: ConfigMap = Feed::named(controllers::bootstrap_token::CLUSTER_INFO),
+    token_tracking: ConfigMap = Feed {
+        api: |client| Api::namespaced(client.clone(), "kube-system"),
+        ..Feed::named(controllers::legacy_token::TRACKING)
+    },
     bootstrap_tokens: Secret = Feed {
         api: |client| Api::namespaced(client.clone(), "kube-system"),
         ..Feed::selected(&format!("type={}", controllers::bootstrap_token::SECRET_TYPE))

@@ -55,9 +55,10 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     }
 }
 
-async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
+async fn run_controllers(mut args: Args, token: CancellationToken) -> anyhow::Result<()> {
+    args.serving.inherit_in_cluster(&args.kubeconfig);
     let flags = Flags::check(args, &manager::names())?;
-    let trusted = client::kubeconfig::read(&flags.kubeconfig)?.ca;
+    let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
     let flags = Arc::new(flags.or_trusting(&trusted));
     let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
     let as_accounts = || connect_accounts_at(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());
@@ -72,9 +73,11 @@ async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result
         manager.run(token).await;
         return Ok(());
     }
-    let election = Election { tenure: manager.tenure.clone(), ..election(&flags) };
+    let candidate = flags.candidacy.candidate();
+    let election = Election { tenure: manager.tenure.clone(), ..election(&flags, candidate.identity.clone()) };
     while let Some(Some(standby)) = token.run_until_cancelled(manager.stand_by(&token)).await {
-        leader::run(client.clone(), election.clone(), standby.term(), |leading| standby.take_over(leading)).await;
+        let work = |leading| standby.take_over(leading);
+        leader::run_with(client.clone(), election.clone(), candidate.solo_lease_duration, standby.term(), work).await;
         if token.is_cancelled() {
             // To free every object of a large cluster takes longer than all else in a stop.
             std::mem::forget(standby);
@@ -83,8 +86,7 @@ async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result
     Ok(())
 }
 
-fn election(flags: &Flags) -> Election {
-    let identity = format!("{}_{}", daemon::flags::host_name(), uuid::Uuid::new_v4());
+fn election(flags: &Flags, identity: String) -> Election {
     Election {
         namespace: flags.leader_elect_resource_namespace.clone(),
         lease_duration: flags.leader_elect_lease_duration,

@@ -1,6 +1,5 @@
 //! `kube-controller-manager`: informers in, one executor out.
 
-use clap::Parser;
 use controller_manager::flags::Args;
 use tikv_jemallocator::Jemalloc;
 use zeroizing_alloc::ZeroAlloc;
@@ -12,7 +11,7 @@ static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let args = Args::parse();
+    let args: Args = daemon::empty_flags::parse();
     daemon::telemetry::init(&args.log);
     daemon::core_dump::omit_memory();
     let token = daemon::shutdown::token()?;

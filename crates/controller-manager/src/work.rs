@@ -54,6 +54,11 @@ pub trait Controller: Send + Sync + 'static {
         None
     }
 
+    /// Whether [`Self::confirm`] gets the manager's client, because the controller's own role cannot list what it needs.
+    fn confirms_as_manager(&self) -> bool {
+        false
+    }
+
     /// After a plan: whether all of its writes went through.
     fn executed(&self, _key: &Key, _is_done: bool) {}
 
@@ -296,7 +301,9 @@ impl Runner {
         let started = Instant::now();
         let mut plan = self.controller.plan(&key, failure.as_ref(), (self.clock)());
         self.echoes.leave_out(&key, &mut plan.ops);
-        if let Some(holds) = self.controller.confirm(&key, &plan, self.executor.client())
+        let reader =
+            if self.controller.confirms_as_manager() { self.executor.lister() } else { self.executor.client() };
+        if let Some(holds) = self.controller.confirm(&key, &plan, reader)
             && tokio::time::timeout(LONGEST_LIST, holds).await != Ok(true)
         {
             return Outcome::Retry;

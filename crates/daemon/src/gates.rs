@@ -14,7 +14,6 @@ enum Support {
     Off,
     Optional,
     Ignored,
-    Missing,
 }
 
 fn table() -> impl Iterator<Item = (&'static str, Support)> {
@@ -25,7 +24,6 @@ fn table() -> impl Iterator<Item = (&'static str, Support)> {
             "[off]" => Support::Off,
             "[optional]" => Support::Optional,
             "[ignored]" => Support::Ignored,
-            "[missing]" => Support::Missing,
             name => return Some((name, section)),
         };
         None
@@ -53,7 +51,7 @@ fn check(name: &str, value: bool, allow_unknown: bool) -> Result<Option<String>,
     let refuse = |reason| Err(format!("cannot set feature gate {name} to {value}: {reason}"));
     match (support(name), value) {
         (Some(Support::On), false) => refuse("the feature is always enabled"),
-        (Some(Support::Off | Support::Missing), true) => refuse("the feature is not implemented"),
+        (Some(Support::Off), true) => refuse("the feature is not implemented"),
         (Some(Support::Ignored), _) => Ok(Some(format!("feature gate {name} has no effect"))),
         (Some(_), _) => Ok(None),
         (None, _) if name == "AllBeta" => refuse("beta features cannot be switched together"),

@@ -7,6 +7,7 @@
 pub mod config;
 pub mod core_dump;
 mod direct;
+pub mod empty_flags;
 pub mod flags;
 pub mod framing;
 pub mod gates;

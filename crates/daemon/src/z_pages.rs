@@ -27,6 +27,7 @@ fn status(uptime_seconds: u64) -> String {
 
 /// One line for each flag that was given or has a default. HTTP headers and passwords are hidden.
 fn flags(command: Command, arguments: Vec<OsString>) -> String {
+    let arguments = crate::empty_flags::remove_invalid(&command, arguments);
     let Ok(matches) = command.clone().try_get_matches_from(arguments) else { return String::new() };
     let line = |flag: &clap::Arg| {
         let name = flag.get_long()?;

@@ -28,7 +28,7 @@ pub struct Flags {
     /// The path to the configuration file (KubeSchedulerConfiguration v1)
     #[arg(long)]
     pub config: Option<PathBuf>,
-    /// Path to kubeconfig file with authorization and master location information
+    /// Path to the kubeconfig file. Defaults to clientConnection.kubeconfig, then to the in-cluster configuration
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// Start a leader election client and gain leadership before executing the main loop
@@ -99,7 +99,7 @@ pub struct CommandLine {
     pub options: Options,
 }
 
-/// The less common flags of upstream.
+/// The less common flags.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// URL of the API server. Overrides the server in the kubeconfig
@@ -108,11 +108,17 @@ pub struct Options {
     /// How long an unschedulable pod waits before it is retried when nothing relevant has changed; at least 1s
     #[arg(long, value_parser = gosyntax::duration::parse, default_value = "5m0s")]
     pub(crate) pod_max_in_unschedulable_pods_duration: Duration,
+    #[command(flatten)]
+    pub(crate) candidacy: client::leader::candidate::Args,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { master: String::new(), pod_max_in_unschedulable_pods_duration: UNSCHEDULABLE_FLUSH }
+        Self {
+            master: String::new(),
+            pod_max_in_unschedulable_pods_duration: UNSCHEDULABLE_FLUSH,
+            candidacy: Default::default(),
+        }
     }
 }
 

@@ -46,15 +46,15 @@ pub async fn run(flags: Flags, config: Config, token: CancellationToken) -> anyh
 
 /// Like [`run`], with the given options instead of the defaults.
 pub async fn run_with(
-    flags: Flags,
+    mut flags: Flags,
     options: Options,
     mut config: Config,
     token: CancellationToken,
 ) -> anyhow::Result<()> {
     flags.elect(&mut config.leader_election)?;
-    let kubeconfig = flags.kubeconfig.as_ref().or(config.kubeconfig.as_ref());
-    let kubeconfig = kubeconfig.context("no kubeconfig: set --kubeconfig or clientConnection.kubeconfig")?;
-    let client = client::connect::connect_at(kubeconfig, &options.master, NAME)?;
+    let kubeconfig = flags.kubeconfig.clone().or(config.kubeconfig).unwrap_or_default();
+    flags.serving.inherit_in_cluster(&kubeconfig);
+    let client = client::connect::connect_at(&kubeconfig, &options.master, NAME)?;
     let health = Health::new();
     daemon::z_pages::register(&health, NAME, CommandLine::command);
     let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
@@ -85,8 +85,8 @@ pub async fn run_with(
         worker.watch();
     }
     if elect {
-        contend(&worker.client, &config.leader_election, &token, |tenure, leading| worker.take_over(tenure, leading))
-            .await;
+        let work = |tenure, leading| worker.take_over(tenure, leading);
+        contend(&worker.client, &config.leader_election, &options.candidacy, &token, work).await;
     } else {
         worker.work(0, Tenure::default(), token).await;
     }
@@ -133,13 +133,15 @@ fn fenced(client: kube::Client, tenure: Tenure) -> kube::Client {
 async fn contend<F: Future<Output = ()> + Send>(
     client: &kube::Client,
     config: &LeaderElection,
+    candidacy: &leader::candidate::Args,
     token: &CancellationToken,
     work: impl Fn(Tenure, CancellationToken) -> F,
 ) {
+    let candidate = candidacy.candidate();
     let election = Election {
         namespace: config.resource_namespace.clone(),
         name: config.resource_name.clone(),
-        identity: format!("{}_{:032x}", daemon::flags::host_name(), rand::random::<u128>()),
+        identity: candidate.identity.clone(),
         lease_duration: config.lease_duration,
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,
@@ -150,7 +152,8 @@ async fn contend<F: Future<Output = ()> + Send>(
         // Each term has its own, which stays lapsed: what was decided in one is not written in the next.
         let tenure = Tenure::default();
         let term = Election { tenure: tenure.clone(), ..election.clone() };
-        leader::run(client.clone(), term, token.clone(), |leading| work(tenure, leading)).await;
+        let lead = |leading| work(tenure, leading);
+        leader::run_with(client.clone(), term, candidate.solo_lease_duration, token.clone(), lead).await;
     }
 }
 
@@ -217,7 +220,8 @@ mod tests {
             leading.cancelled().await;
             IS_DOWN.store(false, Ordering::Relaxed);
         };
-        contend(&kube::Client::new(service, "default"), &LeaderElection::default(), token, work).await;
+        contend(&kube::Client::new(service, "default"), &LeaderElection::default(), &Default::default(), token, work)
+            .await;
     }
 
     #[tokio::test(start_paused = true)]
@@ -240,6 +244,6 @@ mod tests {
             assert!(timeout(config.renew_deadline, write).await.is_ok_and(|answer| answer.is_err()));
             token.cancel();
         };
-        contend(client, config, token, work).await;
+        contend(client, config, &Default::default(), token, work).await;
     }
 }

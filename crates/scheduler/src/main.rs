@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use scheduler::config::Config;
 use scheduler::flags::CommandLine;
 use scheduling::devices::STACK_BYTES;
@@ -12,7 +11,7 @@ use scheduling::devices::STACK_BYTES;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let line = CommandLine::parse();
+    let line: CommandLine = daemon::empty_flags::parse();
     daemon::telemetry::init(&line.flags.log);
     match start(line) {
         Ok(()) => ExitCode::SUCCESS,

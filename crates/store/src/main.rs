@@ -1,6 +1,6 @@
 //! `kube-store`: flags, telemetry, run until told to stop.
 
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use nix::sys::stat::Mode;
 use store::config::{Command, Flags, check_environment, unrecognized, with_environment};
 
@@ -16,7 +16,7 @@ fn main() -> anyhow::Result<()> {
     nix::sys::stat::umask(Mode::S_IRWXG | Mode::S_IRWXO);
     let variable = |name: &str| std::env::var_os(name);
     let (line, used) = with_environment(std::env::args_os(), variable);
-    let flags = Flags::parse_from(line);
+    let flags = Flags::parse_from(daemon::empty_flags::remove_invalid(&Flags::command(), line));
     let (command, log) = (flags.command.clone(), flags.log.clone());
     if flags.config_file.is_none() {
         check_environment(variable)?;

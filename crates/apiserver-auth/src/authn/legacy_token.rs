@@ -1,16 +1,53 @@
 //! Tokens kept in Secrets of type `kubernetes.io/service-account-token`. They name no audience and have no end: one
 //! holds for as long as its Secret carries it and its account is there.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::sync::Notify;
 
 use super::service_account::{Error, PREFIX};
 
 pub const ISSUER: &str = "kubernetes/serviceaccount";
 /// Somebody has withdrawn the token without removing the Secret.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
+/// The label with the UTC date on which a token was last used.
+pub const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
+/// Secrets that can wait for their label. Others are queued when their token is used again.
+const MAX_PENDING: usize = 4096;
+
+/// The namespaces and names of Secrets whose [`LAST_USED`] label is out of date.
+#[derive(Default)]
+pub struct Uses {
+    pending: Mutex<BTreeSet<(String, String)>>,
+    added: Notify,
+}
+
+impl Uses {
+    pub(super) fn record(&self, claims: &Claims, secret: &Value, now: jiff::Timestamp) {
+        let today = jiff::tz::Offset::UTC.to_datetime(now).date();
+        let recorded = secret["metadata"]["labels"][LAST_USED].as_str().and_then(|date| date.parse().ok());
+        // Another server's clock may already be past midnight.
+        if recorded == Some(today) || recorded == today.tomorrow().ok() {
+            return;
+        }
+        let mut pending = self.pending.lock();
+        if pending.len() < MAX_PENDING {
+            pending.insert((claims.namespace.clone(), claims.secret.clone()));
+            self.added.notify_one();
+        }
+    }
+
+    /// Waits for a use, then removes and returns all pending Secrets.
+    pub async fn take(&self) -> BTreeSet<(String, String)> {
+        self.added.notified().await;
+        std::mem::take(&mut self.pending.lock())
+    }
+}
 
 #[derive(Clone, Debug, Deserialize)]
 pub struct Claims {

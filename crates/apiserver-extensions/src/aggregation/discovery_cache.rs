@@ -8,6 +8,7 @@ use apiserver_model::catalog::documents::{Document, are_the_same};
 use schema::discovery;
 use serde_json::Value;
 
+use super::peer_resources::PeerResources;
 use super::{Form, RemoteState, Versions};
 
 /// Discovery documents, valid until the catalog, an APIService or the state of its server changes.
@@ -17,12 +18,36 @@ pub struct Discovery {
     versions: Arc<Versions>,
     others: Vec<Arc<RemoteState>>,
     groups: OnceLock<Value>,
-    /// In each of its versions: of `/apis`, and of `/api`.
-    pub(crate) aggregated: [[OnceLock<Document>; 2]; 2],
+    peers: Arc<PeerResources>,
+    /// Indexed by [`Scope`].
+    aggregated: [OnceLock<Document>; 3],
+}
+
+/// The contents of an aggregated discovery document.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Scope {
+    Core,
+    LocalGroups,
+    /// Includes the resources that only peers serve.
+    AllGroups,
 }
 
 impl Discovery {
-    pub(crate) fn merge(&self, groups: &mut Value, form: Form) {
+    /// Returns an APIGroupDiscoveryList.
+    pub(crate) fn aggregated(&self, table: &Table, scope: Scope) -> &Document {
+        self.aggregated[scope as usize].get_or_init(|| {
+            let mut list = discovery::aggregated(table, scope == Scope::Core, discovery::Aggregated::V2);
+            if scope == Scope::AllGroups {
+                self.peers.merge_into(&mut list["items"]);
+            }
+            if scope != Scope::Core {
+                self.merge(&mut list["items"], Form::Aggregated);
+            }
+            Document::json(&list)
+        })
+    }
+
+    fn merge(&self, groups: &mut Value, form: Form) {
         if let Some(groups) = groups.as_array_mut() {
             super::merge(groups, form, &self.versions);
         }
@@ -43,12 +68,14 @@ impl super::Aggregated {
     pub fn discovery(&self, catalog: &Arc<Catalog>) -> Arc<Discovery> {
         let (versions, catalog) = (self.versions(), Arc::downgrade(catalog));
         let others: Vec<_> = versions.remotes().map(|remote| remote.known()).collect();
+        let peers = self.peer_resources.load_full();
         let mut known = self.discovery.lock();
         if !known.catalog.ptr_eq(&catalog)
             || !Arc::ptr_eq(&known.versions, &versions)
+            || !Arc::ptr_eq(&known.peers, &peers)
             || !are_the_same(&known.others, &others)
         {
-            *known = Arc::new(Discovery { catalog, versions, others, ..Discovery::default() });
+            *known = Arc::new(Discovery { catalog, versions, others, peers, ..Discovery::default() });
         }
         known.clone()
     }

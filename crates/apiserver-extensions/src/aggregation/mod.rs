@@ -7,6 +7,8 @@ mod discovery;
 pub mod discovery_cache;
 pub mod identity;
 mod local;
+mod peer_resources;
+pub mod peers;
 mod priorities;
 mod proxy;
 pub mod remote;

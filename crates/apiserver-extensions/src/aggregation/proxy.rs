@@ -52,9 +52,14 @@ pub async fn forward(
         Ok(places) => places,
         Err(why) => return Ok(refused(StatusCode::INTERNAL_SERVER_ERROR, &why)),
     };
+    relay(backend, &places, request).await
+}
+
+/// Sends the request to one of `places`, which must not be empty, on behalf of its user.
+pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
     identity::put(&mut request.headers, &request.user)?;
     request.headers.insert("audit-id", request.audit_id.clone());
-    let answered = pass_on(backend, &places, request).await;
+    let answered = pass_on(backend, places, request).await;
     let mut reply = match answered {
         // Clients would follow with their credentials.
         Ok(reply) if redirects(&reply) => {
@@ -90,7 +95,7 @@ async fn pass_on(backend: &Backend, places: &[Destination], request: &mut Reques
 }
 
 /// The other server must not read the path otherwise than it was authorized here.
-fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
+pub(super) fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
     let named = [&info.namespace, &info.resource, &info.name, &info.subresource];
     let mut steps = named.into_iter().chain(&info.rest).flat_map(|step| step.split('/'));
     if named.iter().any(|step| step.contains('/')) || steps.any(|step| matches!(step, "." | "..")) {

@@ -11,6 +11,7 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use parking_lot::Mutex;
 
 use super::discovery_cache::Discovery;
+use super::peer_resources::PeerResources;
 use super::priorities::{self, Priority};
 use super::remote::Remote;
 use super::{PATH, availability};
@@ -74,12 +75,13 @@ impl Versions {
 pub struct Aggregated {
     versions: ArcSwap<Versions>,
     pub(super) discovery: Mutex<Arc<Discovery>>,
-    identity: Option<Arc<ReloadingCert>>,
+    pub(super) identity: Option<Arc<ReloadingCert>>,
+    pub(super) peer_resources: ArcSwap<PeerResources>,
 }
 
 impl Aggregated {
     pub fn new(identity: Option<Arc<ReloadingCert>>) -> Self {
-        Self { versions: ArcSwap::default(), discovery: Mutex::default(), identity }
+        Self { versions: ArcSwap::default(), discovery: Mutex::default(), identity, peer_resources: ArcSwap::default() }
     }
 
     pub fn versions(&self) -> Arc<Versions> {

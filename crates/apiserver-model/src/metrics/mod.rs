@@ -2,6 +2,7 @@
 
 mod client;
 mod files;
+pub mod validation;
 
 use std::hash::{Hash, Hasher};
 

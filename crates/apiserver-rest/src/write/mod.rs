@@ -87,6 +87,7 @@ const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io",
 
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
+    let _panics = apiserver_model::metrics::validation::PanicGuard;
     let (row, own, path) = (&kind.row, metadata(kind, new)?, Path::new("metadata"));
     let mut errors = match old {
         Some(old) => api::objectmeta::validate_update(&own, &metadata(kind, old)?, &path),

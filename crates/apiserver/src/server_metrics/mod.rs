@@ -34,6 +34,7 @@ pub struct Metrics {
 impl Metrics {
     pub fn register(registry: &daemon::metrics::Metrics) -> Self {
         registry.register(register_client_requests);
+        registry.register(apiserver_model::metrics::validation::register);
         registry.register(|r| Self {
             requests: Requests::register(r),
             flows: FlowMetrics::register(r),

@@ -82,6 +82,14 @@ async fn a_token_in_a_secret_lives_as_long_as_the_secret() {
     secret["metadata"]["annotations"] = json!({"kubernetes.io/service-account.name": "default"});
     assert_eq!(c.post(SECRETS, &secret).await.0, 201);
     let (_, me) = bearer.post(reviews, &json!({})).await;
+    let has_date = async |path: &str, pointer| {
+        let (_, object) = c.get(path).await;
+        object.pointer(pointer).and_then(|date| date.as_str()?.parse::<jiff::civil::Date>().ok()).is_some()
+    };
+    let (secret_path, label) = (format!("{SECRETS}/t"), "/metadata/labels/kubernetes.io~1legacy-token-last-used");
+    crate::harness::until("the use is recorded", async || has_date(&secret_path, label).await).await;
+    let tracking = "/api/v1/namespaces/kube-system/configmaps/kube-apiserver-legacy-service-account-token-tracking";
+    crate::harness::until("tracking has begun", async || has_date(tracking, "/data/since").await).await;
     assert_eq!(me["status"]["userInfo"]["username"], "system:serviceaccount:default:default", "{me}");
     c.delete(&format!("{SECRETS}/t"), &json!({})).await;
     assert_eq!(bearer.post(reviews, &json!({})).await.0, 401);

@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Of servers: their address, and that of a service in front of them.
-const NAMES: [&str; 2] = ["127.0.0.1", "api.default.svc"];
+const NAMES: [&str; 3] = ["127.0.0.1", "api.default.svc", "kubernetes.default.svc"];
 
 pub struct Harness {
     pub dir: Arc<TempDir>,

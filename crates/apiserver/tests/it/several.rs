@@ -37,6 +37,60 @@ async fn all_servers_are_endpoints_and_no_node_port_is_given_twice() {
     the_namespace_of_leases_comes_back(&a).await;
 }
 
+#[tokio::test]
+async fn resources_that_only_a_peer_serves_are_proxied() {
+    const GROUPS: &str = "/apis/scheduling.k8s.io/v1alpha2/namespaces/default/podgroups";
+    let mut h = Harness::start().await;
+    let dir = h.dir.path().to_owned();
+    let ca = |flag| format!("--{flag}={}/ca.crt", dir.display());
+    let (peer_ca, proxy_ca) = (ca("peer-ca-file"), ca("requestheader-client-ca-file"));
+    let flags = [
+        &*peer_ca,
+        &*proxy_ca,
+        "--peer-advertise-ip=127.0.0.1",
+        "--peer-advertise-port=",
+        "--requestheader-allowed-names=front-proxy-client",
+        "--requestheader-username-headers=X-Remote-User",
+        "--requestheader-group-headers=X-Remote-Group",
+    ];
+    let peer = h.run_program(&[&flags[..], &crate::groups::SWITCHED_ON].concat(), &dir.join("peer.log")).await;
+    let _local = h.run_program(&flags, &dir.join("local.log")).await;
+    let c = h.admin();
+    until("the peer is discovered", async || c.get(GROUPS).await.0 == 200).await;
+    let group = json!({"metadata": {"name": "g"}, "spec": {"schedulingPolicy": {"basic": {}}}});
+    let (code, created) = c.post(GROUPS, &group).await;
+    assert_eq!(code, 201, "{created}");
+    assert_eq!(h.user("ann", None).get(GROUPS).await.0, 403);
+    assert_eq!(c.get("/apis/scheduling.k8s.io/v1alpha2/others").await.0, 404);
+    assert_eq!(c.exchange(Method::GET, GROUPS, &[("x-kubernetes-peer-proxied", "true")], Vec::new()).await.0, 404);
+    for (version, kind, is_listed) in [
+        ("v2", "APIGroupDiscoveryList", true),
+        ("v2;profile=nopeer", "APIGroupDiscoveryList", false),
+        ("v2beta1", "APIGroupList", false),
+    ] {
+        let accept = format!("application/json;g=apidiscovery.k8s.io;as=APIGroupDiscoveryList;v={version},*/*");
+        let (_, _, list) = c.exchange(Method::GET, "/apis", &[("accept", &accept)], Vec::new()).await;
+        assert_eq!((&list["kind"], list.to_string().contains("podgroups")), (&json!(kind), is_listed), "{version}");
+    }
+    drop(peer);
+    assert_eq!(c.get(GROUPS).await.0, 503);
+    h.assert_metrics(&[r#"apiserver_rerouted_request_total{code="201",group="scheduling.k8s.io""#]).await;
+    let error = h.startup_error(&[flags[2], "--feature-gates=UnknownVersionInteroperabilityProxy=false"]).await;
+    assert!(error.contains("--peer-* flags require"), "{error}");
+}
+
+#[tokio::test]
+async fn renewing_an_announcement_does_not_write() {
+    let h = Harness::start().await;
+    let announce = async |value| {
+        h.api.store.announce("/server", value, std::time::Duration::from_secs(60)).await.expect("announced");
+        h.api.store.get("/server").await.expect("readable").0.expect("present").revision
+    };
+    let first = announce("a").await;
+    assert_eq!(announce("a").await, first);
+    assert!(announce("b").await > first);
+}
+
 async fn the_namespace_of_leases_comes_back(h: &Harness) {
     const PATH: &str = "/api/v1/namespaces/kube-node-lease";
     let c = h.admin();

@@ -25,8 +25,10 @@ mod endpoints;
 mod ephemeral_volume;
 mod in_use;
 mod job;
+mod legacy_token;
 mod node_ipam;
 mod node_lifecycle;
+mod node_ttl;
 mod pod_gc;
 mod replica_set;
 mod replication_controller;
@@ -91,8 +93,6 @@ pub const ABSENT: &[&str] = &[
     "cloud-node-lifecycle",
     "cloud-node-lifecycle-controller",
     "kube-apiserver-serving-clustertrustbundle-publisher-controller",
-    "legacy-service-account-token-cleaner",
-    "legacy-serviceaccount-token-cleaner-controller",
     "node-route-controller",
     "podcertificaterequest-cleaner-controller",
     "resourcepoolstatusrequest-controller",
@@ -102,8 +102,6 @@ pub const ABSENT: &[&str] = &[
     "storage-version-migrator-controller",
     "storageversion-garbage-collector-controller",
     "svm",
-    "ttl",
-    "ttl-controller",
     "validatingadmissionpolicy-status-controller",
 ];
 
@@ -276,6 +274,13 @@ pub const TABLE: &[Row] = &[
         bootstrap_token::signer,
     ),
     row(["token-cleaner-controller", "tokencleaner"], "token-cleaner", "token-cleaner", bootstrap_token::cleaner),
+    row(
+        ["legacy-serviceaccount-token-cleaner-controller", "legacy-service-account-token-cleaner"],
+        "legacy-service-account-token-cleaner",
+        "legacy-service-account-token-cleaner",
+        legacy_token::build,
+    ),
+    row(["ttl-controller", "ttl"], "ttl-controller", "ttl-controller", node_ttl::build),
 ];
 
 impl Setup<'_> {

@@ -79,6 +79,7 @@ pub struct Tokens {
     signer: Signer,
     caches: Arc<Caches>,
     stale: Counter,
+    legacy_uses: legacy_token::Uses,
 }
 
 enum Signer {
@@ -223,7 +224,20 @@ impl Tokens {
         let stale = Counter::default();
         let help = "Number of uses of ServiceAccount tokens that are valid only because their expiration was extended";
         metrics.register(|all| all.register("serviceaccount_stale_tokens", help, stale.clone()));
-        Self { issuers: flags.issuers.clone(), audiences, keys, signer, caches, stale }
+        Self {
+            issuers: flags.issuers.clone(),
+            audiences,
+            keys,
+            signer,
+            caches,
+            stale,
+            legacy_uses: legacy_token::Uses::default(),
+        }
+    }
+
+    /// Returns the uses of token Secrets that have not been recorded yet.
+    pub fn legacy_uses(&self) -> &legacy_token::Uses {
+        &self.legacy_uses
     }
 
     /// The first is named in new tokens.
@@ -355,7 +369,11 @@ impl Tokens {
             Some(entry.value())
         };
         let (secret, account) = (read("secrets", &claims.secret), read("serviceaccounts", &claims.account));
-        legacy_token::check(claims, token, secret.as_ref(), account.as_ref())
+        let checked = legacy_token::check(claims, token, secret.as_ref(), account.as_ref());
+        if let (Ok(()) | Err(Error::Withdrawn { .. }), Some(secret)) = (&checked, &secret) {
+            self.legacy_uses.record(claims, secret, Timestamp::now());
+        }
+        checked
     }
 
     /// The audiences of a token among those that the asker serves.

@@ -7,6 +7,7 @@ use api::meta;
 use controller_manager::authorities::Authority;
 use controller_manager::flags::Flags;
 use controller_manager::signer::Signer;
+use controllers::legacy_token::{INVALID_SINCE, TRACKING};
 use http::request::Parts;
 use jiff::SignedDuration;
 use k8s_openapi::ByteString;
@@ -24,8 +25,9 @@ pub const SCENE: Scene = Scene {
     name: "accounts",
     controllers:
         "serviceaccount serviceaccount-token root-ca-cert-publisher clusterrole-aggregation csrsigning csrapproving
-        csrcleaner bootstrapsigner tokencleaner",
+        csrcleaner bootstrapsigner tokencleaner legacy-service-account-token-cleaner",
     kinds: "namespaces serviceaccounts secrets configmaps clusterroles certificatesigningrequests",
+    flags: &["--legacy-service-account-token-clean-up-period=10s"],
     equip,
     begin,
     act: |world, _| (0..2).for_each(|_| act(world)),
@@ -33,6 +35,7 @@ pub const SCENE: Scene = Scene {
     goals: &[
         ("namespaces", namespace),
         ("secrets", secret),
+        ("secrets", unused_token),
         ("configmaps", signatures),
         ("clusterroles", role),
         (REQUESTS, request),
@@ -61,6 +64,7 @@ fn equip(flags: &mut Flags) {
 
 fn begin(world: &Arc<World>, _: &Arc<Nodes>) {
     world.make("configmaps", "kube-public", json!({"metadata": {"name": "cluster-info"}, "data": {"kubeconfig": "a"}}));
+    world.make("configmaps", "kube-system", json!({"metadata": {"name": TRACKING}, "data": {"since": "2020-01-01"}}));
     let rule = json!({"clusterRoleSelectors": [{"matchLabels": {"part": "yes"}}]});
     world.make("clusterroles", "", json!({"metadata": {"name": "whole"}, "aggregationRule": rule}));
 }
@@ -69,7 +73,11 @@ fn act(world: &World) {
     let name = world.dice.one(["aaaaaa", "bbbbbb"]);
     match world.dice.within(0..11) {
         0 | 1 => {
-            world.make("serviceaccounts", NAMESPACE, json!({"metadata": {"name": name}}));
+            world.make(
+                "serviceaccounts",
+                NAMESPACE,
+                json!({"metadata": {"name": name}, "secrets": [{"name": "aaaaaa"}]}),
+            );
             let metadata = json!({"name": name, "annotations": {ACCOUNT: name}});
             world.make(
                 "secrets",
@@ -145,6 +153,16 @@ fn secret(api: &Api, secret: &Value) -> Vec<String> {
         NAMESPACE => unless(account(&api.store, secret).is_some() && secret["data"]["token"].is_string(), secret),
         _ => unless(secret["data"]["expiration"].is_null(), secret),
     }
+}
+
+/// A token that its ServiceAccount lists is invalidated. The token `bbbbbb` is never listed.
+fn unused_token(api: &Api, secret: &Value) -> Vec<String> {
+    let lists = |account: &Value| account["secrets"][0]["name"] == meta::name(secret);
+    let is_invalid = secret["metadata"]["labels"][INVALID_SINCE].is_string();
+    unless(
+        if is_invalid { meta::name(secret) == "aaaaaa" } else { !account(&api.store, secret).is_some_and(lists) },
+        secret,
+    )
 }
 
 fn signatures(api: &Api, map: &Value) -> Vec<String> {

@@ -15,7 +15,7 @@ use crate::world::World;
 
 pub const SCENE: Scene = Scene {
     name: "nodes",
-    controllers: "nodelifecycle taint-eviction nodeipam podgc",
+    controllers: "nodelifecycle taint-eviction nodeipam podgc ttl",
     kinds: "pods nodes leases replicasets",
     flags: &["--allocate-node-cidrs", "--cluster-cidr=10.0.0.0/23"],
     begin,
@@ -55,7 +55,8 @@ fn node(api: &Api, node: &Value) -> Vec<String> {
     let is_served = has_network(&node) || api.store.each("nodes").filter(has_network).count() == NETWORKS;
     let (ready, unreachable) = if taints(node, OUT_OF_SERVICE) > 0 { ("Unknown", 2) } else { ("True", 0) };
     let is_marked = taints(node, "node.kubernetes.io/unreachable") == unreachable;
-    unless(is_served && is_marked && condition(node, "Ready", ready).is_some(), node)
+    let has_ttl = meta::annotation(node, controllers::node_ttl::ANNOTATION) == Some("0");
+    unless(is_served && has_ttl && is_marked && condition(node, "Ready", ready).is_some(), node)
 }
 
 fn pod(api: &Api, pod: &Value) -> Vec<String> {

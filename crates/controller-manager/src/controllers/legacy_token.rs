@@ -1,0 +1,83 @@
+//! Queues token Secrets when they, their ServiceAccount or the tracking ConfigMap change.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::kube::{Api, Client};
+use client::{Change, Key};
+use controllers::legacy_token::{self, INVALID_SINCE, RECHECK, TRACKING};
+use controllers::meta::Meta;
+use controllers::{Failure, Plan, service_account_token};
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+
+use super::{Built, Setup, built};
+use crate::informers::Caches;
+use crate::work::{Controller, is_unused};
+
+struct Shell {
+    caches: Caches,
+    period: Duration,
+    /// Secrets whose next check is postponed, because a pod uses them or an administrator has re-enabled them.
+    postponed: Arc<Mutex<HashSet<Key>>>,
+}
+
+pub fn build(setup: &mut Setup) -> Built {
+    let work = setup.work("legacy_serviceaccount_token_cleaner");
+    let period = setup.flags.legacy_service_account_token_clean_up_period;
+    let shell = Shell { caches: setup.caches.clone(), period, postponed: Arc::default() };
+    let (waker, postponed) = (work.clone(), shell.postponed.clone());
+    setup.informers.token_secrets.on_change(move |change| {
+        let key = Key::of(change.object().as_ref());
+        if let Change::Updated { old, new } = change
+            && old.label(INVALID_SINCE).is_some()
+            && new.label(INVALID_SINCE).is_none()
+        {
+            postponed.lock().insert(key.clone());
+        }
+        waker.add(key);
+    });
+    let waker = work.clone();
+    setup.informers.service_accounts.on_change(move |change| {
+        let account = change.object();
+        let names = account.secrets.iter().flatten().filter_map(|listed| listed.name.as_deref());
+        names.for_each(|name| waker.add(Key::new(account.namespace(), name)));
+    });
+    let (waker, secrets) = (work.clone(), setup.caches.token_secrets.clone());
+    setup.informers.token_tracking.on_change(move |_| waker.add_each(&secrets.list()));
+    built(work, 1, shell)
+}
+
+impl Controller for Shell {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        if self.postponed.lock().remove(key) {
+            return Plan { requeue_after: Some(RECHECK), ..Plan::default() };
+        }
+        let plan = self.caches.token_secrets.get(key).and_then(|secret| {
+            let account = Key::new(&key.namespace, service_account_token::account_name(&secret));
+            let account = self.caches.service_accounts.get(&account)?;
+            let tracking = self.caches.token_tracking.get(&Key::new("kube-system", TRACKING))?;
+            Some(legacy_token::plan(&secret, &account, &tracking, self.period, now))
+        });
+        plan.unwrap_or_default()
+    }
+
+    /// Lists pods from the API server, because cached pods lack their Secret references.
+    fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+        plan.ops.first()?;
+        let pods = Api::namespaced(client.clone(), &key.namespace);
+        let (key, postponed) = (key.clone(), self.postponed.clone());
+        Some(Box::pin(is_unused(pods, move |pod: &Pod| {
+            let is_used = legacy_token::uses(pod, &key.name);
+            postponed.lock().extend(is_used.then(|| key.clone()));
+            is_used
+        })))
+    }
+
+    fn confirms_as_manager(&self) -> bool {
+        true
+    }
+}
