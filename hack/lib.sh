@@ -16,13 +16,16 @@ apart=(--exclude pause --exclude images --exclude e2e)
 quick_cflags='-g0 -O1'
 
 # The programs of a release, besides kube-store and pause.
-programs=(coxswain kubeadm kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy kube-podnet kube-dns kube-metrics hollow)
+programs=(coxswain kubeadm kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy kube-podnet kube-dns kube-metrics
+    kube-dashboard hollow)
 
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
 # shellcheck source=hack/host.sh
 . "$root/hack/host.sh"
+# shellcheck source=hack/npm.sh
+. "$root/hack/npm.sh"
 use_callers_cargo
 
 # need_root: node namespaces, containerd and iptables cannot be had without it.
@@ -181,6 +184,7 @@ build_programs() { compile "${@/#/--bin=}"; }
 # compile TARGET...: always selects from the same crates, so that libraries have the same features and are built once.
 compile() {
     need_build
+    case " $* " in '  ' | *' --bins '* | *=kube-dashboard\ *) build_web ;; esac
     local profile="${PROFILE:-release}" selection=(--workspace "${apart[@]}")
     [ "$profile" != release ] || selection+=(--exclude store)
     [[ $profile != local && $profile != dev ]] || local -x EXTRA_CFLAGS="$quick_cflags"

@@ -9,6 +9,7 @@ fn root() -> PathBuf {
 
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).expect("readable").flatten().map(|entry| entry.path());
+    let entries = entries.filter(|path| !path.ends_with("node_modules") && !path.ends_with("web/dist"));
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 

@@ -20,6 +20,10 @@ rm 'a prefix/bin/coxswain'
 "${install[@]}" "$url"
 prints 'complete -F' 'a prefix/bin/coxswain' completion bash
 'a prefix/bin/coxswain' up --control-plane-only
+'a prefix/bin/coxswain' dashboard --name default --port 8001 -o json >link.json &
+eventually prints /assets/ get 127.0.0.1:8001
+prints 'http://127.0.0.1:8001/#token=' jq .url link.json
+kill $! && wait $!
 refuses 'a cluster is running' "${install[@]}" --uninstall
 coxswain down
 touch 'a prefix/lib/coxswain/notes'

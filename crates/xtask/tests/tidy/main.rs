@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 13] = [
+const PURE: [&str; 15] = [
     "api",
     "bolt",
     "codec",
     "controllers",
+    "diagnosis",
     "gosyntax",
     "mvcc",
+    "netpolicy",
     "pki",
     "podsync",
     "protobuf@0.1.0",
@@ -60,7 +62,7 @@ fn files_are_short() {
     let mut seen = 0;
     while let Some(directory) = pending.pop() {
         for path in std::fs::read_dir(&directory).expect("readable").flatten().map(|e| e.path()) {
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("node_modules") {
                 pending.push(path);
             } else if path.extension().is_some_and(|e| e == "rs") {
                 let lines = std::fs::read_to_string(&path).expect("UTF-8").lines().count();

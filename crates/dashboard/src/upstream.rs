@@ -1,0 +1,167 @@
+//! Connections to the API server. They use HTTP/1.1, so a slow browser stalls only its own response.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, USER_AGENT};
+use http::{HeaderValue, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use inspect::ConnectArgs;
+use kube::client::{Body, ConfigExt as _};
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::flags::Flags;
+use crate::response::{Failure, Response, Result};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time until the response headers. It exceeds the API server's own request timeout.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+/// TCP keepalive ends watches on an API server whose host has gone away.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 3;
+const MAX_BUFFER_BYTES: usize = 64 << 10;
+const MAX_IDLE_CONNECTIONS: usize = 12;
+const MAX_SMALL_RESPONSE_BYTES: usize = 256 << 10;
+const MIN_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+pub struct Upstream {
+    /// The namespace that the page shows first.
+    pub namespace: String,
+    client: Mutex<kube::Client>,
+    local: Option<Local>,
+}
+
+/// The source of credentials in local mode.
+struct Local {
+    /// Always names a context, so that `kubectl config use-context` does not redirect an open page.
+    args: ConnectArgs,
+    server: http::Uri,
+    reloaded: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Upstream {
+    pub async fn new(flags: &Flags) -> anyhow::Result<Self> {
+        let (config, local) = match &flags.server {
+            Some(server) => (anonymous_config(server, flags)?, None),
+            None => {
+                let context = flags.connect.context.clone().or(flags.connect.read()?.current_context);
+                let args = ConnectArgs { context, ..flags.connect.clone() };
+                let config = args.config().await?;
+                let local = Local { args, server: config.cluster_url.clone(), reloaded: None.into() };
+                (config, Some(local))
+            }
+        };
+        let namespace = config.default_namespace.clone();
+        Ok(Self { namespace, client: Mutex::new(connect(config).await?), local })
+    }
+
+    /// The kubeconfig context in local mode, and `None` otherwise.
+    pub fn context(&self) -> Option<&str> {
+        self.local.as_ref().map(|local| local.args.context.as_deref().unwrap_or_default())
+    }
+
+    /// Sends a request. In local mode, a 401 reloads the kubeconfig, runs its exec plugin again, and retries once.
+    pub async fn send(
+        &self,
+        mut request: http::Request<Bytes>,
+        authorization: Option<&HeaderValue>,
+    ) -> Result<Response> {
+        request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
+        let response = self.send_once(request.clone()).await?;
+        let (Some(local), StatusCode::UNAUTHORIZED) = (&self.local, response.status()) else { return Ok(response) };
+        let mut reloaded = local.reloaded.lock().await;
+        if reloaded.is_none_or(|at| at.elapsed() > MIN_RELOAD_INTERVAL) {
+            match Box::pin(local.reconnect()).await {
+                Ok(client) => *self.client.lock() = client,
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to reload credentials"),
+            }
+            *reloaded = Some(Instant::now());
+        }
+        drop(reloaded);
+        self.send_once(request).await
+    }
+
+    async fn send_once(&self, request: http::Request<Bytes>) -> Result<Response> {
+        let client = self.client.lock().clone();
+        let cause = match tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request.map(Body::from))).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => describe(error),
+            Err(_) => format!("no response within {RESPONSE_TIMEOUT:?}"),
+        };
+        tracing::debug!(error = cause, "API server request failed");
+        Err(Failure::new(StatusCode::BAD_GATEWAY, format!("cannot reach the API server: {cause}")))
+    }
+}
+
+impl Local {
+    async fn reconnect(&self) -> anyhow::Result<kube::Client> {
+        let config = self.args.config().await?;
+        anyhow::ensure!(config.cluster_url == self.server, "the context now names another server; restart to use it");
+        connect(config).await
+    }
+}
+
+fn anonymous_config(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::Config> {
+    let mut config = kube::Config::new(server.clone());
+    config.tls_server_name = flags.tls_server_name.clone();
+    if let Some(file) = &flags.certificate_authority {
+        config.root_cert = Some(daemon::tls::certificates(file)?.iter().map(|cert| cert.to_vec()).collect());
+        config.root_cert_file = Some(file.clone());
+    }
+    Ok(config)
+}
+
+/// Describes an error without the environment and output of an exec plugin, which may contain secrets.
+fn describe(error: kube::Error) -> String {
+    let error = anyhow::Error::new(error);
+    let auth = error.chain().find_map(|cause| cause.downcast_ref::<kube::client::AuthError>());
+    auth.map_or_else(|| error.root_cause().to_string(), inspect::credentials_error)
+}
+
+/// Builds the client on a blocking thread, because that runs the exec plugin.
+async fn connect(config: kube::Config) -> anyhow::Result<kube::Client> {
+    tokio::task::spawn_blocking(move || build_client(config)).await?.context("failed to create the API client")
+}
+
+/// kube-rs's default stack has no TCP keepalive, and limits neither buffers nor idle connections.
+fn build_client(mut config: kube::Config) -> anyhow::Result<kube::Client> {
+    anyhow::ensure!(config.proxy_url.is_none(), "connecting through a proxy (proxy-url) is not supported");
+    config.headers.push((USER_AGENT, format!("kube-dashboard/{}", daemon::VERSION).try_into()?));
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    tcp.set_keepalive(Some(KEEPALIVE));
+    tcp.set_keepalive_interval(Some(KEEPALIVE));
+    tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
+    let auth = config.auth_layer().map_err(|error| anyhow::anyhow!(describe(error)))?;
+    let http: legacy::Client<_, Body> = legacy::Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
+        .http1_max_buf_size(MAX_BUFFER_BYTES)
+        .build(config.rustls_https_connector_with_connector(tcp)?);
+    let service = tower::ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(auth)
+        .layer(config.extra_headers_layer()?)
+        .map_err(tower::BoxError::from)
+        .service(http);
+    Ok(kube::Client::new(service, config.default_namespace))
+}
+
+/// Reads a short JSON response. Anything else gives `null`.
+pub async fn small_json(response: Response) -> Value {
+    let body = Limited::new(response.into_body(), MAX_SMALL_RESPONSE_BYTES).collect().await;
+    body.ok().and_then(|body| serde_json::from_slice(&body.to_bytes()).ok()).unwrap_or_default()
+}
+
+/// Converts an error response of the API server.
+pub async fn failure(response: Response) -> Failure {
+    let code = response.status();
+    let message = small_json(response).await["message"].as_str().map(str::to_owned);
+    Failure::new(code, message.unwrap_or_else(|| format!("the API server responded with {code}")))
+}

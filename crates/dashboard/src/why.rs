@@ -1,0 +1,34 @@
+//! `/dashboard/why?target=KIND/NAME&namespace=&to=`: runs the diagnosis with the user's credentials.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::Uri;
+use http::header::ACCEPT;
+use inspect::{BoxError, Target, Transport};
+
+use crate::api_path::parameter;
+use crate::response::{self, Response, Result};
+use crate::sessions::Session;
+use crate::upstream::Upstream;
+
+struct UserTransport<'a> {
+    upstream: &'a Upstream,
+    session: &'a Session,
+}
+
+impl Transport for UserTransport<'_> {
+    fn get<'a>(&'a self, path: &'a str, accept: &'a str) -> BoxFuture<'a, std::result::Result<Response, BoxError>> {
+        Box::pin(async move {
+            let request = http::Request::get(path).header(ACCEPT, accept).body(Bytes::new())?;
+            self.upstream.send(request, self.session.authorization()).await.map_err(|failure| failure.message.into())
+        })
+    }
+}
+
+pub async fn diagnose(upstream: &Upstream, session: &Session, uri: &Uri) -> Result<Response> {
+    let target: Target = parameter(uri, "target").unwrap_or_default().parse()?;
+    let namespace = parameter(uri, "namespace").unwrap_or_else(|| upstream.namespace.clone());
+    let (api, to) = (UserTransport { upstream, session }, parameter(uri, "to"));
+    let report = Box::pin(inspect::why(&api, &namespace, &target, to.as_deref())).await?;
+    Ok(response::json(&serde_json::json!(report)))
+}

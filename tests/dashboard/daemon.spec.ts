@@ -1,0 +1,125 @@
+// kube-dashboard as a shared service: TLS, and sign-in with a token.
+import { once } from "node:events";
+import { writeFile } from "node:fs/promises";
+import { connect } from "node:tls";
+import { expect } from "@playwright/test";
+import { app, create, Daemon, field, kubectl, run } from "./cluster";
+import { test } from "./fixtures";
+import { act, button, editor, navigate, openTab, row, sessionHeaders } from "./page";
+
+const PORT = 8090;
+let daemon: Daemon;
+
+const issueCertificate = (name: string) =>
+  run(
+    "openssl",
+    `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout tls.key -out tls.crt -subj /CN=${name}`.split(
+      " ",
+    ),
+  );
+
+async function servedName() {
+  const socket = connect({ host: "127.0.0.1", port: PORT, rejectUnauthorized: false });
+  await once(socket, "secureConnect");
+  const name = socket.getPeerCertificate().subject.CN;
+  socket.destroy();
+  return name;
+}
+
+test.use({ baseURL: `https://127.0.0.1:${PORT}`, ignoreHTTPSErrors: true });
+
+test.beforeAll(async () => {
+  const setting = (name: string) => kubectl(`config view --raw -o=jsonpath={..${name}}`);
+  await writeFile("ca.crt", await setting("certificate-authority-data"), "base64");
+  await issueCertificate("first");
+  const files = ["--certificate-authority=ca.crt", "--tls-cert-file=tls.crt", "--tls-private-key-file=tls.key"];
+  daemon = new Daemon("kube-dashboard", [`--server=${await setting("server")}`, ...files], "stderr");
+  await daemon.nextUrl();
+});
+
+test.afterAll(() => daemon.stop());
+
+test("a read-only user can change nothing and sees no other namespace", async ({
+  page,
+  request,
+  namespace,
+  expectedFailures,
+}) => {
+  expectedFailures.push(/^403 \/api/, /^401 \/dashboard\/session/);
+  await create(namespace, app(0));
+  await kubectl(`create serviceaccount reader -n ${namespace}`);
+  await kubectl(`create rolebinding reader -n ${namespace} --clusterrole=view --serviceaccount=${namespace}:reader`);
+  await expect(() =>
+    kubectl(`auth can-i list pods -n ${namespace} --as=system:serviceaccount:${namespace}:reader`),
+  ).toPass();
+  const token = await kubectl(`create token reader -n ${namespace}`);
+
+  await page.goto("/r/deployments.apps");
+  await page.getByLabel("Bearer token").fill("wrong");
+  await button(page, "Sign in").click();
+  await expect(page.getByRole("alert")).toContainText("invalid");
+  await page.getByLabel("Bearer token").fill(token);
+  const [headers] = await Promise.all([sessionHeaders(page), button(page, "Sign in").click()]);
+  expect(await page.evaluate(() => JSON.stringify([localStorage, sessionStorage]))).not.toContain(token);
+
+  await test.step("the controls are disabled", async () => {
+    await row(page, "web").getByRole("link", { name: "web" }).click();
+    for (const name of ["Scale", "Restart", "Roll back", "Delete"]) {
+      await expect(button(page, name)).toHaveAttribute("title", /do not have permission/);
+      await expect(button(page, name)).toBeDisabled();
+    }
+    await openTab(page, "YAML");
+    await expect(editor(page)).toHaveAttribute("aria-readonly", "true");
+    await openTab(page, "Terminal");
+    await expect(page.getByRole("alert")).toContainText("pods/exec");
+    await openTab(page, "History");
+    await expect(page.getByRole("alert")).toContainText("system:history-viewer");
+    await button(page, "Create from YAML").click();
+    await expect(page.getByRole("main")).toContainText("do not have permission to create");
+  });
+
+  await test.step("other namespaces are hidden", async () => {
+    await navigate(page, "Services");
+    await button(page, `Namespace: ${namespace}`).click();
+    const input = page.getByRole("combobox", { name: "Namespaces cannot be listed" });
+    await expect(input).toBeVisible();
+    await expect(page.getByRole("option")).toContainText([namespace]);
+    await expect(page.getByRole("option")).toHaveCount(1);
+    await input.fill("kube-system");
+    await input.press("Enter");
+    await expect(page.getByRole("alert")).toContainText("Access denied");
+    await expect(row(page, "kube-dns")).toBeHidden();
+  });
+
+  const list = `/apis/apps/v1/namespaces/${namespace}/deployments`;
+  await test.step("the server refuses as well", async () => {
+    for (const [method, path, code] of [
+      ["GET", list, 200],
+      ["GET", `/dashboard/why?target=deployment/web&namespace=${namespace}`, 200],
+      ["POST", list, 403],
+      ["PUT", `${list}/web`, 403],
+      ["PATCH", `${list}/web/scale`, 403],
+      ["DELETE", `${list}/web`, 403],
+      ["GET", "/api/v1/pods", 403],
+      ["GET", "/dashboard/why?target=service/kube-dns&namespace=kube-system", 403],
+    ] as const) {
+      expect((await request.fetch(path, { method, headers })).status(), `${method} ${path}`).toBe(code);
+    }
+    expect(await field(`deployment/web -n ${namespace}`, ".metadata.generation")).toBe("1");
+  });
+
+  expectedFailures.push(/^401 /);
+  await act(page, "Sign out");
+  await expect(page.getByLabel("Bearer token")).toBeVisible();
+  expect((await request.get(list, { headers })).status()).toBe(401);
+});
+
+test("health, metrics, Host check and certificate reload", async ({ request }) => {
+  expect((await request.get("/", { headers: { host: "other.test" } })).status()).toBe(403);
+  const text = async (path: string) => (await request.get(`http://127.0.0.1:10243${path}`)).text();
+  expect(await text("/readyz")).toBe("ok");
+  expect(await text("/metrics")).toContain('dashboard_requests_total{route="page",code="403"} 1');
+  expect(await servedName()).toBe("first");
+  await issueCertificate("renewed");
+  await expect.poll(servedName).toBe("renewed");
+});

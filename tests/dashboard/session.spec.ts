@@ -1,0 +1,62 @@
+import { expect } from "@playwright/test";
+import { kubectl, run } from "./cluster";
+import { test } from "./fixtures";
+import { forbidReload, row } from "./page";
+
+test("a link works once, and its session serves reloads and many tabs", async ({
+  page,
+  context,
+  link,
+  namespace,
+  expectedFailures,
+}) => {
+  const url = await link(`/r/serviceaccounts?ns=${namespace}`);
+  await page.goto(url);
+  await expect(row(page, "default")).toBeVisible();
+  expect(page.url()).not.toContain("token");
+  expect(await context.cookies()).toEqual([]);
+  await page.reload();
+
+  // Seven watches exceed a browser's HTTP/1.1 connections to one host.
+  const tabs = await Promise.all(Array.from({ length: 6 }, () => context.newPage()));
+  for (const tab of tabs) await tab.goto(page.url());
+  for (const tab of [page, ...tabs]) await expect(row(tab, "default")).toBeVisible();
+  await kubectl(`create serviceaccount added -n ${namespace}`);
+  for (const tab of [page, ...tabs]) await expect(row(tab, "added")).toBeVisible();
+  for (const tab of tabs) await tab.close();
+
+  expectedFailures.push(/^401 \/dashboard\/session/);
+  await page.evaluate(() => localStorage.clear());
+  await page.goto("about:blank");
+  await page.goto(url);
+  await expect(page.getByRole("alert")).toContainText("already used");
+  expect((await context.request.get("/api/v1/secrets")).status()).toBe(401);
+});
+
+test("the page recovers from an API server restart", async ({ page, link, namespace, expectedFailures }) => {
+  await kubectl(`create configmap before -n ${namespace}`);
+  await page.goto(await link(`/r/configmaps?ns=${namespace}`));
+  const checkNoReload = await forbidReload(page);
+  await expect(page.getByText("Live", { exact: true })).toBeVisible();
+
+  expectedFailures.push(/^(403|429|502|503) \/(api|version)/);
+  const status = JSON.parse(await run("coxswain", ["status", "-o=json"])) as {
+    components: { name: string; pid: number }[];
+  };
+  const server = status.components.find(({ name }) => name === "kube-apiserver");
+  if (!server?.pid) throw new Error("kube-apiserver is not running");
+  const banner = page.getByText("Disconnected from the API server");
+  process.kill(server.pid, "SIGKILL");
+  try {
+    await expect(banner).toBeVisible();
+    await expect(row(page, "before")).toBeVisible();
+  } finally {
+    await run("coxswain", ["up", "--no-restart"]);
+  }
+  await kubectl(`delete configmap before -n ${namespace}`);
+  await expect(banner).toBeHidden();
+  await expect(row(page, "before")).toBeHidden();
+  await kubectl(`create configmap after -n ${namespace}`);
+  await expect(row(page, "after")).toBeVisible();
+  await checkNoReload();
+});
