@@ -5,6 +5,7 @@
 mod buffer;
 mod content;
 mod cursor;
+mod delta;
 mod fair_share;
 mod field_manager;
 pub mod flags;

@@ -1,4 +1,4 @@
-//! The stored form of changes: a header line and a zlib stream of length-prefixed records.
+//! The stored form of changes: a header line and a zlib stream of delta-encoded records.
 
 use std::io::{Read as _, Write as _};
 
@@ -7,11 +7,13 @@ use flate2::Compression;
 use flate2::bufread::ZlibDecoder;
 use flate2::write::ZlibEncoder;
 
+use crate::delta;
+
 /// The header is JSON because the aescbc provider accepts only plaintext that starts like an object.
 const HEADER: &[u8] = b"{\"history\":1}\n";
 /// The uncompressed size at which a new segment starts.
 const TARGET_BYTES: usize = 256 << 10;
-const MAX_DECODED_BYTES: u64 = 8 << 20;
+const MAX_DECODED_BYTES: usize = 8 << 20;
 
 /// The part of a change that a record holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,14 +64,15 @@ impl Encoder {
 
     pub fn encode(&mut self, records: &[Record<'_>]) -> Vec<u8> {
         self.plain.clear();
+        let mut previous: &[u8] = &[];
         for record in records {
             self.plain.put_u64(record.revision);
             self.plain.put_i64(record.time);
             self.plain.put_u8(record.role as u8);
-            for field in [record.name.as_bytes(), &record.body] {
-                self.plain.put_u64(field.len() as u64);
-                self.plain.put_slice(field);
-            }
+            self.plain.put_u64(record.name.len() as u64);
+            self.plain.put_slice(record.name.as_bytes());
+            delta::encode(&mut self.plain, previous, &record.body);
+            previous = &record.body;
         }
         let segment = self.zlib.write_all(&self.plain).and_then(|()| self.zlib.reset(HEADER.to_vec()));
         segment.expect("writing to memory cannot fail")
@@ -79,15 +82,18 @@ impl Encoder {
 /// Returns the records of one object, or `None` if the segment is corrupt or has an unknown format.
 pub fn decode<'a>(segment: &[u8], name: &'a str) -> Option<Vec<Record<'a>>> {
     let mut plain = Vec::new();
-    ZlibDecoder::new(segment.strip_prefix(HEADER)?).take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
+    ZlibDecoder::new(segment.strip_prefix(HEADER)?).take(MAX_DECODED_BYTES as u64).read_to_end(&mut plain).ok()?;
     let (mut rest, mut records) = (&plain[..], Vec::new());
+    let (mut body, mut limit) = (Vec::new(), MAX_DECODED_BYTES);
     while !rest.is_empty() {
         let (revision, time) = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
         let roles = [Role::BeforeUpdate, Role::AfterUpdate, Role::BeforeDeletion];
         let role = *roles.get(usize::from(rest.try_get_u8().ok()?))?;
-        let (found, body) = (field(&mut rest)?, field(&mut rest)?);
+        let found = field(&mut rest)?;
+        body = delta::decode(&mut rest, &body, limit)?;
+        limit -= body.len();
         if found == name.as_bytes() {
-            records.push(Record { name, revision, time, role, body: Bytes::copy_from_slice(body) });
+            records.push(Record { name, revision, time, role, body: Bytes::copy_from_slice(&body) });
         }
     }
     (!plain.is_empty()).then_some(records)

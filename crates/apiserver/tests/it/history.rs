@@ -203,7 +203,7 @@ async fn the_flags_bound_the_history() {
     let quiet = create(&c, "/api/v1/namespaces/kube-public/configmaps", config_map("m", json!({"k": "1"}))).await;
     patch(&c, &quiet, "ann", json!({"data": {"k": "2"}})).await;
     let noisy = create(&c, MAPS, config_map("m", json!({}))).await;
-    for _ in 0..8 {
+    for _ in 0..10 {
         let random: String = (0..80_000).map(|_| char::from(rng.sample(rand::distr::Alphanumeric))).collect();
         patch(&c, &noisy, "noise", json!({"data": {"k": random}})).await;
     }
