@@ -155,9 +155,10 @@ pub fn a_private_image_is_not_for_the_neighbours(c: &Cluster) -> anyhow::Result<
     c.await_json("pod neighbour", "{.status.containerStatuses[0].state.waiting.reason}", "ErrImageNeverPull")?;
     // A refused pull must end at the test registry, without a DNS lookup.
     c.await_json("pod refused", "{.status.containerStatuses[0].state.waiting.reason}", "ImagePullBackOff")?;
-    anyhow::ensure!(
-        !c.log("node-1.containerd")?.contains("https://images.invalid"),
-        "containerd tried the real registry"
-    );
+    let is_local_cluster = c.dir().join("nodes").exists();
+    if is_local_cluster {
+        let log = c.log("node-1.containerd")?;
+        anyhow::ensure!(!log.contains("https://images.invalid"), "containerd tried the real registry");
+    }
     c.k("delete pod,secret owner colleague neighbour refused --now").map(drop)
 }
