@@ -7,12 +7,14 @@ use apiserver_model::catalog::Catalog;
 use apiserver_model::http::reply::{JSON, Reply};
 use apiserver_request::request::Request;
 use http::{HeaderValue, header};
-use schema::discovery;
+use schema::discovery::{self, Aggregated};
 
 use crate::aggregation::discovery_cache::Scope;
 use crate::{aggregation, etag};
 
 const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+/// Upstream has removed this version, which clients from 1.26 to 1.29 request.
+const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 
 /// Serves `/api` if `legacy` is set, otherwise `/apis`. Uses aggregated discovery if the client accepts it.
 pub fn discover(
@@ -24,6 +26,7 @@ pub fn discover(
 ) -> Reply {
     let known = aggregated.discovery(catalog);
     let accept: String = request.header("accept").split_whitespace().collect();
+    let shapes = [("v=v2", Aggregated::V2, AGGREGATED_V2), ("v=v2beta1", Aggregated::V2Beta1, AGGREGATED_V2_BETA1)];
     for clause in accept.split(',') {
         let parts: Vec<&str> = clause.split(';').collect();
         if !(parts.contains(&"as=APIGroupDiscoveryList") && parts.contains(&"g=apidiscovery.k8s.io"))
@@ -31,11 +34,11 @@ pub fn discover(
         {
             continue;
         }
-        if parts.contains(&"v=v2") {
+        if let Some(&(_, version, content_type)) = shapes.iter().find(|(name, ..)| parts.contains(name)) {
             let groups = if parts.contains(&"profile=nopeer") { Scope::LocalGroups } else { Scope::AllGroups };
-            let document = known.aggregated(&catalog.table, if legacy { Scope::Core } else { groups });
+            let document = known.aggregated(&catalog.table, version, if legacy { Scope::Core } else { groups });
             let mut reply = etag::document(request, document, None);
-            reply.content_type = HeaderValue::from_static(AGGREGATED_V2);
+            reply.content_type = HeaderValue::from_static(content_type);
             return reply.with(header::VARY, HeaderValue::from_static("Accept"));
         }
     }

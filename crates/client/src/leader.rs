@@ -143,13 +143,15 @@ struct Observed {
     sent: Option<Instant>,
     /// Whether the Lease had the [`STANDBY`] annotation when it was last read.
     has_standby: bool,
+    /// Whether our last write acquired the Lease with the solo duration.
+    began_solo: bool,
 }
 
 /// What a candidate does with the [`STANDBY`] annotation.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
-    /// Sets it while another instance leads, and clears it on acquiring the Lease.
-    Announcing,
+    /// Sets it while another instance leads, and clears it on acquiring the Lease. Has the solo duration.
+    Announcing(Duration),
     /// Leaves it unchanged.
     Passive,
 }
@@ -202,7 +204,7 @@ where
     F: FnOnce(CancellationToken) -> Fut,
     Fut: Future<Output = ()> + Send,
 {
-    let role = if solo.is_zero() { Role::Passive } else { Role::Announcing };
+    let role = if solo.is_zero() { Role::Passive } else { Role::Announcing(solo) };
     let api: Api<Lease> = Api::namespaced(client.clone(), &election.namespace);
     metrics::lead(&election.name, false);
     let mut observed = Observed::default();
@@ -219,7 +221,7 @@ where
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     announce(&client, &election, true);
-    election.extend_tenure(&observed);
+    election.solo(if observed.began_solo { solo } else { Duration::ZERO }).extend_tenure(&observed);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone()));
     // Who is told to stop renews no more: a write that hangs must not keep the standby waiting longer than a death would.
@@ -277,7 +279,7 @@ async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &
         match event {
             Some(Ok(WatchEvent::Added(lease) | WatchEvent::Modified(lease))) if !holder(&lease).is_empty() => {
                 observed.note(&lease);
-                if role == Role::Announcing && !has_standby(&lease) {
+                if role != Role::Passive && !has_standby(&lease) {
                     return;
                 }
             }
@@ -296,7 +298,8 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
     let (mut renewed, mut prompt) = (sent(observed), 0);
     let mut why = "timed out renewing the Lease".to_owned();
     let solo = &election.solo(solo);
-    let (mut current, mut pause, mut alone) = (election, election.retry_period, 0);
+    let (mut current, mut alone) = if observed.began_solo { (solo, SOLO_AFTER + 1) } else { (election, 0) };
+    let mut pause = current.retry_period;
     while renewed.elapsed() < current.stretched(current.renew_deadline) {
         let left = move || current.stretched(current.renew_deadline).saturating_sub(renewed.elapsed());
         tokio::time::sleep(pause.min(left())).await;
@@ -329,19 +332,26 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
 
 /// Takes or renews the lease; false when somebody else holds it.
 async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) -> kube::Result<bool> {
-    let Some(mut lease) = api.get_opt(&election.name).await? else {
+    let found = api.get_opt(&election.name).await?;
+    // Relisting at the start of a term can outlast the short deadline on a slow host.
+    let solo = match role {
+        Role::Announcing(duration) if !found.as_ref().is_some_and(has_standby) => Some(election.solo(duration)),
+        _ => None,
+    };
+    let election = solo.as_ref().unwrap_or(election);
+    let Some(mut lease) = found else {
         let mut lease = Lease::default();
         lease.metadata.name = Some(election.name.clone());
         lease.metadata.namespace = Some(election.namespace.clone());
         lease.spec = Some(claim(election, None, Timestamp::now()));
-        observed.sent = Some(Instant::now());
+        (observed.sent, observed.began_solo) = (Some(Instant::now()), solo.is_some());
         return api.create(&PostParams::default(), &lease).await.map(|_| true);
     };
     let holder = holder(&lease);
     if holder != election.identity && !holder.is_empty() {
         observed.note(&lease);
         if !observed.left().is_zero() {
-            if role == Role::Announcing && !has_standby(&lease) {
+            if role != Role::Passive && !has_standby(&lease) {
                 lease.metadata.annotations.get_or_insert_default().insert(STANDBY.into(), election.identity.clone());
                 // Notes only the version: this write does not extend the holder's term.
                 observed.version =
@@ -350,13 +360,13 @@ async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &m
             return Ok(false);
         }
     }
-    if role == Role::Announcing
+    if role != Role::Passive
         && let Some(annotations) = &mut lease.metadata.annotations
     {
         annotations.remove(STANDBY);
     }
     observed.has_standby = has_standby(&lease);
-    observed.sent = Some(Instant::now());
+    (observed.sent, observed.began_solo) = (Some(Instant::now()), solo.is_some());
     lease.spec = Some(claim(election, lease.spec.as_ref(), Timestamp::now()));
     api.replace(&election.name, &PostParams::default(), &lease).await.map(|_| true)
 }
@@ -544,9 +554,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_solo_deadline_applies_only_after_it_is_written() {
-        let before = server(|write| write > SOLO_AFTER as usize).0;
-        let after = server(|write| write > SOLO_AFTER as usize + 1).0;
-        for (client, seconds) in [(before, 10 + 10), (after, 12 + 40)] {
+        // Write 0 prepares the Lease, and write 1 acquires it.
+        let before = server(|write| write > SOLO_AFTER as usize + 1).0;
+        let after = server(|write| write > SOLO_AFTER as usize + 2).0;
+        let never_renewed = server(|write| write > 1).0;
+        for (client, had_standby, seconds) in
+            [(before, true, 10 + 10), (after, true, 12 + 40), (never_renewed, false, 40)]
+        {
+            let mut lease = Lease::default();
+            lease.metadata.annotations = had_standby.then(|| [(STANDBY.into(), "me".into())].into());
+            Api::default_namespaced(client.clone())
+                .replace("x", &PostParams::default(), &lease)
+                .await
+                .expect("written");
             let (election, began) = (Election::new("x", "me".into()), Instant::now());
             let work = CancellationToken::cancelled_owned;
             assert!(run_with(client, election, Duration::from_secs(60), CancellationToken::new(), work).await);

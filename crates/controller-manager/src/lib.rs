@@ -57,6 +57,11 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
 
 async fn run_controllers(mut args: Args, token: CancellationToken) -> anyhow::Result<()> {
     args.serving.inherit_in_cluster(&args.kubeconfig);
+    args.candidacy.fit_defaults(
+        args.leader_elect_lease_duration,
+        &mut args.leader_elect_renew_deadline,
+        &mut args.leader_elect_retry_period,
+    );
     let flags = Flags::check(args, &manager::names())?;
     let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
     let flags = Arc::new(flags.or_trusting(&trusted));

@@ -78,6 +78,10 @@ impl Flags {
 
     /// What is given here instead of what the file says.
     pub fn elect(&self, config: &mut LeaderElection) -> anyhow::Result<()> {
+        self.elect_with(&Options::default(), config)
+    }
+
+    pub(crate) fn elect_with(&self, options: &Options, config: &mut LeaderElection) -> anyhow::Result<()> {
         config.leader_elect = self.leader_elect.unwrap_or(config.leader_elect);
         config.lease_duration = self.leader_elect_lease_duration.unwrap_or(config.lease_duration);
         config.renew_deadline = self.leader_elect_renew_deadline.unwrap_or(config.renew_deadline);
@@ -85,6 +89,7 @@ impl Flags {
         config.resource_name = self.leader_elect_resource_name.as_ref().unwrap_or(&config.resource_name).clone();
         let namespace = self.leader_elect_resource_namespace.as_ref();
         config.resource_namespace = namespace.unwrap_or(&config.resource_namespace).clone();
+        options.candidacy.fit_defaults(config.lease_duration, &mut config.renew_deadline, &mut config.retry_period);
         config.check()
     }
 }

@@ -51,7 +51,7 @@ pub async fn run_with(
     mut config: Config,
     token: CancellationToken,
 ) -> anyhow::Result<()> {
-    flags.elect(&mut config.leader_election)?;
+    flags.elect_with(&options, &mut config.leader_election)?;
     let kubeconfig = flags.kubeconfig.clone().or(config.kubeconfig).unwrap_or_default();
     flags.serving.inherit_in_cluster(&kubeconfig);
     let client = client::connect::connect_at(&kubeconfig, &options.master, NAME)?;

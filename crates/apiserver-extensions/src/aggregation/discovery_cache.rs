@@ -19,8 +19,8 @@ pub struct Discovery {
     others: Vec<Arc<RemoteState>>,
     groups: OnceLock<Value>,
     peers: Arc<PeerResources>,
-    /// Indexed by [`Scope`].
-    aggregated: [OnceLock<Document>; 3],
+    /// Indexed by version and [`Scope`].
+    aggregated: [[OnceLock<Document>; 3]; 2],
 }
 
 /// The contents of an aggregated discovery document.
@@ -34,9 +34,9 @@ pub(crate) enum Scope {
 
 impl Discovery {
     /// Returns an APIGroupDiscoveryList.
-    pub(crate) fn aggregated(&self, table: &Table, scope: Scope) -> &Document {
-        self.aggregated[scope as usize].get_or_init(|| {
-            let mut list = discovery::aggregated(table, scope == Scope::Core, discovery::Aggregated::V2);
+    pub(crate) fn aggregated(&self, table: &Table, version: discovery::Aggregated, scope: Scope) -> &Document {
+        self.aggregated[version as usize][scope as usize].get_or_init(|| {
+            let mut list = discovery::aggregated(table, scope == Scope::Core, version);
             if scope == Scope::AllGroups {
                 self.peers.merge_into(&mut list["items"]);
             }

@@ -66,7 +66,8 @@ async fn resources_that_only_a_peer_serves_are_proxied() {
     for (version, kind, is_listed) in [
         ("v2", "APIGroupDiscoveryList", true),
         ("v2;profile=nopeer", "APIGroupDiscoveryList", false),
-        ("v2beta1", "APIGroupList", false),
+        ("v2beta1", "APIGroupDiscoveryList", true),
+        ("v3", "APIGroupList", false),
     ] {
         let accept = format!("application/json;g=apidiscovery.k8s.io;as=APIGroupDiscoveryList;v={version},*/*");
         let (_, _, list) = c.exchange(Method::GET, "/apis", &[("accept", &accept)], Vec::new()).await;

@@ -35,6 +35,21 @@ pub struct Candidate {
 }
 
 impl Args {
+    /// With a solo duration, shortens a default deadline and period that do not fit the other values.
+    ///
+    /// kubeadm and local clusters used to set short values for all three, so existing overrides may name only one.
+    pub fn fit_defaults(&self, lease_duration: Duration, renew_deadline: &mut Duration, retry_period: &mut Duration) {
+        if self.leader_elect_solo_lease_duration.is_zero() {
+            return;
+        }
+        if *renew_deadline == super::RENEW_DEADLINE && *renew_deadline >= lease_duration {
+            *renew_deadline = lease_duration * 3 / 4;
+        }
+        if *retry_period == super::RETRY_PERIOD {
+            *retry_period = super::RETRY_PERIOD.min(*renew_deadline / 3);
+        }
+    }
+
     /// Chooses an identity. If the identity file is locked or unusable, logs a warning and uses a new identity.
     pub fn candidate(&self) -> Candidate {
         let mut id = format!("{:0ID_LENGTH$x}", rand::random::<u128>());
@@ -88,5 +103,20 @@ mod tests {
         std::fs::write(&path, "unrelated").expect("writable");
         assert_ne!(args.candidate().identity, identity);
         assert_eq!(std::fs::read(&path).expect("readable"), b"unrelated");
+    }
+
+    #[test]
+    fn defaults_shrink_to_fit_a_partial_override() {
+        let args = Args { leader_elect_solo_lease_duration: Duration::from_secs(60), ..Args::default() };
+        for (given, expected) in [
+            ([15_000, 10_000, 2_000], [10_000, 2_000]),
+            ([2_000, 10_000, 2_000], [1_500, 500]),
+            ([15_000, 1_200, 2_000], [1_200, 400]),
+            ([2_000, 9_000, 5_000], [9_000, 5_000]),
+        ] {
+            let [lease, mut deadline, mut period] = given.map(Duration::from_millis);
+            args.fit_defaults(lease, &mut deadline, &mut period);
+            assert_eq!([deadline, period], expected.map(Duration::from_millis), "{given:?}");
+        }
     }
 }
