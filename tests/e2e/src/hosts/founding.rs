@@ -76,6 +76,11 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
 pub fn two_hosts_get_over_the_end_of_any_daemon(h: &Hosts) -> anyhow::Result<()> {
     let said = h.sh("cp-1", &format!("for unit in {UNITS}; do systemd-analyze verify --man=no $unit.service; done"))?;
     ensure!(said.is_empty(), "{said}");
+    contains(&h.refused("cp-1", "systemctl is-enabled kube-dashboard")?, &["disabled"])?;
+    let sign_in = r#"systemctl start kube-dashboard
+        printf '{"token": "%s"}' $(kubectl create token default) | curl -sS -d @- 127.0.0.1:8090/dashboard/session
+        systemctl stop kube-dashboard"#;
+    contains(&h.sh("cp-1", sign_in)?, &[r#""authenticated":true"#])?;
     // A restart returns when the daemon has said that it is ready.
     let ended = format!(
         "for unit in {UNITS}; do
