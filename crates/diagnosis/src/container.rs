@@ -189,7 +189,8 @@ impl Container<'_> {
         }
         // Events are rate limited, so an earlier kill also explains an exit that looks like one.
         let started = cx.age(exit, "/startedAt");
-        let explains = |event: &Event| event.age <= started || matches!(code, 0 | 137 | 143);
+        let looks_killed = matches!(code, 0 | 137 | 143);
+        let explains = |event: &Event| event.age <= started || looks_killed;
         for (probe, cause) in [("Liveness", Cause::LivenessProbe), ("Startup", Cause::StartupProbe)] {
             let kind = probe.to_lowercase();
             if self.event(&format!("failed {kind} probe")).is_some_and(explains) {
@@ -206,6 +207,10 @@ impl Container<'_> {
             cx.report(Cause::CrashLoop, &format!("{title} keeps exiting with code {code}"))
         };
         let hook = self.events.latest(|event| event.container == self.name && event.reason == "FailedPostStartHook");
+        if looks_killed && self.spec.has("/livenessProbe") {
+            finding.fact("No recent event says so, but a failing liveness probe can also cause this exit".to_owned());
+            finding.fact(describe_probe(&self.spec["livenessProbe"]));
+        }
         finding.facts(hook.map(Event::describe)).fix(match code {
             _ if hook.is_some_and(explains) => "Fix the postStart hook. The container is killed when it fails.",
             0 => "Keep the program in the foreground, or run it as a Job.",

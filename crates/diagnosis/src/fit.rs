@@ -15,12 +15,12 @@ const MAX_REASON_LINES: usize = 10;
 const MIB: i64 = 1 << 20;
 
 // The costs rank changes. Lowering a request costs `EDIT` plus the percentage that is cut.
-const UNCORDON: i64 = 100;
-const EDIT: i64 = 200;
-const RESTORE_NODE: i64 = 310;
-const TOLERATE: i64 = 330;
-const OVERRIDE_PLACEMENT: i64 = 350;
-const ADD_CAPACITY: i64 = 400;
+const UNCORDON: f64 = 100.0;
+const EDIT: f64 = 200.0;
+const RESTORE_NODE: f64 = 310.0;
+const TOLERATE: f64 = 330.0;
+const OVERRIDE_PLACEMENT: f64 = 350.0;
+const ADD_CAPACITY: f64 = 400.0;
 
 pub struct Analysis {
     /// Why nodes are rejected, closest node first.
@@ -37,10 +37,10 @@ pub struct Closest {
 struct Obstacle {
     reason: String,
     change: String,
-    cost: i64,
+    cost: f64,
 }
 
-fn obstacle(reason: &str, change: &str, cost: i64) -> Obstacle {
+fn obstacle(reason: &str, change: &str, cost: f64) -> Obstacle {
     Obstacle { reason: reason.to_owned(), change: change.to_owned(), cost }
 }
 
@@ -56,7 +56,8 @@ pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<Analysis, String> {
         let node = &**snapshot.node(&opinion.node)?;
         Some((node, Vec::from_iter(opinion.against.iter().flat_map(|objection| obstacles(objection, pod, node)))))
     }));
-    nodes.sort_by_key(|(_, obstacles)| obstacles.iter().map(|obstacle| obstacle.cost).sum::<i64>());
+    let cost = |obstacles: &[Obstacle]| obstacles.iter().map(|obstacle| obstacle.cost).sum::<f64>();
+    nodes.sort_by(|(_, a), (_, b)| cost(a).total_cmp(&cost(b)));
     let closest = nodes.first().filter(|(_, obstacles)| !obstacles.is_empty()).map(|(node, obstacles)| {
         let changes = Vec::from_iter(obstacles.iter().map(|obstacle| &*obstacle.change)).join("; and ");
         let advice = format!("Smallest change, to fit on {}: {changes}.", node.name);
@@ -115,7 +116,7 @@ fn resources(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
         if wanted <= free {
             continue;
         }
-        let cut = 100 - (100.0 * free as f64 / wanted as f64) as i64;
+        let cut = 100.0 * (wanted - free) as f64 / wanted as f64;
         let [wanted, most, total] = [wanted, free, node.allocatable.get(name)].map(|value| amount(name, value));
         let reason = format!("insufficient {name} (requested {wanted}, free {most} of {total})");
         all.push(match free {
@@ -170,7 +171,7 @@ fn node_affinity(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     {
         // A DaemonSet's pod is of no use on another node.
         let is_pinned = pod.owner.as_ref().is_some_and(|owner| &*owner.kind == "DaemonSet");
-        let cost = if is_pinned { i32::MAX.into() } else { OVERRIDE_PLACEMENT };
+        let cost = if is_pinned { f64::INFINITY } else { OVERRIDE_PLACEMENT };
         all.push(obstacle("does not match the required node affinity", "relax the required node affinity", cost));
     }
     all

@@ -89,5 +89,9 @@ pub fn reason(of: &Value) -> String {
 }
 
 pub fn condition(condition: &Value) -> String {
-    format!("Condition {}={} {}", condition.text("/type"), condition.text("/status"), reason(condition))
+    let (name, status) = (condition.text("/type"), condition.text("/status"));
+    match reason(condition).as_str() {
+        "" => format!("Condition {name}={status}"),
+        reason => format!("Condition {name}={status}: {reason}"),
+    }
 }

@@ -88,6 +88,10 @@ startup probe:
 crash after an earlier probe kill:
   expect: CrashLoop
   objects: [Crashing/p: {}, Event/e: {message: Container c failed liveness probe, lastTimestamp: T-300}]
+possible probe kill without events:
+  expect: CrashLoop
+  prints: ["a failing liveness probe"]
+  objects: [Crashing/p: {container: {livenessProbe: {}}, state: {lastState: {terminated: {exitCode: 143}}}}]
 readiness probe:
   expect: ReadinessProbe
   prints: ["GET /up on port http", "503"]

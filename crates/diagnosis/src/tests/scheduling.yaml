@@ -8,6 +8,13 @@ the node with the most free CPU is closest:
     - Pod/a: {container: {resources: {requests: {cpu: '1'}}}}
     - Pod/b: {spec: {nodeName: n2}, container: {resources: {requests: {cpu: 500m}}}}
     - Failed/c: {spec: {nodeName: n2}, container: {resources: {requests: {cpu: '1'}}}}
+one millicore decides which node is closest:
+  expect: Unschedulable
+  prints: ["on n2: lower the pod's cpu request from 3 to 2."]
+  objects:
+    - Pending/p: {container: {resources: {requests: {cpu: '3'}}}}
+    - Node/n1: {status: {allocatable: {cpu: 1999m}}}
+    - Node/n2: {}
 the suggested request fits:
   expect: Unschedulable
   prints: ["n1: passes"]

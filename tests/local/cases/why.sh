@@ -1,0 +1,95 @@
+#!/usr/bin/env bash
+# `coxswain why` names the cause of each broken object in why.yaml, and finds nothing wrong with the healthy ones.
+# shellcheck source=tests/local/lib.sh
+. "$(dirname "$0")/../lib.sh"
+
+# finds CAUSES TEXT ARGUMENT...: the report has exactly these causes (or this verdict), its exit code, and the text.
+finds() {
+    local status=0 outcome
+    coxswain why "${@:3}" >report 2>&1 || status=$?
+    case $status in
+        0) outcome=Healthy ;;
+        3) outcome="$(sed -n '/^Note:/d; s/^\([A-Za-z]*\): .*/\1/p' report | paste -sd ,)" ;;
+        4) outcome=Unknown ;;
+        *) outcome=Error ;;
+    esac
+    cat report >>reports
+    [[ $outcome == "$1" && $(<report) == *"$2"* ]] || fail "why ${*:3}: expected $1 and '$2', but got:" "$(<report)"
+}
+expect() { eventually finds "$@" && cat report; }
+request() { kubectl exec client -- sh -c "printf 'GET /\r\n' | nc -w 1 $address 8000"; }
+
+registry 5001 me:password
+# Naming the registry as a mirror makes its port reachable from the nodes.
+coxswain up --nodes 2 --registry-mirror private.test=http://localhost:5001 \
+    --extra-arg kube-controller-manager=--node-monitor-grace-period=25s
+finds Error 'no kubeconfig found' node/node-1
+finds Healthy '' node/node-1 --name default
+coxswain kubeconfig --merge
+kubectl cordon node-2
+coxswain node stop node-2
+coxswain image load "$shared/docker.tar"
+kubectl create -f "$checkout/tests/local/why.yaml" -o json >created
+kubectl delete namespace stuck --wait=false
+kubectl create -f - <<'END'
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.test}
+spec: {group: example.test, scope: Namespaced, names: {kind: Widget, plural: widgets, shortNames: [wd]},
+  versions: [{name: v1, served: true, storage: true,
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}
+END
+kubectl create role reader --verb=get,list --resource=pods
+kubectl create rolebinding reader --role=reader --serviceaccount=default:default
+
+jq -r '(.items[]? // .) | .kind as $kind | .metadata | select(.annotations.why) |
+    "\($kind)/\(.name) \(.namespace // "default") \(.annotations.why)"' created >expected
+[ "$(wc -l <expected)" = "$(grep -c '{why: ' "$checkout/tests/local/why.yaml")" ]
+while read -r object namespace causes text; do
+    expect "$causes" "$text" "$object" -n "$namespace"
+done <expected
+expect NodeNotReady heartbeat no node-2
+expect Healthy '' svc/kube-dns -n kube-system
+kubectl create -f - <<<'{"apiVersion": "example.test/v1", "kind": "Widget", "metadata": {"name": "w"},
+  "status": {"conditions": [{"type": "Ready", "status": "False", "message": "no licence"}]}}'
+expect Condition 'no licence' wd w
+
+# The verdicts on NetworkPolicy agree with real traffic.
+address="$(kubectl get service web -o 'jsonpath={.spec.clusterIP}')"
+expect NetworkPolicy 'clients-only blocks ingress on port 80/TCP' pod/client --to service/web:8000
+refuses 'timed out' request
+kubectl label pod client role=client
+expect Healthy 'clients-only allows' pod/client --to service/web:8000
+eventually prints nginx request
+kubectl label pod client egress=web
+expect DNSBlocked web-only pod/client --to svc/web
+expect WrongPort 'no port 80' pod/client --to "$address:80"
+
+# The suggested request fits.
+coxswain why pod/large -o json >large.json || [ $? = 3 ]
+cpu="$(jq -r '.findings[0].fix | capture("from 999 to (?<cpu>[0-9m]+)").cpu' large.json)"
+kubectl set resources deployment/zero "--requests=cpu=$cpu" && kubectl scale deployment/zero --replicas=1
+eventually prints node-1 kubectl get pods -l app=zero -o wide
+
+refuses 'disruption budget' kubectl drain node-1 --pod-selector=app=web --timeout=1s
+expect DisruptionBudget 'cannot be evicted' node/node-1
+
+# A user who can read only pods, and who signs in with an exec plugin.
+jq -n --arg token "$(kubectl create token default)" \
+    '{apiVersion: "client.authentication.k8s.io/v1beta1", kind: "ExecCredential", status: {$token}}' >credential
+kubectl config set-credentials reader --exec-command=cat --exec-arg="$work/credential" \
+    --exec-api-version=client.authentication.k8s.io/v1beta1
+kubectl config set-context reader --cluster=coxswain-default --user=reader
+expect Unknown 'Could not check Secret absent' pod/secret --context reader
+KUBECONFIG="absent:$KUBECONFIG" expect Unschedulable '--context=reader' pod/large --context reader
+finds Error forbidden deploy/web --context reader
+echo '{"status": {"token": "open-sesame"' >credential
+finds Error 'valid ExecCredential' pod/client --context reader
+finds Error 'invalid kubeconfig' pod/client --kubeconfig credential
+
+finds Error 'not found in namespace default' pod/absent
+finds Error 'resource type "nothing"' nothing/a
+finds Error 'expected KIND/NAME' pod
+finds Error 'no context "absent"' pod/client --context absent
+finds Error '1 to 65535' pod/client --to svc/web:0
+[[ $(<reports) != *open-sesame* && $(<reports) != *$'\e'* ]]
