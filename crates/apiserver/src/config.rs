@@ -122,7 +122,7 @@ pub struct Flags {
     #[command(flatten)]
     pub admission: AdmissionFlags,
     /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
-    #[arg(long, default_value = "", value_parser = |text: &str| Gates::kubernetes(text, &[GENERIC_WORKLOAD, peers::GATE]))]
+    #[arg(long, default_value = "", value_parser = feature_gates)]
     pub feature_gates: Gates,
     /// API versions to enable or disable. Only scheduling.k8s.io/v1alpha2 (Workloads and PodGroups) can be changed;
     /// setting it to true requires the GenericWorkload feature gate
@@ -394,6 +394,9 @@ fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<boo
         let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
         let is_on: bool = value.parse().with_context(|| format!("invalid --runtime-config={entry}"))?;
         let is_served = always.iter().any(|version| name == version || name.starts_with(&format!("{version}/")));
+        if is_on && matches!(name, "api/all" | "api/alpha" | "api/beta") {
+            daemon::telemetry::warn_once(format!("--runtime-config={entry}: the only optional API is {VERSION}"));
+        }
         match (name, is_on) {
             (VERSION, _) => by_name = Some(is_on),
             ("api/alpha", _) => as_alpha = Some(is_on),
@@ -424,10 +427,15 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNe
     Ok(given.iter().map(IpNet::trunc).collect())
 }
 
+fn feature_gates(text: &str) -> Result<Gates, String> {
+    Gates::kubernetes(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, peers::GATE])
+}
+
 fn port_range(text: &str) -> Result<(u16, u16), String> {
-    let invalid = || format!("invalid port range {text:?}: expected FROM-TO, such as 30000-32767");
-    let (from, to) = text.split_once('-').ok_or_else(invalid)?;
-    let (from, to) = (from.parse().map_err(|_| invalid())?, to.parse().map_err(|_| invalid())?);
+    let invalid = || format!("invalid port range {text:?}: expected FROM-TO or FROM+OFFSET, such as 30000-32767");
+    let (from, to) = text.split_once(['-', '+']).ok_or_else(invalid)?;
+    let (from, to): (u16, u16) = (from.parse().map_err(|_| invalid())?, to.parse().map_err(|_| invalid())?);
+    let to = if text.contains('-') { to } else { from.checked_add(to).ok_or_else(invalid)? };
     if from == 0 || from > to { Err(invalid()) } else { Ok((from, to)) }
 }
 
@@ -487,6 +495,9 @@ mod tests {
             check(&["--advertise-address=10.0.0.1", &format!("--service-cluster-ip-range={ranges}")], expected);
         }
         check(&["--service-node-port-range=5"], "invalid port range");
+        assert_eq!(["30000+100", "65535+1"].map(|text| port_range(text).ok()), [Some((30_000, 30_100)), None]);
+        check(&["--feature-gates=kube:WatchList=false"], "always enabled");
+        check(&["--advertise-address=10.0.0.1", "--enable-admission-plugins=PodNodeSelector"], "is not implemented");
         check(&["--token-auth-file=x"], "static tokens never expire");
         check(&["--advertise-address=10.0.0.1", "--requestheader-client-ca-file=/dev/null"], "username-headers");
         check(&["--advertise-address=10.0.0.1", "--etcd-prefix=/"], "--etcd-prefix");

@@ -9,20 +9,30 @@ use apiserver_model::http::info::RequestInfo;
 use apiserver_model::{identity, user};
 use apiserver_request::request::Request;
 use http::{Method, StatusCode, header};
-use serde_json::Value;
+use serde::de::IgnoredAny;
 use traces::{Caller, Provider, Span};
 
 /// Only members of these groups can have their requests sampled on demand.
 const TRUSTED_GROUPS: [&str; 2] = [user::MASTERS, "system:monitoring"];
 
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct File {
+    #[serde(rename = "apiVersion")]
+    _api_version: IgnoredAny,
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    endpoint: Option<String>,
+    sampling_rate_per_million: Option<i32>,
+}
+
 /// Reads a `TracingConfiguration` and starts the exporter.
 pub fn provider(path: &Path, dialer: &Dialer) -> anyhow::Result<Provider> {
-    let mut document: Value = daemon::config::load_any(path, VERSIONS, "TracingConfiguration")?;
-    if let Some(fields) = document.as_object_mut() {
-        fields.retain(|name, _| name != "apiVersion" && name != "kind");
-    }
+    let File { endpoint, sampling_rate_per_million, .. } =
+        daemon::config::load_any(path, VERSIONS, "TracingConfiguration")?;
+    let config = traces::Config { endpoint, sampling_rate_per_million };
     let resource = [("service.name", "apiserver"), ("service.instance.id", &identity::own_name())];
-    Ok(Provider::start_via(&serde_json::from_value(document)?, &resource, &|endpoint| dialer.channel(endpoint))?)
+    Ok(Provider::start_via(&config, &resource, &|endpoint| dialer.channel(endpoint))?)
 }
 
 /// Starts the span of a request, after authentication and before impersonation.

@@ -64,10 +64,11 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 /// or run in the API server.
 const UNIMPLEMENTED: [&str; 1] = ["selinux-warning-controller"];
 
-fn feature_gates() -> clap::Arg {
-    let check = |text: &str| Gates::kubernetes(text, &[]);
-    let help = "Comma-separated feature gates. They are validated, but none changes the behavior of this daemon";
-    clap::Arg::new("feature-gates").long("feature-gates").value_name("GATES").value_parser(check).help(help)
+/// On by default here, unlike upstream.
+pub(crate) const MAX_UNAVAILABLE: &str = "MaxUnavailableStatefulSet";
+
+fn feature_gates(text: &str) -> Result<Gates, String> {
+    Gates::kubernetes(&format!("{MAX_UNAVAILABLE}=true,{}", text.replace("kube:", "")), &[MAX_UNAVAILABLE])
 }
 
 /// Runs the built-in Kubernetes controllers, which move the cluster's current state towards the desired state
@@ -76,7 +77,6 @@ fn feature_gates() -> clap::Arg {
 #[command(args = daemon::flags::settled(&[SETTLED, client::secure_port::SETTLED].concat()))]
 #[command(args = daemon::flags::refused(&[REFUSED, client::secure_port::REFUSED].concat()))]
 #[command(args = daemon::flags::common())]
-#[command(arg = feature_gates())]
 pub struct Args {
     /// Path to the kubeconfig file. Defaults to the in-cluster configuration
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -85,6 +85,9 @@ pub struct Args {
     /// URL of the API server. Overrides the server in the kubeconfig
     #[arg(long, default_value = "", hide_default_value = true)]
     pub master: String,
+    /// Comma-separated feature gates. MaxUnavailableStatefulSet=false makes StatefulSets ignore maxUnavailable
+    #[arg(long, value_name = "GATES", default_value = "", hide_default_value = true, value_parser = feature_gates)]
+    pub(crate) feature_gates: Gates,
     /// How long to wait for controllers to stop before exiting with an error; 0 sets no limit
     #[arg(long, value_parser = duration, default_value = "0s")]
     pub controller_shutdown_timeout: Duration,
@@ -395,6 +398,8 @@ mod tests {
         let accepts = |gates| Args::try_parse_from(["kcm", "--kubeconfig=k", "--feature-gates", gates]).is_ok();
         assert!(accepts("") && accepts("GenericWorkload=False,RotateKubeletServerCertificate=true"));
         assert!(!accepts("RotateKubeletServerCertificate=false") && !accepts("Other=true"));
+        let is_on = |text| feature_gates(text).expect("valid").is_on(MAX_UNAVAILABLE);
+        assert!(is_on("") && !is_on("kube:MaxUnavailableStatefulSet=false"));
     }
 
     #[test]

@@ -16,6 +16,10 @@ use crate::queue::UNSCHEDULABLE_FLUSH;
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const GANG_SCHEDULING: &str = "GangScheduling";
 
+fn feature_gates(text: &str) -> Result<Gates, String> {
+    Gates::kubernetes(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, GANG_SCHEDULING])
+}
+
 /// The Kubernetes scheduler: assigns pods to nodes
 #[derive(Debug, Parser)]
 #[command(name = "kube-scheduler", version = daemon::VERSION, args_override_self = true)]
@@ -53,7 +57,7 @@ pub struct Flags {
     pub writes: client::rate::Args,
     /// Comma-separated feature gates. GenericWorkload=true makes pods wait for their PodGroup; GangScheduling=true also
     /// enforces the group's minCount
-    #[arg(long, default_value = "", value_parser = |text: &str| Gates::kubernetes(text, &[GENERIC_WORKLOAD, GANG_SCHEDULING]))]
+    #[arg(long, default_value = "", value_parser = feature_gates)]
     pub feature_gates: Gates,
     /// Directory in which to record recent scheduling decisions for pods annotated with coxswain.io/record-decisions.
     /// Read them with `kubeadm explain decision`

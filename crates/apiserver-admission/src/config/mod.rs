@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use anyhow::ensure;
 use clap::ValueEnum as _;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
 use self::file::Settings;
 
@@ -18,6 +18,20 @@ const OFF_BY_DEFAULT: [PluginId; 3] =
 
 /// Plugins that are on by default upstream, but active only with feature gates that cannot be enabled here.
 const GATED: [&str; 2] = ["ClusterTrustBundleAttest", "JobValidation"];
+
+/// Upstream's optional plugins that are not implemented.
+const MISSING: [&str; 10] = [
+    "AlwaysAdmit",
+    "AlwaysDeny",
+    "ExtendedResourceToleration",
+    "ImagePolicyWebhook",
+    "LimitPodHardAntiAffinityTopology",
+    "NamespaceAutoProvision",
+    "NamespaceExists",
+    "OwnerReferencesPermissionEnforcement",
+    "PodNodeSelector",
+    "PodTolerationRestriction",
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
@@ -100,23 +114,18 @@ impl NamedPlugin {
 
 fn enabled_plugin() -> impl TypedValueParser<Value = NamedPlugin> {
     let names = PluginId::value_variants().iter().map(|plugin| plugin.name());
-    PossibleValuesParser::new(names.chain(GATED)).map(NamedPlugin::new)
+    let missing = MISSING.map(|name| PossibleValue::new(name).hide(true));
+    PossibleValuesParser::new(names.chain(GATED).map(PossibleValue::new).chain(missing)).try_map(|name| {
+        if MISSING.contains(&&*name) {
+            Err("this admission plugin is not implemented")
+        } else {
+            Ok(NamedPlugin::new(name))
+        }
+    })
 }
 
 /// Also accepts the optional upstream plugins that are not implemented, and so are always disabled.
 fn disabled_plugin(name: &str) -> Result<NamedPlugin, &'static str> {
-    const MISSING: [&str; 10] = [
-        "AlwaysAdmit",
-        "AlwaysDeny",
-        "ExtendedResourceToleration",
-        "ImagePolicyWebhook",
-        "LimitPodHardAntiAffinityTopology",
-        "NamespaceAutoProvision",
-        "NamespaceExists",
-        "OwnerReferencesPermissionEnforcement",
-        "PodNodeSelector",
-        "PodTolerationRestriction",
-    ];
     let plugin = NamedPlugin::new(name.to_owned());
     if plugin.id.is_some() || GATED.contains(&name) || MISSING.contains(&name) {
         Ok(plugin)

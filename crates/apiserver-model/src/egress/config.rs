@@ -7,7 +7,6 @@ use anyhow::{Context as _, bail, ensure};
 use http::Uri;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
 
 const VERSIONS: &[&str] = &["apiserver.k8s.io/v1beta1", "apiserver.k8s.io/v1alpha1"];
 
@@ -85,12 +84,12 @@ pub(super) struct TlsConfig {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<BTreeMap<Network, Route>> {
-    routes(daemon::config::load_any(path, VERSIONS, "EgressSelectorConfiguration")?)
+    validate(daemon::config::load_any(path, VERSIONS, "EgressSelectorConfiguration")?)
 }
 
-fn routes(document: Value) -> anyhow::Result<BTreeMap<Network, Route>> {
+fn validate(file: File) -> anyhow::Result<BTreeMap<Network, Route>> {
     let mut routes = BTreeMap::new();
-    for Selection { name, connection } in File::deserialize(document)?.egress_selections.unwrap_or_default() {
+    for Selection { name, connection } in file.egress_selections.unwrap_or_default() {
         let network = match name.to_ascii_lowercase().as_str() {
             "controlplane" | "master" => Network::ControlPlane,
             "cluster" => Network::Cluster,
@@ -133,9 +132,13 @@ fn tcp_route(Tcp { url, tls_config }: Tcp) -> anyhow::Result<Route> {
 mod tests {
     use rand::SeedableRng as _;
     use rand::seq::IndexedRandom as _;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn routes(document: Value) -> anyhow::Result<BTreeMap<Network, Route>> {
+        validate(File::deserialize(document)?)
+    }
 
     fn selection(name: &str, protocol: &str, transport: &Value) -> Value {
         json!({"name": name, "connection": {"proxyProtocol": protocol, "transport": transport}})

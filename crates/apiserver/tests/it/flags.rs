@@ -71,6 +71,11 @@ async fn serving_flags_take_effect() {
     for (flag, text, expected) in [
         ("--egress-selector-config-file", "", "--egress-selector-config-file"),
         ("--tracing-config-file", "{apiVersion: v1, kind: Pod}", "kind TracingConfiguration"),
+        (
+            "--tracing-config-file",
+            "apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\nendpoint: []",
+            "line 3",
+        ),
     ] {
         let error = h.startup_error(&[flag, &file(&h.dir, "invalid.yaml", text)]).await;
         assert!(error.contains(expected), "{error}");

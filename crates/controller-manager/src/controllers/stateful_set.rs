@@ -19,6 +19,7 @@ use crate::work::Controller;
 struct Shell {
     caches: Caches,
     indexes: Indexes,
+    honors_max_unavailable: bool,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -46,7 +47,8 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add_each(&sets.list());
         }
     });
-    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
+    let honors_max_unavailable = setup.flags.feature_gates.is_on(crate::flags::MAX_UNAVAILABLE);
+    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), honors_max_unavailable };
     built(work, setup.flags.concurrent_statefulset_syncs, shell)
 }
 
@@ -56,7 +58,13 @@ impl Controller for Shell {
     }
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let Some(set) = self.caches.stateful_sets.get(key) else { return Plan::default() };
+        let Some(mut set) = self.caches.stateful_sets.get(key) else { return Plan::default() };
+        if !self.honors_max_unavailable
+            && let Some(spec) = &mut Arc::make_mut(&mut set).spec
+            && let Some(rolling) = spec.update_strategy.as_mut().and_then(|strategy| strategy.rolling_update.as_mut())
+        {
+            rolling.max_unavailable = None;
+        }
         let in_namespace = |name: &str| Key::new(&key.namespace, name);
         let has_templates = set.spec.as_ref().is_some_and(|spec| spec.volume_claim_templates.is_some());
         let observed = Observed {
