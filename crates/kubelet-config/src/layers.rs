@@ -21,6 +21,9 @@ const PATHS: [&str; 6] = [
     "/authentication/x509/clientCAFile",
 ];
 
+/// Numeric fields with a non-zero default, which 0 selects in a file.
+const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "port"];
+
 #[derive(Default)]
 struct Layers {
     fields: Map<String, Value>,
@@ -78,7 +81,7 @@ impl Layers {
             let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
             let place = || format!("{}:{}: {field}", path.display(), text.lines().position(names_it).unwrap_or(0) + 1);
             match unsupported::judge(field, value) {
-                Ok(_) => self.add(field, value.clone()).with_context(place)?,
+                Ok(_) => self.add(field, unset_zeros(field, value)).with_context(place)?,
                 Err(error) => drop(self.refused.insert(field.clone(), error.context(place()))),
             }
         }
@@ -104,6 +107,17 @@ impl Layers {
     }
 }
 
+/// Go writes unset fields as zero, so in a file zero selects the default. In a flag it means zero.
+fn unset_zeros(field: &str, value: &Value) -> Value {
+    let is_eviction_signal = field.contains('.');
+    match value {
+        Value::Object(members) => members.iter().map(|(name, member)| (name, unset_zeros(name, member))).collect(),
+        _ if value == "0s" && !is_eviction_signal => Value::Null,
+        _ if value == 0 && DEFAULTED_NUMBERS.contains(&field) => Value::Null,
+        _ => value.clone(),
+    }
+}
+
 /// `cpu: 1` is a number to YAML.
 fn quote_amounts(field: &str, value: &mut Value) {
     let is_text = field.ends_with("Reserved")
@@ -126,7 +140,7 @@ fn quote_amounts(field: &str, value: &mut Value) {
     }
 }
 
-/// As a merge patch. Go writes what is not set as an empty text or a duration of zero, and reads that as the default.
+/// Applies a merge patch. An empty string also selects the default.
 fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
     let may_be_nothing = field == "resolvConf" || field.contains('.');
     match value {
@@ -135,7 +149,7 @@ fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
                 members.into_iter().for_each(|(name, member)| merge(within, &name, member));
             }
         }
-        _ if value.is_null() || ((value == "" || value == "0s") && !may_be_nothing) => drop(fields.remove(field)),
+        _ if value.is_null() || (value == "" && !may_be_nothing) => drop(fields.remove(field)),
         _ => drop(fields.insert(field.to_owned(), value)),
     }
 }

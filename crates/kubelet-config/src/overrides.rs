@@ -200,6 +200,12 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         Switch,
         "Report and enforce ephemeral storage",
     ),
+    (
+        "make-iptables-util-chains",
+        "makeIPTablesUtilChains",
+        Switch,
+        "Not implemented: only kube-proxy blocks outside traffic to 127.0.0.0/8",
+    ),
     ("max-pods", "maxPods", Number, "Maximum number of pods on this node"),
     ("memory-manager-policy", "memoryManagerPolicy", Text, "Memory manager policy: None or Static"),
     (

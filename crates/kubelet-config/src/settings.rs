@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
+use daemon::gates::Gates;
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::{self, Thresholds};
@@ -132,8 +133,11 @@ fn remove_containerfs_thresholds(config: &mut KubeletConfiguration) -> Vec<Strin
 }
 
 fn validate_features(config: &KubeletConfiguration) -> anyhow::Result<()> {
-    let gates: String = config.feature_gates.iter().map(|(name, value)| format!("{name}={value},")).collect();
-    daemon::gates::Gates::kubernetes_lenient(&gates, &[]).map_err(|why| anyhow!("featureGates: {why}"))?;
+    for (name, enabled) in &config.feature_gates {
+        // Old files enable gates that upstream has since removed. A misspelled `false` would leave a feature on.
+        let parse = if *enabled { Gates::kubernetes_lenient } else { Gates::kubernetes };
+        parse(&format!("{name}={enabled}"), &[]).map_err(|why| anyhow!("featureGates: {why}"))?;
+    }
     ensure!(
         config.cpu_manager_policy == "static" || config.cpu_manager_policy_options.is_empty(),
         "cpuManagerPolicyOptions: requires cpuManagerPolicy: static"

@@ -21,7 +21,6 @@ const IGNORED_FLAGS: &[(&str, &[&str])] = &[
     ("kube-api-qps", &[]),
     ("kube-reserved-cgroup", &[]),
     ("kubelet-cgroups", &[]),
-    ("make-iptables-util-chains", BOOLEAN),
     ("manifest-url-header", &[]),
     ("max-open-files", &[]),
     ("maximum-dead-containers", &[]),

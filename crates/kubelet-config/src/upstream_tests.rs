@@ -134,6 +134,24 @@ fn flags_override_refused_fields_and_merge_with_gates() {
 }
 
 #[test]
+fn zero_is_the_default_in_files_but_not_in_flags() {
+    let file = format!("{KUBEADM}maxPods: 0\nport: 0\nnodeLeaseDurationSeconds: 0");
+    let flags =
+        "--authentication-token-webhook-cache-ttl=0s --authorization-webhook-cache-authorized-ttl=0s --max-pods=0";
+    for (flags, expected) in [("", ([120, 300], 110)), (flags, ([0, 0], 0))] {
+        let config = load(&file, flags).expect("valid").config;
+        let ttls = [config.authentication.webhook.cache_ttl, config.authorization.webhook.cache_authorized_ttl];
+        assert_eq!((ttls.map(|ttl| ttl.as_secs()), config.max_pods), expected);
+        assert_eq!((config.port, config.node_lease_duration_seconds), (10250, 40));
+    }
+}
+
+#[test]
+fn a_request_for_iptables_chains_is_reported() {
+    assert_eq!(load("", "--make-iptables-util-chains").expect("valid").idle, ["makeIPTablesUtilChains"]);
+}
+
+#[test]
 fn reserved_memory_has_two_notations() {
     let file = load("reservedMemory: [{limits: {memory: 1024}}, {numaNode: 1, limits: {memory: 1Gi}}]", "");
     let flags = load("", "--reserved-memory=0:memory=1024 --reserved-memory=1:memory=1Gi");
@@ -152,6 +170,8 @@ fn invalid_and_unsupported_values_are_refused_by_name() {
         ("", "--reserved-memory=0:memory=1;0:memory=2", "listed twice"),
         ("", "--feature-gates=NodeSwap", "Name=true"),
         ("featureGates: {ContainerCheckpoint: false}", "", "ContainerCheckpoint"),
+        ("featureGates: {ContainerCheckPoint: false}", "", "unrecognized feature gate"),
+        ("", "--node-status-update-frequency=0s", "must be positive"),
         ("memoryReservationPolicy: TieredReservation", "", "MemoryQoS"),
         ("topologyManagerPolicy: strict", "", "topologyManagerPolicy"),
         ("topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}", "", "at least 8"),
