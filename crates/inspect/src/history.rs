@@ -77,7 +77,8 @@ impl History {
         let version = self.versions.iter().rfind(is_wanted).ok_or_else(|| {
             Error::Invalid(format!("{name} has no such revision; run the command without --revision to list them"))
         })?;
-        Ok(manifest::prepare(version.object.clone(), self.current_uid.as_ref() == Some(&version.uid)))
+        let current = self.versions.last().filter(|_| self.current_uid.is_some()).map(|last| &last.object);
+        Ok(manifest::prepare(version.object.clone(), current, self.current_uid.as_ref() == Some(&version.uid)))
     }
 }
 
@@ -104,9 +105,13 @@ pub async fn run(api: &dyn Transport, namespace: &str, args: &Args, format: Form
             );
             return Err(Error::Api { code: 404, message });
         }
+        Err(Error::Api { code: 403, message }) if message.contains("/history") => {
+            let message = format!("{message}; the ClusterRole system:history-viewer grants this permission");
+            return Err(Error::Api { code: 403, message });
+        }
         Err(error) => return Err(error),
     };
-    let history = History::deserialize(&response)
+    let mut history = History::deserialize(&response)
         .map_err(|error| Error::Transport(format!("the API server returned an invalid history: {error}")))?;
     if history.versions.is_empty() {
         let missing = format!("{name} was not found, and has no history from the last {}", history.retention());
@@ -114,7 +119,9 @@ pub async fn run(api: &dyn Transport, namespace: &str, args: &Args, format: Form
     }
     let encode = if format == Format::Json { json_text } else { yaml_text };
     let text = if args.last || args.revision.is_some() {
-        encode(&history.manifest(&name, args.revision)?)
+        let manifest = history.manifest(&name, args.revision)?;
+        history.warnings.extend(manifest::warning(&manifest).filter(|_| history.current_uid.is_none()));
+        encode(&manifest)
     } else if format == Format::Text {
         render::diffs(&name, &history)
     } else {

@@ -17,6 +17,9 @@ prints nginx:1 kubectl get deployment web -o 'jsonpath={..image}'
 # Values that YAML or a terminal could misread.
 kubectl create configmap text
 kubectl patch configmap text -p '{"data": {"a": "\u001b[2J\u009b\r\n", "b": "\tx\ny ", "no": "on", "d": "0o17", "e": "1e3"}}'
+kubectl create configmap crlf --from-literal=file=$'a\r\nb\r\n'
+kubectl patch configmap crlf -p '{"data": {"file": "a\r\nc\r\n"}}'
+prints $'\n-    b\\r\n+    c\\r\n' coxswain history cm/crlf
 kubectl create configmap bidi
 kubectl patch configmap bidi -p '{"data": {"a": "x\u202ey"}}'
 for format in text json yaml; do
@@ -38,8 +41,11 @@ for object in "${objects[@]}"; do
 done
 prints "$data" kubectl get configmap text bidi -o 'jsonpath={..data}'
 
+prints 'recreated by kubectl-client-side-apply' coxswain history cm/text
 prints deleted coxswain history secret/token
 refuses 'does not keep Secret values' coxswain history secret/token --last
+kubectl config view --raw -o json | jq '.users[0].user.as = "ann"' >ann.conf
+refuses system:history-viewer coxswain history deploy/web --kubeconfig ann.conf
 refuses 'no such revision' coxswain history deploy/web --revision 1
 refuses 'was not found, and has no history from the last 1h' coxswain history deploy/other
 refuses 'no history is kept for leases' coxswain history lease/any

@@ -2,31 +2,46 @@
 
 use serde_json::Value;
 
-/// Removes the fields that the cluster sets. `exists` is false if the object has to be created again.
-pub fn prepare(mut object: Value, exists: bool) -> Value {
+/// Removes the fields that the cluster sets. `current` is the existing object of that name, if any, and `is_same_uid`
+/// says whether the version belongs to it.
+pub fn prepare(mut object: Value, current: Option<&Value>, is_same_uid: bool) -> Value {
     remove(&mut object, "/metadata", &["deletionGracePeriodSeconds", "deletionTimestamp"]);
     if let Some(finalizers) = object.pointer_mut("/metadata/finalizers").and_then(Value::as_array_mut) {
         finalizers.retain(|finalizer| finalizer != "orphan" && finalizer != "foregroundDeletion");
     }
     let counters = ["deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation"];
     remove(&mut object, "/metadata/annotations", &counters);
-    if !exists {
+    if !is_same_uid {
         remove_bindings(&mut object);
     }
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        // An earlier owner may be gone, which would make the garbage collector delete the object.
+        metadata.remove("ownerReferences");
+        if let Some(current) = current {
+            for field in ["finalizers", "ownerReferences"] {
+                metadata.insert(field.to_owned(), current["metadata"][field].clone());
+            }
+        }
         metadata.retain(|_, value| match value {
             Value::Array(items) => !items.is_empty(),
             Value::Object(members) => !members.is_empty(),
-            _ => true,
+            other => !other.is_null(),
         });
     }
     object
 }
 
-/// Removes the fields that tie a deleted object to its UID, its owners or its node.
+/// Returns a warning if the manifest of a deleted object depends on something that is often deleted with it.
+pub fn warning(manifest: &Value) -> Option<String> {
+    let volume = manifest["spec"]["volumeName"].as_str().filter(|_| manifest["kind"] == "PersistentVolumeClaim")?;
+    Some(format!(
+        "this PVC binds only to PersistentVolume {volume}. If that is Released, remove its spec.claimRef; if it was \
+         deleted, remove spec.volumeName from the PVC to get a new, empty volume"
+    ))
+}
+
+/// Removes the fields that tie a deleted object to its UID or its node.
 fn remove_bindings(object: &mut Value) {
-    // The garbage collector would delete the object again if its owner is gone.
-    remove(object, "/metadata", &["ownerReferences"]);
     match (object["apiVersion"].as_str().unwrap_or_default(), object["kind"].as_str().unwrap_or_default()) {
         ("v1", "Pod") => remove(object, "/spec", &["ephemeralContainers", "nodeName"]),
         ("v1", "PersistentVolume") => remove(object, "/spec/claimRef", &["resourceVersion", "uid"]),
@@ -57,11 +72,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_deleted_pod_loses_its_owner_and_node() {
+    fn earlier_owners_are_never_restored() {
         let pod = |metadata, spec| json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
         let metadata = json!({"ownerReferences": [{}], "deletionTimestamp": "t", "finalizers": ["orphan"]});
         let version = pod(metadata, json!({"nodeName": "n"}));
-        assert_eq!(prepare(version.clone(), true), pod(json!({"ownerReferences": [{}]}), json!({"nodeName": "n"})));
-        assert_eq!(prepare(version, false), pod(json!({}), json!({})));
+        for metadata in [json!({}), json!({"ownerReferences": [{"uid": "new"}], "finalizers": ["a/b"]})] {
+            let current = pod(metadata.clone(), json!({"nodeName": "n"}));
+            assert_eq!(prepare(version.clone(), Some(&current), true), current);
+            assert_eq!(prepare(version.clone(), Some(&current), false), pod(metadata, json!({})));
+        }
+        assert_eq!(prepare(version, None, false), pod(json!({}), json!({})));
+    }
+
+    #[test]
+    fn only_a_bound_pvc_gets_a_warning() {
+        let of = |spec| warning(&json!({"kind": "PersistentVolumeClaim", "spec": spec}));
+        assert!(of(json!({"volumeName": "pv-1"})).is_some_and(|text| text.contains("pv-1")) && of(json!({})).is_none());
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use similar::TextDiff;
 
 use super::{History, Version};
@@ -15,9 +16,10 @@ pub fn diffs(name: &str, history: &History) -> String {
     let mut lines = vec![format!("History of {name} (kept for {})", history.retention())];
     let (mut previous, deadline) = (String::new(), Instant::now() + DIFF_TIMEOUT);
     for version in &history.versions {
-        lines.extend([String::new(), heading(version)]);
-        // Block scalars give a line-by-line diff of embedded files.
-        let text = serde_saphyr::to_string(&version.object).unwrap_or_else(|_| json_text(&version.object));
+        lines.extend([String::new(), heading(version, previous.is_empty())]);
+        let mut object = version.object.clone();
+        escape_lines(&mut object);
+        let text = serde_saphyr::to_string(&object).unwrap_or_else(|_| json_text(&object));
         if version.operation != "Earliest" {
             let diff = TextDiff::configure().deadline(deadline).diff_lines(&previous, &text);
             lines.extend(diff.unified_diff().to_string().split_terminator('\n').map(str::to_owned));
@@ -34,8 +36,20 @@ pub fn diffs(name: &str, history: &History) -> String {
     lines.iter().map(|line| escape(line) + "\n").collect()
 }
 
-fn heading(version: &Version) -> String {
+/// Escapes each line of embedded files. YAML then shows them as blocks, which are compared line by line.
+fn escape_lines(value: &mut Value) {
+    match value {
+        Value::String(text) if text.contains('\n') => *text = Vec::from_iter(text.split('\n').map(escape)).join("\n"),
+        Value::Array(items) => items.iter_mut().for_each(escape_lines),
+        Value::Object(members) => members.values_mut().for_each(escape_lines),
+        _ => {}
+    }
+}
+
+fn heading(version: &Version, is_first: bool) -> String {
     let action = match (version.operation.as_str(), &version.manager) {
+        ("Earliest", Some(manager)) if !is_first => format!("recreated by {manager}"),
+        ("Earliest", None) if !is_first => "recreated".to_owned(),
         ("Earliest", Some(manager)) => format!("earliest known version, written by {manager}"),
         ("Earliest", None) => "earliest known version".to_owned(),
         ("Unrecorded", _) => "result of changes that were not recorded".to_owned(),
