@@ -38,7 +38,7 @@ test("create an app, break it, find out why, and roll back", async ({ page, link
     await page.bringToFront();
     await openTab(page, "Terminal");
     const shell = page.getByRole("group", { name: "Shell" });
-    await expect(shell).toContainText("/ #", { useInnerText: true });
+    await expect(shell).toContainText(/[~/] #/, { useInnerText: true });
     await page.keyboard.insertText(
       String.raw`printf '\033[38;2;250;200;100m%s\033[0m\n' answer$((6 * 7)) | tee /proc/1/fd/1`,
     );

@@ -108,7 +108,7 @@ test("the table of all pods", async ({ browser, page: first, playwright }) => {
   const matches = Object.fromEntries(
     prefixes.map((text) => [text, names.filter((name) => name.includes(text)).length]),
   );
-  const [firstRows, allRows, keystrokes]: [number[], number[], number[]] = [[], [], []];
+  const [firstRows, allRows, keystrokes, reloads]: [number[], number[], number[], number[]] = [[], [], [], []];
   for (let round = 0; round < ROUNDS; round++) {
     // Each round starts with an empty cache.
     const page = await browser.newPage({ baseURL, storageState });
@@ -121,15 +121,20 @@ test("the table of all pods", async ({ browser, page: first, playwright }) => {
       await page.keyboard.press(text.slice(-1));
       keystrokes.push(await measured(page, text));
     }
+    await page.goto("/r/pods", { waitUntil: "commit" });
+    reloads.push(await measured(page, "first-rows"));
     await page.close();
   }
   report("first-rows", firstRows);
+  report("first-rows-cached-assets", reloads);
   report("all-rows", allRows);
   report("filter-keystroke", keystrokes);
 
   // The overview lists whole pods, so it counts towards the peak.
   await first.goto(baseURL);
   await expect(card(first, "Problems")).toBeVisible();
-  const peakKib = Number(/VmHWM:\s*(\d+)/.exec(await readFile(`/proc/${daemon.process.pid}/status`, "utf8"))?.[1]);
-  console.log(JSON.stringify({ name: "daemon-memory", pods: PODS, peak_rss_mib: Number((peakKib / 1024).toFixed(1)) }));
+  const status = await readFile(`/proc/${daemon.process.pid}/status`, "utf8");
+  const mib = (name: string) => Number((parseInt(status.split(`${name}:`)[1] ?? "") / 1024).toFixed(1));
+  const memory = { peak_rss_mib: mib("VmHWM"), anonymous_mib: mib("RssAnon"), file_mib: mib("RssFile") };
+  console.log(JSON.stringify({ name: "daemon-memory", pods: PODS, ...memory }));
 });

@@ -3,27 +3,32 @@ import { kubectl, run } from "./cluster";
 import { test } from "./fixtures";
 import { forbidReload, row } from "./page";
 
-test("a link works once, and its session serves reloads and many tabs", async ({
+test("a link works once, and its session serves reloads and new tabs", async ({
   page,
   context,
   link,
   namespace,
   expectedFailures,
 }) => {
+  // The overview may diagnose objects of earlier tests while they are deleted.
+  expectedFailures.push(/^404 \/dashboard\/why/);
   const url = await link(`/r/serviceaccounts?ns=${namespace}`);
   await page.goto(url);
   await expect(row(page, "default")).toBeVisible();
   expect(page.url()).not.toContain("token");
   expect(await context.cookies()).toEqual([]);
-  await page.reload();
 
-  // Seven watches exceed a browser's HTTP/1.1 connections to one host.
-  const tabs = await Promise.all(Array.from({ length: 6 }, () => context.newPage()));
-  for (const tab of tabs) await tab.goto(page.url());
-  for (const tab of [page, ...tabs]) await expect(row(tab, "default")).toBeVisible();
+  // The overview has more watches than a browser has HTTP/1.1 connections to one host.
+  const tab = await context.newPage();
+  let watches = 0;
+  tab.on("websocket", (socket) => socket.once("framereceived", () => watches++));
+  await tab.goto("/");
+  await expect.poll(() => watches).toBeGreaterThan(6);
+  await page.reload();
+  await expect(row(page, "default")).toBeVisible();
   await kubectl(`create serviceaccount added -n ${namespace}`);
-  for (const tab of [page, ...tabs]) await expect(row(tab, "added")).toBeVisible();
-  for (const tab of tabs) await tab.close();
+  await expect(row(page, "added")).toBeVisible();
+  await tab.close();
 
   expectedFailures.push(/^401 \/dashboard\/session/);
   await page.evaluate(() => localStorage.clear());
