@@ -24,7 +24,7 @@ pub struct Why {
 impl Why {
     pub fn run(self, selector: &Selector) -> anyhow::Result<Report> {
         let connect = select_cluster(self.connect, selector)?;
-        let mut report = block_on(async {
+        let mut report = block_on(&connect, async {
             let (target, client) = (self.target.parse()?, connect.connect().await?);
             inspect::why(&client, client.default_namespace(), &target, self.to.as_deref()).await
         })?;
@@ -48,7 +48,7 @@ pub struct History {
 impl History {
     pub fn run(self, selector: &Selector, format: history::Format) -> anyhow::Result<history::Output> {
         let connect = select_cluster(self.connect, selector)?;
-        block_on(async {
+        block_on(&connect, async {
             let client = connect.connect().await?;
             history::run(&client, client.default_namespace(), &self.args, format).await
         })
@@ -101,8 +101,15 @@ fn cluster_flags(connect: &ConnectArgs) -> Vec<String> {
 }
 
 /// Runs API requests, and escapes their error, which may quote the server.
-fn block_on<T>(requests: impl Future<Output = Result<T, inspect::Error>>) -> anyhow::Result<T> {
+fn block_on<T>(connect: &ConnectArgs, requests: impl Future<Output = Result<T, inspect::Error>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.context("failed to start the async runtime")?.block_on(requests);
-    result.map_err(|error| anyhow!(inspect::escape(&error.to_string())))
+    result.map_err(|error| {
+        let mut message = error.to_string();
+        if error.code() == 401 {
+            let context = connect.context.clone().or_else(|| connect.read().ok()?.current_context).unwrap_or_default();
+            message = format!("the API server rejected the credentials of context {context:?}: {message}");
+        }
+        anyhow!(inspect::escape(&message))
+    })
 }

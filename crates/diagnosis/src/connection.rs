@@ -54,7 +54,9 @@ fn of_pod(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<V
     if !has_address(cx, pod) {
         return None;
     }
-    cx.follow(pod);
+    if !crate::pod::is_healthy(pod, cx.now) {
+        cx.follow(pod);
+    }
     let wanted = to.port.as_deref()?;
     let named = containers(pod).flat_map(|container| container.items("/ports")).find(|port| port["name"] == wanted);
     let Ok(port) = named.map_or(wanted.to_owned(), |port| port.scalar("/containerPort")).parse() else {

@@ -13,6 +13,8 @@ use crate::text::{self, kubectl, shell_word};
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
 /// The kubelet resets the restart back-off of a container that has run this long.
 const STABLE_SECONDS: i64 = 600;
+/// An init container or startup probe that takes longer is reported.
+const SLOW_START_SECONDS: i64 = 30;
 /// Allows for the delay of status updates.
 const SLACK_SECONDS: i64 = 10;
 
@@ -92,7 +94,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &E
         reason if reason.ends_with("Error") => container.report_start(cx, status.at("/state/waiting")),
         _ if !current.is_null() && container.is_failure(current) => container.report_exit(cx, current),
         _ if keeps_failing && is_unstable(status, cx.now) => container.report_exit(cx, last),
-        _ if status.has("/state/running") && !status.flag("/ready") => container.check_readiness(cx),
+        _ if status.has("/state/running") && !status.flag("/ready") => container.check_running(cx),
         _ => {}
     }
 }
@@ -159,16 +161,21 @@ impl Container<'_> {
         if matches!(exit.text("/reason"), "StartError" | "ContainerCannotRun") {
             return self.report_start(cx, exit);
         }
-        let (namespace, pod) = (self.pod.namespace(), self.pod.name());
-        let previous = !self.status.has("/state/terminated");
-        let logs = cx.source.logs(namespace, pod, self.name, previous);
-        let logs = cx.checked(&format!("the log of container {} in pod {pod}", self.name), logs);
         let (code, restarts) = (exit.int("/exitCode"), self.status.int("/restartCount"));
         let ago = text::duration(cx.age(exit, "/finishedAt"));
+        self.classify_exit(cx, exit)
+            .fact(format!("Exited {ago} ago with code {code} ({}); restart count {restarts}", text::reason(exit)));
+        self.attach_log(cx, !self.status.has("/state/terminated"));
+    }
+
+    /// Adds the log, and the command that shows all of it, to the latest finding.
+    fn attach_log(&self, cx: &mut Investigation<'_>, previous: bool) {
+        let (namespace, pod) = (self.pod.namespace(), self.pod.name());
+        let logs = cx.source.logs(namespace, pod, self.name, previous);
+        let logs = cx.checked(&format!("the log of container {} in pod {pod}", self.name), logs);
         let flag = if previous { " --previous" } else { "" };
-        let finding = self.classify_exit(cx, exit);
+        let Some(finding) = cx.findings.last_mut() else { return };
         finding
-            .fact(format!("Exited {ago} ago with code {code} ({}); restart count {restarts}", text::reason(exit)))
             .facts(logs.as_ref().filter(|logs| logs.is_empty()).map(|_| "The log is empty".to_owned()))
             .next(format!("{} -c {}{flag}", kubectl("logs", pod, namespace), shell_word(self.name)));
         finding.logs = logs.unwrap_or_default().lines().map(str::to_owned).collect();
@@ -220,27 +227,39 @@ impl Container<'_> {
         })
     }
 
-    fn check_readiness(&self, cx: &mut Investigation<'_>) {
-        let probe = &self.spec["readinessProbe"];
-        if self.status["started"] == false && self.spec.has("/startupProbe") {
-            return cx.note(&format!("is waiting for the startup probe of container {}", self.name));
-        }
-        let uptime = cx.age(self.status, "/state/running/startedAt");
-        let event = self.event("Readiness probe ").filter(|event| event.is_warning && event.age <= uptime);
-        let attempts = probe.int("/failureThreshold").max(probe.int("/successThreshold"));
-        let allowed = probe.int("/initialDelaySeconds") + attempts * probe.int("/periodSeconds");
-        if !probe.is_null() && (event.is_some() || uptime > allowed + SLACK_SECONDS) {
-            cx.report(Cause::ReadinessProbe, &format!("{} is running, but its readiness probe fails", self.title()))
+    /// Checks a container that runs but is not ready.
+    fn check_running(&self, cx: &mut Investigation<'_>) {
+        let (title, uptime) = (self.title(), cx.age(self.status, "/state/running/startedAt"));
+        let failure = |probe| self.event(probe).filter(|event| event.is_warning && event.age <= uptime);
+        let finding = if self.is_init() && self.restart_policy() != "Always" {
+            if uptime < SLOW_START_SECONDS {
+                return;
+            }
+            cx.report(Cause::InitContainer, &format!("{title} has not finished, so the pod cannot start"))
+                .fix("Find out from its log what it is waiting for, unless it is expected to take this long.")
+        } else if self.status["started"] == false && self.spec.has("/startupProbe") {
+            let probe = &self.spec["startupProbe"];
+            if uptime < probe.int("/initialDelaySeconds") + SLOW_START_SECONDS {
+                return;
+            }
+            cx.report(Cause::StartupProbe, &format!("{title} is running, but has not passed its startup probe"))
+                .fact(describe_probe(probe))
+                .facts(failure("Startup probe ").map(Event::describe))
+                .fix("Correct the probe, or wait if the program is only slow. It is killed at the failureThreshold.")
+        } else {
+            let (probe, event) = (&self.spec["readinessProbe"], failure("Readiness probe "));
+            let attempts = probe.int("/failureThreshold").max(probe.int("/successThreshold"));
+            let allowed = probe.int("/initialDelaySeconds") + attempts * probe.int("/periodSeconds");
+            if probe.is_null() || (event.is_none() && uptime <= allowed + SLACK_SECONDS) {
+                return;
+            }
+            cx.report(Cause::ReadinessProbe, &format!("{title} is running, but its readiness probe fails"))
                 .fact(describe_probe(probe))
                 .facts(event.map(Event::describe))
-                .fact(format!("The container started {} ago", text::duration(uptime)))
                 .fix("Correct the probe, or find out why the program does not pass it.")
-                .next(format!(
-                    "{} -c {}",
-                    kubectl("logs", self.pod.name(), self.pod.namespace()),
-                    shell_word(self.name)
-                ));
-        }
+        };
+        finding.fact(format!("The container started {} ago", text::duration(uptime)));
+        self.attach_log(cx, false);
     }
 }
 

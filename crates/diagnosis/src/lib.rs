@@ -16,6 +16,7 @@ mod destination;
 mod disruption;
 mod events;
 mod fit;
+mod ingress;
 mod investigation;
 mod job;
 mod node;
@@ -66,6 +67,7 @@ fn rule(object: &Value) -> fn(&mut Investigation<'_>, &Value) {
         ("", "Pod") => pod::check,
         ("", "Node") => node::check,
         ("", "Service") => service::check,
+        ("", "Endpoints") | ("discovery.k8s.io", "EndpointSlice") => service::check_endpoints,
         ("", "PersistentVolumeClaim") => volume::check_claim,
         ("", "PersistentVolume") => volume::check_volume,
         ("", "Namespace") => |cx, _| cx.note("is active. The objects in it were not examined"),
@@ -74,7 +76,7 @@ fn rule(object: &Value) -> fn(&mut Investigation<'_>, &Value) {
         ("batch", "Job") => job::check,
         ("batch", "CronJob") => job::check_cron_job,
         ("policy", "PodDisruptionBudget") => disruption::check_budget,
-        ("networking.k8s.io", "Ingress") => service::check_ingress,
+        ("networking.k8s.io", "Ingress") => ingress::check,
         _ => conditions::check,
     }
 }

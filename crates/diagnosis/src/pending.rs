@@ -48,6 +48,7 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
     };
     let analysis = cx.checked(&format!("each node for {}", Reference::to(pod)), analysis);
     let finding = cx.report(Cause::Unschedulable, "No node can run the pod").fact(message);
+    finding.fix("Change the pod or the nodes to resolve what the scheduler reports.");
     let Some(analysis) = analysis else { return };
     finding.facts(analysis.reasons);
     if let Some(closest) = analysis.closest {

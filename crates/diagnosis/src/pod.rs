@@ -32,6 +32,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
         cx.note("completed successfully");
     } else if is_healthy(pod, cx.now) {
         statuses(pod).for_each(|status| container::note_restarts(cx, status));
+        references::check_running(cx, pod);
     } else if pod.phase() == "Failed" && pod.has("/status/reason") {
         cx.report(Cause::PodFailed, &format!("The pod failed with reason {}", pod.text("/status/reason")))
             .fact(pod.text("/status/message").to_owned())
@@ -82,7 +83,8 @@ fn check_remaining(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
         let states = statuses(pod).filter(|status| !status.flag("/ready")).map(|status| {
             let state = status.at("/state/waiting/reason").as_str();
             let otherwise = if status.has("/state/running") { "running" } else { "terminated" };
-            format!("; container {} is {}", status.text("/name"), state.unwrap_or(otherwise))
+            let init = if pod.items("/status/initContainerStatuses").any(|it| it == status) { "init " } else { "" };
+            format!("; {init}container {} is {}", status.text("/name"), state.unwrap_or(otherwise))
         });
         cx.unexplained(&format!("is {} and not ready{}", pod.phase(), String::from_iter(states)));
     }

@@ -19,6 +19,8 @@ pub struct PodSet {
     /// Pods that are neither finished nor being deleted.
     pub active: i64,
     pub ready: i64,
+    /// One of the pods that are ready and stable.
+    pub healthy: Option<Value>,
     examples: BTreeMap<String, (Value, Vec<Reference>)>,
     is_truncated: bool,
 }
@@ -44,6 +46,9 @@ impl PodSet {
         }
         let is_suspect = if pod.is_deleted() { deletion::is_overdue(&pod, now) } else { !pod::is_healthy(&pod, now) };
         if !is_suspect {
+            if !pod.is_deleted() && !pod.is_finished() {
+                self.healthy.get_or_insert(pod);
+            }
             return;
         }
         let symptoms = symptoms(&pod);

@@ -16,6 +16,9 @@ use crate::text::{self, kubectl};
 /// Shorter values occur in ordinary text, where masking them would reveal them.
 const MIN_MASKED_BYTES: usize = 4;
 
+/// Nearly every pod mounts this ConfigMap, and a controller recreates it.
+const ROOT_CA: &str = "kube-root-ca.crt";
+
 struct Use<'a> {
     user: String,
     keys: Vec<&'a str>,
@@ -59,7 +62,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     let namespace = pod.namespace();
     for ((is_secret, name), mut uses) in uses(pod) {
         uses.retain(|usage| !usage.is_optional);
-        if uses.is_empty() {
+        if uses.is_empty() || (name == ROOT_CA && pod.is_ready()) {
             continue;
         }
         let (kind, cause) =
@@ -74,6 +77,18 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
             }
             Lookup::Unchecked => {}
         }
+    }
+}
+
+/// Reports what was deleted after a healthy pod started.
+pub fn check_running(cx: &mut Investigation<'_>, pod: &Value) {
+    if pod.text("/spec/restartPolicy") == "Never" {
+        return;
+    }
+    let first = cx.findings.len();
+    check(cx, pod);
+    for finding in &mut cx.findings[first..] {
+        finding.fact("The pod is ready now, but it cannot start again without this".to_owned());
     }
 }
 

@@ -1,4 +1,4 @@
-//! Services, and the Ingresses that refer to them.
+//! Services and their endpoints.
 
 use std::collections::BTreeSet;
 
@@ -194,11 +194,16 @@ impl PodPorts {
         }
         let target = format!("{}/{}", port.scalar("/targetPort"), protocol(port));
         let is_unused = |declared| !service.items("/spec/ports").any(|port| targets(port, declared));
+        let is_target =
+            |(number, _, name): &(i64, String, String)| port["targetPort"] == *number || port["targetPort"] == *name;
         let fix = match port["targetPort"].as_i64() {
-            None => "Set targetPort to a port that the pods declare.",
             // Clients of a headless Service connect to the pods directly.
             Some(_) if service.text("/spec/clusterIP") == "None" => return,
             Some(number) if protocol(port) == "TCP" && self.probed.contains(&number) => return,
+            _ if self.declared.iter().any(|declared| is_target(declared) && is_unused(declared)) => {
+                "Set the protocol of the Service's port to the one that the pods declare."
+            }
+            None => "Set targetPort to a port that the pods declare.",
             Some(_) if self.is_incomplete || !self.declared.iter().any(is_unused) => {
                 return cx.note(&format!(
                     "targets port {target}, which its pods do not declare. Check that they listen on it"
@@ -224,20 +229,11 @@ impl PodPorts {
     }
 }
 
-pub fn check_ingress(cx: &mut Investigation<'_>, ingress: &Value) {
-    let paths = ingress.items("/spec/rules").flat_map(|rule| rule.items("/http/paths"));
-    let backends = paths.map(|path| path.at("/backend/service")).chain([ingress.at("/spec/defaultBackend/service")]);
-    let port = |backend: &Value| backend.scalar(if backend.has("/port/name") { "/port/name" } else { "/port/number" });
-    for (name, port) in
-        BTreeSet::from_iter(backends.filter_map(|backend| Some((backend["name"].as_str()?, port(backend)))))
-    {
-        if let Some(service) =
-            follow(cx, ingress.namespace(), name).filter(|service| !service.has("/spec/externalName"))
-        {
-            require_port(cx, &service, &port, None);
-        }
-    }
-    if !ingress.has("/status/loadBalancer/ingress/0") {
-        cx.unexplained("has no address. Check that an ingress controller serves its class");
+/// Follows Endpoints or an EndpointSlice to its Service.
+pub fn check_endpoints(cx: &mut Investigation<'_>, endpoints: &Value) {
+    let label = endpoints.text("/metadata/labels/kubernetes.io~1service-name");
+    match if endpoints["kind"] == "Endpoints" { endpoints.name() } else { label } {
+        "" => cx.unexplained("belongs to no Service, because it lacks the label kubernetes.io/service-name"),
+        name => _ = follow(cx, endpoints.namespace(), name),
     }
 }

@@ -96,6 +96,7 @@ pub const DAEMON_SET: Kind<'static> = v1("apps", "DaemonSet", "daemonsets");
 pub const DEPLOYMENT: Kind<'static> = v1("apps", "Deployment", "deployments");
 pub const ENDPOINT_SLICE: Kind<'static> = v1("discovery.k8s.io", "EndpointSlice", "endpointslices");
 pub const EVENT: Kind<'static> = v1("", "Event", "events");
+pub const INGRESS_CLASS: Kind<'static> = v1("networking.k8s.io", "IngressClass", "ingressclasses");
 pub const JOB: Kind<'static> = v1("batch", "Job", "jobs");
 pub const LEASE: Kind<'static> = v1("coordination.k8s.io", "Lease", "leases");
 pub const MUTATING_WEBHOOKS: Kind<'static> =

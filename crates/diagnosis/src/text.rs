@@ -85,7 +85,8 @@ pub fn duration(seconds: i64) -> String {
 
 /// The `reason` and `message` of a status, state or condition.
 pub fn reason(of: &Value) -> String {
-    Vec::from_iter([of.text("/reason"), of.text("/message")].into_iter().filter(|part| !part.is_empty())).join(": ")
+    Vec::from_iter([of.text("/reason"), of.text("/message").trim()].into_iter().filter(|part| !part.is_empty()))
+        .join(": ")
 }
 
 pub fn condition(condition: &Value) -> String {

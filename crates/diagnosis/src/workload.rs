@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::investigation::Investigation;
+use crate::investigation::{Investigation, Lookup};
 use crate::object::Object as _;
 use crate::pod_set::PodSet;
 use crate::report::{Cause, Reference};
-use crate::source::REPLICA_SET;
-use crate::{admission, text};
+use crate::source::{REPLICA_SET, SERVICE};
+use crate::{admission, references, text};
 
 pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
     let [wanted, updated, available] =
@@ -62,6 +62,10 @@ fn follow_replica_sets(cx: &mut Investigation<'_>, deployment: &Value) {
 
 /// Checks a controller that owns pods directly.
 pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
+    let service = workload.text("/spec/serviceName");
+    if !service.is_empty() && matches!(cx.get(SERVICE, workload.namespace(), service), Lookup::Missing) {
+        cx.note(&format!("names Service {service}, which does not exist, so its pods have no DNS names"));
+    }
     let is_daemon_set = workload["kind"] == "DaemonSet";
     let wanted = workload.int(if is_daemon_set { "/status/desiredNumberScheduled" } else { "/spec/replicas" });
     // Failed pods, such as evicted ones, stay around after they have been replaced.
@@ -75,6 +79,9 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     let Some(pods) = pods else { return };
     if pods.follow(cx) || is_rejected {
         return;
+    }
+    if let Some(pod) = &pods.healthy {
+        cx.within(pod, &mut |cx| references::check_running(cx, pod));
     }
     if pods.ready < wanted {
         cx.unexplained(&format!("has {} of {wanted} pods ready", pods.ready));

@@ -65,7 +65,7 @@ impl ConnectArgs {
     /// Reads and merges the kubeconfig files. As in kubectl, files in `$KUBECONFIG` that do not exist are skipped.
     pub fn read(&self) -> Result<Kubeconfig, Error> {
         let mut files = match (&self.kubeconfig, std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty())) {
-            (Some(file), _) => return Kubeconfig::read_from(file).map_err(invalid),
+            (Some(file), _) => return merge(std::slice::from_ref(file)),
             (None, Some(list)) => Vec::from_iter(std::env::split_paths(&list)),
             (None, None) => Vec::from_iter(std::env::home_dir().map(|home| home.join(".kube/config"))),
         };
@@ -75,18 +75,32 @@ impl ConnectArgs {
                 "no kubeconfig found; pass --kubeconfig, set KUBECONFIG, or run `coxswain kubeconfig --merge`";
             return Err(Error::Invalid(message.to_owned()));
         }
-        files
-            .iter()
-            .try_fold(Kubeconfig::default(), |all, file| all.merge(Kubeconfig::read_from(file)?))
-            .map_err(invalid)
+        merge(&files)
     }
+}
+
+fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
+    let mut all = Kubeconfig::default();
+    for file in files {
+        all = Kubeconfig::read_from(file).and_then(|next| all.merge(next)).map_err(|error| {
+            let file = file.display();
+            Error::Invalid(match error {
+                KubeconfigError::ReadConfig(error, _) => format!("cannot read kubeconfig {file}: {error}"),
+                // The lines around the error may contain a token.
+                KubeconfigError::Parse(error) => format!("invalid kubeconfig {file}: {}", error.without_snippet()),
+                other => format!("invalid kubeconfig {file}: {other}"),
+            })
+        })?;
+    }
+    if all.contexts.is_empty() {
+        let files = Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(":");
+        return Err(Error::Invalid(format!("kubeconfig {files} has no contexts")));
+    }
+    Ok(all)
 }
 
 fn invalid(error: KubeconfigError) -> Error {
     Error::Invalid(match error {
-        // The lines around the error may contain a token.
-        KubeconfigError::Parse(error) => format!("invalid kubeconfig: {}", error.without_snippet()),
-        KubeconfigError::ReadConfig(error, file) => format!("cannot read kubeconfig {}: {error}", file.display()),
         KubeconfigError::LoadContext(name) => format!("the kubeconfig has no context {name:?}"),
         KubeconfigError::CurrentContextNotSet => "the kubeconfig has no current context; pass --context".to_owned(),
         other => format!("invalid kubeconfig: {other}"),

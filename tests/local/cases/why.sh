@@ -83,9 +83,12 @@ kubectl config set-context reader --cluster=coxswain-default --user=reader
 expect Unknown 'Could not check Secret absent' pod/secret --context reader
 KUBECONFIG="absent:$KUBECONFIG" expect Unschedulable '--context=reader' pod/large --context reader
 finds Error forbidden deploy/web --context reader
+echo '{"status": {"token": "open-sesame"}}' >credential
+finds Error 'rejected the credentials of context "reader"' pod/client --context reader
 echo '{"status": {"token": "open-sesame"' >credential
 finds Error 'valid ExecCredential' pod/client --context reader
-finds Error 'invalid kubeconfig' pod/client --kubeconfig credential
+finds Error '/dev/null has no contexts' pod/client --kubeconfig /dev/null
+finds Error 'invalid kubeconfig credential' pod/client --kubeconfig credential
 
 finds Error 'not found in namespace default' pod/absent
 finds Error 'resource type "nothing"' nothing/a

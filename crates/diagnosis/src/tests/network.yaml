@@ -153,3 +153,24 @@ DNS allowed:
     - DNSSlice/dns: {}
     - Outbound/o: {spec: {egress: [{to: [{podSelector: {}}]}]}}
     - Outbound/dns: {spec: {egress: [{to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
+wrong protocol:
+  expect: WrongPort
+  prints: ["Set the protocol"]
+  objects:
+    - Service/web: {spec: {ports: [{port: 80, targetPort: 8080, protocol: UDP}]}}
+    - Pod/p: {}
+    - EndpointSlice/s: {}
+Endpoints:
+  expect: NoEndpoints
+  objects: [Endpoints/web: {}, Service/web: {}]
+EndpointSlice:
+  expect: Healthy
+  objects: [EndpointSlice/s: {}, Pod/p: {}, Service/web: {}]
+Ingress references:
+  expect: MissingSecret MissingIngressClass
+  objects: [Ingress/i: {spec: {defaultBackend: null, ingressClassName: c, tls: [{secretName: s}, {}]}}]
+served Ingress:
+  expect: Healthy
+  objects:
+    - Ingress/i: {spec: {defaultBackend: null, tls: [{secretName: s}]}, status: {loadBalancer: {ingress: [{}]}}}
+    - Secret/s: {}

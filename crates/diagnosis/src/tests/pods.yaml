@@ -103,7 +103,7 @@ initial delay:
   objects: [Unready/p: {container: {readinessProbe: {initialDelaySeconds: 4000}}}]
 slow start:
   expect: Unknown
-  objects: [Unready/p: {container: {readinessProbe: {}, startupProbe: {}}, state: {started: false}}]
+  objects: [Unready/p: {container: {readinessProbe: {}, startupProbe: {}}, state: {started: false, state: {running: {startedAt: T-5}}}}]
 readiness gate:
   expect: ReadinessGate
   objects:
@@ -157,3 +157,28 @@ stale status on a lost node:
   expect: NodeNotReady
   prints: ["pod/p > node/n1"]
   objects: [Crashing/p: {}, DownNode/n1: {}]
+waiting init container:
+  expect: InitContainer
+  prints: ["2m ago", "| waiting for db", "-c i"]
+  log: "waiting for db"
+  objects:
+    - Creating/p: {spec: {initContainers: [{name: i}]}, status: {initContainerStatuses: [{name: i, state: {running: {startedAt: T-120}}}]}}
+new init container:
+  expect: Unknown
+  prints: ["init container i is running"]
+  objects:
+    - Creating/p: {spec: {initContainers: [{name: i}]}, status: {initContainerStatuses: [{name: i, state: {running: {startedAt: T-5}}}]}}
+startup probe before the kill:
+  expect: StartupProbe
+  prints: ["refused"]
+  objects:
+    - Unready/p: {container: {startupProbe: {}}, state: {started: false}}
+    - Event/e: {message: 'Startup probe failed: refused'}
+termination message:
+  expect: CrashLoop
+  prints: ["(Error: bye)"]
+  objects: [Crashing/p: {state: {lastState: {terminated: {message: "bye\n"}}}}]
+Secret deleted under a ready pod:
+  expect: MissingSecret
+  prints: ["ready now"]
+  objects: [Pod/p: {spec: {volumes: [{name: v, secret: {secretName: s}}]}}]

@@ -61,7 +61,7 @@ spreading:
     - Pod/a: {}
 unreadable pods:
   expect: Unschedulable
-  prints: ["0/1 nodes", "Could not check"]
+  prints: ["0/1 nodes", "Could not check", "Fix:"]
   omits: ["n1:"]
   forbid: "pods"
   objects: [Pending/p: {}]

@@ -154,3 +154,21 @@ ready custom resource:
 custom resource without a status:
   expect: Unknown
   objects: [Widget/w: {}]
+ConfigMap in use:
+  expect: Healthy
+  objects:
+    - Deployment/d: {}
+    - ReplicaSet/rs: {}
+    - Pod/p: {owner: rs, container: {envFrom: [{configMapRef: {name: m}}]}}
+    - ConfigMap/m: {}
+ConfigMap deleted while in use:
+  expect: MissingConfigMap
+  prints: ["ready now"]
+  objects:
+    - Deployment/d: {}
+    - ReplicaSet/rs: {}
+    - Pod/p: {owner: rs, container: {envFrom: [{configMapRef: {name: m}}]}}
+StatefulSet without its Service:
+  expect: Healthy
+  prints: ["no DNS names"]
+  objects: [StatefulSet/rs: {spec: {serviceName: s}}, Pod/p: {owner: rs}]
