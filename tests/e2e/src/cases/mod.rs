@@ -151,6 +151,7 @@ cases![ALL:
     node_features::optional_kubelet_features_work_together,
     devices::a_volume_is_attached_for_as_long_as_it_is_used,
     volumes::staging_errors_do_not_block_deletion,
+    volumes::selinux_labels_reach_the_driver_or_the_runtime,
     workloads::an_autoscaler_follows_the_load,
     workloads::daemon_sets_cover_the_nodes,
     workloads::jobs_complete_and_cron_jobs_start_them,
