@@ -24,7 +24,7 @@ prints 'complete -F' 'a prefix/bin/coxswain' completion bash
 eventually prints /assets/ get 127.0.0.1:8001
 prints 'http://127.0.0.1:8001/#token=' jq .url link.json
 kill $! && wait $!
-refuses 'error: the kubeconfig has no current context' coxswain dashboard --kubeconfig /dev/null
+refuses 'error: kubeconfig /dev/null has no contexts' coxswain dashboard --kubeconfig /dev/null
 refuses 'a cluster is running' "${install[@]}" --uninstall
 coxswain down
 touch 'a prefix/lib/coxswain/notes'
