@@ -3,6 +3,7 @@ import { createRoot } from "react-dom/client";
 import { connection } from "./api/connection";
 import { session, startSession } from "./api/session";
 import { useStore } from "./hooks/store";
+import { DraftGuard } from "./shell/DraftGuard";
 import { Shell } from "./shell/Shell";
 import { SignIn } from "./shell/SignIn";
 
@@ -29,7 +30,17 @@ void startSession();
 
 function App() {
   const { authenticated } = useStore(session);
-  return <QueryClientProvider client={queries}>{authenticated ? <Shell /> : <SignIn />}</QueryClientProvider>;
+  return (
+    <QueryClientProvider client={queries}>
+      {authenticated ? (
+        <DraftGuard>
+          <Shell />
+        </DraftGuard>
+      ) : (
+        <SignIn />
+      )}
+    </QueryClientProvider>
+  );
 }
 
 createRoot(document.getElementById("root") as HTMLElement).render(<App />);

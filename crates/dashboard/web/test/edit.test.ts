@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { editable, mergeEdits, updateBody } from "../src/model/edit";
+import { editable, LAST_APPLIED, mergeEdits, updateBody } from "../src/model/edit";
+import { restorable } from "../src/model/restore";
 
 test("changes to different fields and list items are both kept", () => {
   const result = mergeEdits(
@@ -29,4 +30,24 @@ test("an update keeps the status and is conditional on the latest version", () =
     metadata: { name: "a", resourceVersion: "7" },
     status: { ready: 1 },
   });
+});
+
+test("kubectl's last-applied annotation is hidden and preserved", () => {
+  const latest = { metadata: { resourceVersion: "7", annotations: { [LAST_APPLIED]: "{}" } } };
+  assert.deepEqual(editable(latest), { metadata: {} });
+  assert.deepEqual(updateBody(editable(latest), latest).metadata, latest.metadata);
+});
+
+test("only a deleted Job loses its owner and generated selector when restored", () => {
+  const job = (metadata: object, spec: object) => ({ apiVersion: "batch/v1", kind: "Job", metadata, spec });
+  const version = job({ ownerReferences: [{}], labels: { "controller-uid": "1", app: "a" } }, { selector: {} });
+  assert.deepEqual(restorable(version), job({ labels: { app: "a" } }, {}));
+  assert.deepEqual(restorable(version, version), version);
+});
+
+test("restoring never brings back an earlier owner", () => {
+  const version = { metadata: { ownerReferences: [{ uid: "gone" }] }, data: "old" };
+  for (const metadata of [{}, { ownerReferences: [{ uid: "new" }], finalizers: ["example.com/protect"] }]) {
+    assert.deepEqual(restorable(version, { metadata, data: "new" }), { metadata, data: "old" });
+  }
 });

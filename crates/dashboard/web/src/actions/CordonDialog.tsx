@@ -18,7 +18,7 @@ export function CordonDialog({ object, onClose }: ActionProps) {
       <p>
         {cordoned
           ? "New pods can be scheduled on this node again."
-          : "No new pods are scheduled on this node. Its current pods keep running."}
+          : "No new pods will be scheduled on this node. Its current pods keep running."}
       </p>
     </ConfirmDialog>
   );

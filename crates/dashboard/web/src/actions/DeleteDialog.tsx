@@ -4,6 +4,7 @@ import { requestText } from "../api/http";
 import { ConfirmDialog } from "../components/ConfirmDialog";
 import { Notice } from "../components/states";
 import { useNamespace } from "../hooks/url";
+import { field } from "../model/json";
 import { controllerOf } from "../model/objects";
 import { listRoute, withQuery } from "../model/routes";
 import type { ActionProps } from "../object/props";
@@ -12,6 +13,7 @@ import type { ActionProps } from "../object/props";
 const CONSEQUENCES: Record<string, string> = {
   Namespace: "Everything in the namespace is deleted too.",
   CustomResourceDefinition: "All objects of this kind are deleted too.",
+  Secret: "A Secret cannot be restored from the history.",
   Node: "The node's pods are deleted without being drained.",
   PersistentVolume: "The data on the volume may be deleted too.",
   PersistentVolumeClaim: "The data on the volume may be deleted too.",
@@ -21,7 +23,10 @@ export function DeleteDialog({ resource, object, path, route, onClose }: ActionP
   const { name, namespace, uid } = object.metadata;
   const ns = useNamespace();
   const [typed, setTyped] = useState("");
-  const consequence = CONSEQUENCES[resource.kind];
+  const deletesPvcs = field(object, "spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted") === "Delete";
+  const consequence = deletesPvcs
+    ? "Its PVCs are deleted too, and their data may be lost."
+    : CONSEQUENCES[resource.kind];
   const owner = controllerOf(object);
 
   async function remove() {

@@ -4,16 +4,12 @@ import { useState } from "react";
 import { patch, request } from "../api/http";
 import { ConfirmDialog } from "../components/ConfirmDialog";
 import { ErrorNotice, Notice } from "../components/states";
+import { field } from "../model/json";
 import { count } from "../model/quantity";
 import type { ActionProps } from "../object/props";
 
-export function ScaleDialog({
-  object: {
-    metadata: { name },
-  },
-  path,
-  onClose,
-}: ActionProps) {
+export function ScaleDialog({ object, path, onClose }: ActionProps) {
+  const { name } = object.metadata;
   const { data, error } = useQuery({
     queryKey: ["scale", path],
     queryFn: () => request<Scale>(`${path}/scale`),
@@ -22,10 +18,14 @@ export function ScaleDialog({
   const current = data && (data.spec?.replicas ?? 0);
   const [text = String(current ?? ""), setText] = useState<string>();
   const replicas = Number(text);
+  const shrinks = text !== "" && replicas < (current ?? Infinity);
+  const deletesPvcs =
+    shrinks && field(object, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") === "Delete";
   return (
     <ConfirmDialog
       title={`Scale ${name}`}
       confirm="Scale"
+      danger={deletesPvcs}
       done={`Scaled ${name} to ${count(replicas, "replica")}`}
       action={() => patch(`${path}/scale`, { spec: { replicas } })}
       onClose={onClose}
@@ -43,7 +43,10 @@ export function ScaleDialog({
         />
       </label>
       {current !== undefined && <p className="muted">Currently set to {count(current, "replica")}.</p>}
-      {text !== "" && replicas === 0 && current !== 0 && <Notice tone="warning">Scaling to 0 stops all pods.</Notice>}
+      {shrinks && replicas === 0 && <Notice tone="warning">Scaling to 0 stops all pods.</Notice>}
+      {deletesPvcs && (
+        <Notice tone="warning">The PVCs of the removed pods are deleted too, and their data may be lost.</Notice>
+      )}
       <ErrorNotice error={error} />
     </ConfirmDialog>
   );

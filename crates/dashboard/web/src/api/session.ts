@@ -36,8 +36,10 @@ async function call(method: string, body?: string): Promise<Response> {
 const readSession = async () => (await (await call("GET")).json()) as Session;
 
 export async function checkSession() {
-  // Another tab may have signed in.
-  const checked = (id = load("session") || id);
+  const checked = load("session") || id;
+  // Another tab may have signed in as another user, who must not see this tab's data.
+  if (checked !== id && session.get().mode === "token") session.set({ authenticated: false });
+  id = checked;
   try {
     const state = await readSession();
     if (checked === id) session.set(state);

@@ -40,7 +40,7 @@ function options(metric: Metric, seriesCount: number, dark: boolean): Omit<uPlot
       {},
       ...SERIES_COLOURS.slice(0, seriesCount).map((colour) => ({
         stroke: colour,
-        fill: `${colour}12`,
+        fill: seriesCount <= 2 ? `${colour}14` : undefined,
         width: 2,
         points: { show: (plot: uPlot) => plot.data[0].length < 3, fill: colour },
       })),

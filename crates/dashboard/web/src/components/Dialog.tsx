@@ -5,12 +5,14 @@ import { IconButton } from "./Button";
 export interface DialogProps {
   title: string;
   wide?: boolean;
+  /** Whether a click outside closes it. */
+  dismissible?: boolean;
   onClose: () => void;
   children: ReactNode;
 }
 
 /** A modal dialog. The element marked `data-autofocus` gets the focus. */
-export function Dialog({ title, wide, onClose, children }: DialogProps) {
+export function Dialog({ title, wide, dismissible, onClose, children }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     const dialog = element.current;
@@ -19,7 +21,13 @@ export function Dialog({ title, wide, onClose, children }: DialogProps) {
     return () => dialog?.close();
   }, []);
   return (
-    <dialog ref={element} aria-label={title} className={wide ? "wide" : undefined} onCancel={onClose}>
+    <dialog
+      ref={element}
+      aria-label={title}
+      className={wide ? "wide" : undefined}
+      onCancel={onClose}
+      onMouseDown={(event) => dismissible && event.target === event.currentTarget && onClose()}
+    >
       <header>
         <h2>{title}</h2>
         <IconButton icon={X} label="Close" onClick={onClose} />

@@ -8,7 +8,16 @@ import { classHighlighter } from "@lezer/highlight";
 import { useLayoutEffect, useRef } from "react";
 import { nonce } from "./csp";
 
+/** When Chromium replaces highlighted text itself, it adds a style attribute, which violates the CSP. */
+function typeOverSelection({ inputType, data }: InputEvent, view: EditorView): boolean {
+  const { state } = view;
+  if (inputType !== "insertText" || data === null || state.readOnly || state.selection.main.empty) return false;
+  view.dispatch(state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+  return true;
+}
+
 const EXTENSIONS = [
+  EditorView.domEventHandlers({ beforeinput: typeOverSelection }),
   EditorView.cspNonce.of(nonce),
   EditorView.contentAttributes.of({ "aria-label": "YAML" }),
   EditorView.lineWrapping,

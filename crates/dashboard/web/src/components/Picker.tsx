@@ -40,7 +40,7 @@ export function Picker({ title, placeholder, query, choices, onQuery, onClose }:
   }
 
   return (
-    <Dialog title={title} onClose={onClose}>
+    <Dialog title={title} dismissible onClose={onClose}>
       <div className="dialog-body">
         <input
           data-autofocus

@@ -21,13 +21,12 @@ interface Props {
 
 function UsageChart({ resource, nodes, metric, samples }: Props & { metric: Metric; samples: Sample[] }) {
   const [hovered = -1, setHovered] = useState<number>();
-  const keys = useMemo(
-    () =>
-      largest(samples.at(-1), metric, SERIES_COLOURS.length)
-        .map(([key]) => key)
-        .sort(),
+  const ranked = useMemo(
+    () => largest(samples.at(-1), metric, SERIES_COLOURS.length).map(([key]) => key),
     [samples, metric],
   );
+  // Colours are assigned by name, so that they stay when the ranking changes.
+  const keys = useMemo(() => ranked.toSorted(), [ranked]);
   const data = useMemo(
     (): AlignedData => [
       samples.map(({ time }) => time / 1000),
@@ -48,9 +47,10 @@ function UsageChart({ resource, nodes, metric, samples }: Props & { metric: Metr
         )
       }
     >
+      {samples.length < 3 && <small className="chart-hint">Collecting samples…</small>}
       <Chart label={`${title} over time`} metric={metric} data={data} onHover={setHovered} />
       <ul className="legend">
-        {keys.map((key, index) => {
+        {ranked.map((key) => {
           const [namespace, name = ""] = key.split("/");
           const value = samples.at(hovered)?.usage.get(key)?.[metric.key];
           const capacity = parseQuantity(
@@ -58,7 +58,7 @@ function UsageChart({ resource, nodes, metric, samples }: Props & { metric: Metr
           );
           return (
             <li key={key}>
-              <span className="dot" style={{ background: SERIES_COLOURS[index] }} />
+              <span className="dot" style={{ background: SERIES_COLOURS[keys.indexOf(key)] }} />
               <Link className="truncate grow" href={objectRoute(resource, namespace, name)}>
                 {name}
               </Link>

@@ -1,17 +1,15 @@
 export const nonce = document.querySelector<HTMLMetaElement>("meta[name=csp-nonce]")?.content ?? "";
 
-/**
- * Returns a document for xterm.js, which has no CSP option. Its style elements get the nonce, and its style
- * attributes are set through the CSSOM. The page's own document is not changed.
- */
-export function terminalDocument(): Document {
+/** Adapts xterm.js, which has no CSP option, and returns its `documentOverride`, whose style elements get the nonce. */
+export function prepareTerminalDocument(): Document {
+  // xterm.js colours its spans with style attributes. The CSP allows the same styles through the CSSOM.
+  HTMLSpanElement.prototype.setAttribute = function (name, value) {
+    if (name === "style") this.style.cssText = value;
+    else Element.prototype.setAttribute.call(this, name, value);
+  };
   function createElement(tag: string) {
     const element = document.createElement(tag);
     if (tag === "style") element.nonce = nonce;
-    element.setAttribute = (name, value) => {
-      if (name === "style") element.style.cssText = value;
-      else Element.prototype.setAttribute.call(element, name, value);
-    };
     return element;
   }
   return new Proxy(document, {

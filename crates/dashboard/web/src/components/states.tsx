@@ -10,8 +10,10 @@ import {
   type LucideIcon,
 } from "lucide-react";
 import type { ReactNode } from "react";
+import { checkSession, session, signOut } from "../api/session";
 import { hasCode, isUnreachable } from "../model/errors";
 import type { Tone } from "../model/types";
+import { Button } from "./Button";
 
 const TONE_ICONS = { ok: CircleCheck, warning: TriangleAlert, error: CircleAlert, neutral: Info };
 
@@ -44,6 +46,14 @@ export function Loading() {
   );
 }
 
+/** Replaces an expired token without discarding unsaved edits. */
+function SignInAgain() {
+  const { authenticated, mode } = session.get();
+  return (
+    authenticated && mode === "token" && <Button onClick={() => signOut().catch(checkSession)}>Sign in again</Button>
+  );
+}
+
 function describe(error: Error) {
   if (hasCode(error, 403)) return { icon: Lock, title: "Access denied" };
   if (hasCode(error, 401)) return { icon: Lock, title: "The API server rejected your credentials" };
@@ -55,6 +65,7 @@ export function Failure({ error, children }: { error: Error; children?: ReactNod
   return (
     <Empty {...describe(error)} role="alert">
       <p>{error.message}</p>
+      {hasCode(error, 401) && <SignInAgain />}
       {children}
     </Empty>
   );
@@ -72,5 +83,11 @@ export function Notice({ tone, children, action }: { tone: Tone; children: React
 }
 
 export function ErrorNotice({ error }: { error?: Error | null }) {
-  return error && <Notice tone="error">{error.message}</Notice>;
+  return (
+    error && (
+      <Notice tone="error" action={hasCode(error, 401) && <SignInAgain />}>
+        {error.message}
+      </Notice>
+    )
+  );
 }

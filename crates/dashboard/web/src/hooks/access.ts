@@ -1,14 +1,23 @@
 import { useQuery } from "@tanstack/react-query";
 import { request } from "../api/http";
-import { field } from "../model/json";
+import { field, textField } from "../model/json";
 import type { Resource } from "../model/resources";
 
 const CACHE_MS = 30_000;
 
-export function review(group: string, kind: string, spec?: unknown): Promise<unknown> {
+function review(group: string, kind: string, spec?: unknown): Promise<unknown> {
   return request(`/apis/${group}/v1/${kind.toLowerCase()}s`, {
     method: "POST",
     body: { apiVersion: `${group}/v1`, kind, spec },
+  });
+}
+
+export function useUser() {
+  return useQuery({
+    queryKey: ["user"],
+    queryFn: async () =>
+      textField(await review("authentication.k8s.io", "SelfSubjectReview"), "status", "userInfo", "username"),
+    staleTime: CACHE_MS,
   });
 }
 

@@ -2,22 +2,26 @@ import { equal, field, isFields, omit, textField, type Fields } from "./json";
 
 const SERVER_METADATA = ["managedFields", "resourceVersion", "generation", "creationTimestamp", "uid", "selfLink"];
 
+/** kubectl's copy of the whole object. The editor hides it and leaves it unchanged. */
+export const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
+
 /** Removes the fields that the cluster maintains, so that a status update is not a conflict. */
 export function editable(object: Fields): Fields {
-  return { ...omit(object, ["status"]), metadata: omit(object.metadata, SERVER_METADATA) };
+  const metadata = omit(object.metadata, [...SERVER_METADATA, "annotations"]);
+  const annotations = omit(field(object, "metadata", "annotations"), [LAST_APPLIED]);
+  if (Object.keys(annotations).length > 0) metadata.annotations = annotations;
+  return { ...omit(object, ["status"]), metadata };
 }
 
 /** Builds an update that succeeds only if `latest` is still the stored version. */
 export function updateBody(edited: Fields, latest: Fields): Fields {
-  return {
-    // An update would otherwise clear the status of a custom resource that has no status subresource.
-    status: latest.status,
-    ...edited,
-    metadata: {
-      ...omit(edited.metadata, SERVER_METADATA),
-      resourceVersion: field(latest, "metadata", "resourceVersion"),
-    },
-  };
+  const metadata = omit(edited.metadata, SERVER_METADATA);
+  metadata.resourceVersion = field(latest, "metadata", "resourceVersion");
+  const annotations = metadata.annotations ?? {};
+  const applied = field(latest, "metadata", "annotations", LAST_APPLIED);
+  if (applied && isFields(annotations)) metadata.annotations = { [LAST_APPLIED]: applied, ...annotations };
+  // Omitting the status would clear it in a custom resource that has no status subresource.
+  return { status: latest.status, ...edited, metadata };
 }
 
 const nameOf = (item: unknown) => textField(item, "name");

@@ -1,5 +1,6 @@
 import { healthOf, type Health } from "./health";
-import { groupBy, refKey, refOf, serviceMatcher, workloadOf } from "./objects";
+import { controllerOf, groupBy, refKey, refOf, serviceMatcher, workloadOf } from "./objects";
+import { referencesOf } from "./references";
 import { sortBy } from "./table";
 import { SEVERITY } from "./tone";
 import type { Inventory, KubeObject, Workload, Ref } from "./types";
@@ -48,11 +49,36 @@ function serviceProblems({ services, pods, workloads }: Inventory, now: number):
     }));
 }
 
+/** Leaves out the Jobs of a CronJob that a later run has superseded by succeeding. */
+function currentWorkloads({ workloads }: Inventory): KubeObject[] {
+  const cronJob = (job: KubeObject) => (controllerOf(job)?.kind === "CronJob" ? controllerOf(job)?.uid : undefined);
+  const created = (job: KubeObject) => job.metadata.creationTimestamp ?? "";
+  const successes = workloads.filter((job) => cronJob(job) && healthOf(job).label === "Complete");
+  const lastSuccess = new Map(sortBy(successes, created).map((job) => [cronJob(job), created(job)]));
+  return workloads.filter((job) => created(job) >= (lastSuccess.get(cronJob(job)) ?? ""));
+}
+
+/** Leaves out Pending PVCs that no pod waits for: with WaitForFirstConsumer, that is their normal state. */
+function neededPvcs({ pvcs, pods }: Inventory): KubeObject[] {
+  const awaited = new Set(
+    pods
+      .filter((pod) => pod.status?.phase === "Pending")
+      .flatMap(referencesOf)
+      .map(refKey),
+  );
+  return pvcs.filter((pvc) => healthOf(pvc).label !== "Pending" || awaited.has(refKey(refOf(pvc))));
+}
+
 /** Lists unhealthy objects, worst first, with pods grouped under their workload. */
 export function findProblems(inventory: Inventory, now: number): Problem[] {
   const workloads = new Map(inventory.workloads.map((workload) => [refKey(refOf(workload)), workload]));
   const problems = new Map<string, Problem>();
-  for (const object of [...inventory.nodes, ...inventory.workloads, ...inventory.pvcs]) {
+  for (const object of [
+    ...inventory.nodes,
+    ...inventory.namespaces,
+    ...currentWorkloads(inventory),
+    ...neededPvcs(inventory),
+  ]) {
     const problem = problemOf(object, now);
     if (problem) problems.set(refKey(problem.ref), problem);
   }

@@ -47,6 +47,7 @@ export type Tone = "ok" | "warning" | "error" | "neutral";
 /** The objects that the overview and the topology are computed from. */
 export interface Inventory {
   nodes: KubeNode[];
+  namespaces: KubeObject[];
   workloads: KubeObject[];
   pods: Pod[];
   services: Service[];

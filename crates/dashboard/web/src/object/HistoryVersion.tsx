@@ -12,6 +12,7 @@ import { useCan } from "../hooks/access";
 import { appendToCreateDraft, CREATE_DRAFT, setDraft, useDraft } from "../hooks/drafts";
 import { editable } from "../model/edit";
 import { textField, type Fields } from "../model/json";
+import { restorable } from "../model/restore";
 import { withQuery } from "../model/routes";
 import { toYaml } from "../model/yaml";
 import type { ObjectAddress } from "./props";
@@ -47,8 +48,9 @@ export function RestoreButton({
   const editing = useDraft(route) !== undefined && exists;
   const restore = useMutation({
     mutationFn: async () => {
-      const text = toYaml(version.object);
-      if (exists) setDraft(route, { base: toYaml(editable(await readExact(path))), text });
+      const live = exists ? await readExact(path) : undefined;
+      const text = toYaml(restorable(version.object, live));
+      if (live) setDraft(route, { base: toYaml(editable(live)), text });
       else appendToCreateDraft(text);
       navigate(exists ? withQuery(route, { tab: "yaml" }) : withQuery(CREATE_DRAFT, { ns: namespace }));
     },

@@ -18,6 +18,7 @@ import { MAX_INPUT_SIZE, parseManifests, TOO_LARGE } from "../model/yaml";
 const TONES = { Created: "ok", Valid: "ok", "Not checked": "neutral", Failed: "error" } as const;
 
 async function openFile(file: File) {
+  if (file.size === 0) throw new Error(`${file.name} is empty.`);
   if (file.size > MAX_INPUT_SIZE) throw new Error(TOO_LARGE);
   const bytes = new Uint8Array(await file.arrayBuffer());
   // Windows PowerShell writes UTF-16 with a byte order mark.
@@ -109,7 +110,7 @@ export default function CreatePage() {
         <Notice tone="neutral">You do not have permission to create objects in namespace {namespace}.</Notice>
       )}
       <ErrorNotice error={open.error ?? create.error} />
-      {create.data && <Results results={create.data} />}
+      {create.data && open.isIdle && <Results results={create.data} />}
       <Editor value={text} onChange={(text) => setDraft(CREATE_DRAFT, { base: "", text })} />
     </>
   );

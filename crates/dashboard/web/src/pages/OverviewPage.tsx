@@ -31,9 +31,9 @@ function Tile({ resource, objects = [] }: { resource: Resource; objects?: KubeOb
   return (
     <Link className="card tile" href={withQuery(listRoute(resource), { ns })}>
       <small>{pluralTitle(resource)}</small>
-      <div>
-        <strong>{formatInteger(objects.length)}</strong>{" "}
-        {objects.length > 0 && <small>{unhealthy > 0 ? `${formatInteger(unhealthy)} not ready` : "healthy"}</small>}
+      <div className="row">
+        <strong>{formatInteger(objects.length)}</strong>
+        {objects.length > 0 && <small>{unhealthy > 0 ? `${formatInteger(unhealthy)} to check` : "Healthy"}</small>}
       </div>
       <div className="meter">
         {["ok", "neutral", "warning", "error"].map((tone) => (

@@ -3,18 +3,26 @@ import { ObjectLink } from "../components/ObjectLink";
 import { related, type Vertex } from "../model/topology";
 import { kindIcon } from "../shell/navigation";
 
-const HEADINGS = ["Ingresses", "Services", "Workloads", "Pods", "Nodes and PVCs"];
 const ROW_PX = 54;
 const CARD_PX = 46;
-// Horizontal positions are percentages, so that the picture fills its container.
-const CARD_WIDTH = 17;
-const left = (column: number) => (column * (100 - CARD_WIDTH)) / (HEADINGS.length - 1);
-const box = (column: number) => ({ left: `${left(column)}%`, width: `${CARD_WIDTH}%` });
+/** Long names are cut in the middle, because replicas differ only at the end. */
+const SUFFIX_LENGTH = 5;
+
+/** Positions are percentages, so that the picture fills its container. */
+const LANES = [
+  { heading: "Ingresses", left: 0, right: 14 },
+  { heading: "Services", left: 17.5, right: 32.5 },
+  { heading: "Workloads", left: 35.5, right: 51.5 },
+  { heading: "Pods", left: 55, right: 77.5 },
+  { heading: "Nodes and PVCs", left: 85, right: 100 },
+] as const;
+const lane = (column: number) => LANES[column] ?? LANES[0];
+const box = (column: number) => ({ left: `${lane(column).left}%`, right: `${100 - lane(column).right}%` });
 
 function edgePath(from: Vertex, to: Vertex, rows: Map<Vertex, number>): string {
   const [y1, y2] = [from, to].map((vertex) => (rows.get(vertex) ?? 0) * ROW_PX + CARD_PX / 2);
-  const [x1, x2] = [left(from.column) + CARD_WIDTH, left(from.column + 1)];
-  return `M${x1},${y1} C${(x1 + x2) / 2},${y1} ${(x1 + x2) / 2},${y2} ${x2},${y2} H${left(to.column)}`;
+  const [x1, x2] = [lane(from.column).right, lane(from.column + 1).left];
+  return `M${x1},${y1} C${(x1 + x2) / 2},${y1} ${(x1 + x2) / 2},${y2} ${x2},${y2} H${lane(to.column).left}`;
 }
 
 export function TopologyGraph({ rows, showNamespaces }: { rows: Map<Vertex, number>; showNamespaces: boolean }) {
@@ -27,7 +35,7 @@ export function TopologyGraph({ rows, showNamespaces }: { rows: Map<Vertex, numb
   return (
     <div className="topology scroll" role="group" aria-label="Topology">
       <header>
-        {HEADINGS.map((heading, column) => (
+        {LANES.map(({ heading }, column) => (
           <small key={heading} style={box(column)}>
             {heading}
           </small>
@@ -63,8 +71,10 @@ export function TopologyGraph({ rows, showNamespaces }: { rows: Map<Vertex, numb
             >
               <Icon />
               <div className="truncate">
-                {ref.name}
-                <br />
+                <div className="name">
+                  <span className="truncate">{ref.name.slice(0, -SUFFIX_LENGTH)}</span>
+                  {ref.name.slice(-SUFFIX_LENGTH)}
+                </div>
                 <small>{[label || ref.kind, showNamespaces && ref.namespace].filter(Boolean).join(" · ")}</small>
               </div>
             </ObjectLink>

@@ -23,6 +23,12 @@ function useObjectChoices(resource: Resource, query: string): Choice[] {
     }));
 }
 
+/** Exact matches come first, then prefixes. */
+function rank(names: string[], word: string): number {
+  if (names.includes(word)) return 0;
+  return names.some((name) => name.startsWith(word)) ? 1 : 2;
+}
+
 export function Palette({ onClose }: { onClose: () => void }) {
   useDiscovery();
   const ns = useNamespace();
@@ -42,8 +48,8 @@ export function Palette({ onClose }: { onClose: () => void }) {
       names: [resource.id, resource.plural, resource.kind.toLowerCase(), ...(resource.shortNames ?? [])],
     })),
   ].filter(({ names }) => names.some((name) => name.includes(word)));
-  const choices = [
-    ...sortBy(pages, ({ names }) => Number(!names.includes(word))).map((page) => ({
+  const choices: (Choice & { names?: string[] })[] = [
+    ...pages.map((page) => ({
       ...page,
       choose: () => navigate(withQuery(page.route, { ns })),
     })),
@@ -60,7 +66,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
       placeholder="Kind, workload, Service, node or pod"
       query={query}
       onQuery={setQuery}
-      choices={choices}
+      choices={sortBy(choices, ({ label, names = [label] }) => rank(names, word))}
       onClose={onClose}
     />
   );

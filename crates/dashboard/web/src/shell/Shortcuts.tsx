@@ -17,7 +17,7 @@ const SHORTCUTS = {
 
 export function Shortcuts({ onClose }: { onClose: () => void }) {
   return (
-    <Dialog title="Keyboard shortcuts" wide onClose={onClose}>
+    <Dialog title="Keyboard shortcuts" wide dismissible onClose={onClose}>
       <div className="dialog-body">
         <ul className="shortcuts">
           {Object.entries(SHORTCUTS).map(([action, keys]) => (

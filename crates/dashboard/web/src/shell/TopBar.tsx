@@ -1,17 +1,15 @@
-import { useQuery } from "@tanstack/react-query";
 import { ChevronDown, Folder, Keyboard, LogOut, Moon, Plus, Search, Sun } from "lucide-react";
 import { memo, useState } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { session, signOut } from "../api/session";
 import { Button, IconButton } from "../components/Button";
 import { ConfirmDialog } from "../components/ConfirmDialog";
-import { review } from "../hooks/access";
+import { useUser } from "../hooks/access";
 import { drafts } from "../hooks/drafts";
 import { useKeys } from "../hooks/keys";
 import { useStore } from "../hooks/store";
 import { theme, toggleTheme } from "../hooks/theme";
 import { useNamespace } from "../hooks/url";
-import { textField } from "../model/json";
 import { withQuery } from "../model/routes";
 import { NamespacePicker } from "./NamespacePicker";
 import { DESTINATIONS } from "./navigation";
@@ -20,11 +18,7 @@ import { Shortcuts } from "./Shortcuts";
 
 function Identity() {
   const { context } = useStore(session);
-  const { data } = useQuery({
-    queryKey: ["user"],
-    queryFn: () => review("authentication.k8s.io", "SelfSubjectReview"),
-  });
-  const user = textField(data, "status", "userInfo", "username");
+  const user = useUser().data;
   return (
     <div className="identity" title={user}>
       <div className="truncate">{user}</div>

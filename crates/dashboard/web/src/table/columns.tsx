@@ -85,6 +85,9 @@ export function tableColumns(
 }
 
 const WIDTH_SAMPLE_ROWS = 300;
+const MIN_NAME_CHARACTERS = 36;
+const MIN_CHARACTERS = 24;
+const MAX_CHARACTERS = 90;
 const CHARACTER_PX = 7;
 const PADDING_PX = 40;
 
@@ -93,9 +96,9 @@ export function gridTracks(columns: Column[], rows: Row[]): string {
   const sample = rows.slice(0, WIDTH_SAMPLE_ROWS);
   const pixels = (characters: number) => characters * CHARACTER_PX + PADDING_PX;
   return columns
-    .map(({ name, text }) => {
+    .map(({ name, text }, index) => {
       const length = Math.max(name.length, ...sample.map((row) => text(row).length));
-      return `minmax(${pixels(Math.min(length, 26))}px, ${pixels(Math.min(length, 90))}fr)`;
+      return `minmax(${pixels(Math.min(length, index === 0 ? MIN_NAME_CHARACTERS : MIN_CHARACTERS))}px, ${pixels(Math.min(length, MAX_CHARACTERS))}fr)`;
     })
     .join(" ");
 }

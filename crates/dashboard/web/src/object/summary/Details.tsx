@@ -2,13 +2,13 @@ import { Age } from "../../components/Age";
 import { Card, Facts, type Fact } from "../../components/layout";
 import { ObjectLinks } from "../../components/ObjectLink";
 import { named, useRows } from "../../hooks/lists";
+import { LAST_APPLIED } from "../../model/edit";
 import { referencesOf } from "../../model/references";
 import { serverColumn } from "../../table/columns";
 import type { ObjectProps } from "../props";
 import { Concealed } from "./Data";
 
 const SHOWN_ELSEWHERE = ["Name", "Age", "Created At", "Containers", "Images"];
-const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
 
 /** Shows the server's table columns, which summarize every kind, CRDs included. */
 export function Details({ resource, object }: ObjectProps) {

@@ -2,7 +2,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { useEffect, useRef } from "react";
 import { openShell } from "../../api/exec";
-import { terminalDocument } from "../../components/csp";
+import { prepareTerminalDocument } from "../../components/csp";
 
 export type ShellState = { phase: "Connecting" | "Connected" } | { phase: "Closed"; message: string };
 
@@ -24,7 +24,7 @@ export function Screen({
     if (!parent) return;
     const { fontFamily, color, backgroundColor } = getComputedStyle(parent);
     const terminal = new Terminal({
-      documentOverride: terminalDocument(),
+      documentOverride: prepareTerminalDocument(),
       fontFamily,
       fontSize: 13,
       lineHeight: 1.2,
