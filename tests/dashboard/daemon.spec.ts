@@ -114,6 +114,31 @@ test("a read-only user can change nothing and sees no other namespace", async ({
   expect((await request.get(list, { headers })).status()).toBe(401);
 });
 
+test("unsaved edits outlive a session only for their author", async ({ page, namespace, expectedFailures }) => {
+  expectedFailures.push(/^40[13] /);
+  for (const name of ["author", "other"]) {
+    await kubectl(`create serviceaccount ${name} -n ${namespace}`);
+  }
+  await kubectl(`create rolebinding edit -n ${namespace} --clusterrole=edit --group=system:serviceaccounts`);
+  const signIn = async (name: string) => {
+    await page.evaluate(() => localStorage.clear());
+    await page.reload();
+    await page.getByLabel("Bearer token").fill(await kubectl(`create token ${name} -n ${namespace}`));
+    await button(page, "Sign in").click();
+    await expect(page.getByText(`${namespace}:${name}`)).toBeVisible();
+    await expect(editor(page)).toBeVisible();
+  };
+  await page.goto(`/create?ns=${namespace}`);
+  await signIn("author");
+  await editor(page).click();
+  await page.keyboard.insertText("private: text");
+  await expect(page.getByRole("link", { name: "New objects" })).toBeVisible();
+  await signIn("author");
+  await expect(editor(page)).toContainText("private: text");
+  await signIn("other");
+  await expect(editor(page)).not.toContainText("private: text");
+});
+
 test("health, metrics, Host check and certificate reload", async ({ request }) => {
   expect((await request.get("/", { headers: { host: "other.test" } })).status()).toBe(403);
   const text = async (path: string) => (await request.get(`http://127.0.0.1:10243${path}`)).text();
