@@ -193,7 +193,7 @@ impl Step {
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
             Self::RemoveNode(name) => removal::remove(host, name),
             Self::RemovePods => system::remove_pods(&host.local.node_registration.cri_socket),
-            Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")),
+            Self::RemoveRules => clean_up("kube-proxy").and(clean_up("kube-podnet")).and(remove_kubelet_chains()),
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
@@ -292,4 +292,16 @@ fn mark(api: &Api, host: &Host) -> anyhow::Result<()> {
 /// By the package's program: the daemon may have been switched off since.
 fn clean_up(daemon: &str) -> anyhow::Result<()> {
     system::run(&std::env::current_exe()?.with_file_name(daemon).to_string_lossy(), &["--cleanup"]).map(drop)
+}
+
+fn remove_kubelet_chains() -> anyhow::Result<()> {
+    for (table, chain) in [("filter", "KUBE-KUBELET-FIREWALL"), ("mangle", "KUBE-IPTABLES-HINT")] {
+        let iptables = |args: &[&str]| system::run("iptables", &[&["-w", "5", "-t", table], args].concat());
+        if iptables(&["-S", chain]).is_ok() {
+            while iptables(&["-D", "INPUT", "-j", chain]).is_ok() {}
+            iptables(&["-F", chain])?;
+            iptables(&["-X", chain])?;
+        }
+    }
+    Ok(())
 }

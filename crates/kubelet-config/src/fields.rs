@@ -106,6 +106,8 @@ pub struct KubeletConfiguration {
     pub enable_debugging_handlers: bool,
     pub enable_system_log_handler: bool,
     pub enable_system_log_query: bool,
+    #[serde(rename = "makeIPTablesUtilChains")]
+    pub make_iptables_util_chains: bool,
     pub pods_per_core: u32,
     /// All, if it is negative.
     pub node_status_max_images: i32,
@@ -331,6 +333,7 @@ impl Default for KubeletConfiguration {
             enable_debugging_handlers: true,
             enable_system_log_handler: true,
             enable_system_log_query: false,
+            make_iptables_util_chains: true,
             pods_per_core: 0,
             node_status_max_images: 50,
             merge_default_eviction_settings: false,

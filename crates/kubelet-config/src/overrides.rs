@@ -204,7 +204,7 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         "make-iptables-util-chains",
         "makeIPTablesUtilChains",
         Switch,
-        "Not implemented: only kube-proxy blocks outside traffic to 127.0.0.0/8",
+        "Block outside traffic to 127.0.0.0/8, and create the KUBE-IPTABLES-HINT chain",
     ),
     ("max-pods", "maxPods", Number, "Maximum number of pods on this node"),
     ("memory-manager-policy", "memoryManagerPolicy", Text, "Memory manager policy: None or Static"),

@@ -105,7 +105,6 @@ const IDLE: &[&str] = &[
     "kubeAPIQPS",
     "kubeReservedCgroup",
     "kubeletCgroups",
-    "makeIPTablesUtilChains",
     "maxOpenFiles",
     "memoryThrottlingFactor",
     "podInfraContainerImage",

@@ -147,8 +147,9 @@ fn zero_is_the_default_in_files_but_not_in_flags() {
 }
 
 #[test]
-fn a_request_for_iptables_chains_is_reported() {
-    assert_eq!(load("", "--make-iptables-util-chains").expect("valid").idle, ["makeIPTablesUtilChains"]);
+fn iptables_chains_are_made_by_default() {
+    let makes = |flags| load("", flags).expect("valid").config.make_iptables_util_chains;
+    assert!(makes("") && !makes("--make-iptables-util-chains=false"));
 }
 
 #[test]

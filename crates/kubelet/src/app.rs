@@ -139,6 +139,9 @@ impl App {
         if let Some(listener) = self.health_listener {
             tasks.spawn(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
         }
+        if self.ctx.settings.config.make_iptables_util_chains {
+            tasks.spawn(token.clone().run_until_cancelled_owned(crate::firewall::run()));
+        }
         let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
         let server = server::Server::new(self.ctx.clone(), self.pods.clone(), self.health.clone(), authenticator);
         tasks.spawn(server.traced(self.tracing.clone()).run(self.api_listener, self.tls, token.clone()));

@@ -6,5 +6,6 @@
 pub mod app;
 mod compat;
 pub mod context;
+pub mod firewall;
 
 pub use compat::*;

@@ -33,12 +33,6 @@ fn main() -> ExitCode {
 
 fn run(settings: Settings) -> anyhow::Result<()> {
     settings.idle.iter().for_each(|field| tracing::warn!(field, "ignoring unsupported KubeletConfiguration field"));
-    if settings.idle.iter().any(|field| field == "makeIPTablesUtilChains") {
-        tracing::warn!(
-            "the kubelet creates neither KUBE-FIREWALL nor KUBE-IPTABLES-HINT; if a program other than kube-proxy \
-             enables route_localnet, block outside traffic to 127.0.0.0/8 in the host firewall (CVE-2020-8558)"
-        );
-    }
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", settings.config.oom_score_adj.to_string()) {
         tracing::info!(%error, "failed to apply oomScoreAdj to the kubelet process");
     }

@@ -5,6 +5,7 @@ mod api;
 mod client;
 mod compat;
 mod env;
+mod firewall;
 mod image;
 mod story;
 
