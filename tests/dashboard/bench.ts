@@ -8,6 +8,8 @@ const PODS = Number(process.env.PODS);
 const ROUNDS = Number(process.env.ROUNDS);
 const PODS_PER_NODE = 100;
 const WRITERS = 16;
+/** Chromium spends about two CPU-seconds on the address bar of each new window, even with a blank page. */
+const WINDOW_STARTUP_MS = 3000;
 /** The first keys match every pod, and the last ones narrow the list. */
 const FILTER = "web-123";
 
@@ -109,11 +111,20 @@ test("the table of all pods", async ({ browser, page: first, playwright }) => {
     prefixes.map((text) => [text, names.filter((name) => name.includes(text)).length]),
   );
   const [firstRows, allRows, keystrokes, reloads]: [number[], number[], number[], number[]] = [[], [], [], []];
-  for (let round = 0; round < ROUNDS; round++) {
-    // Each round starts with an empty cache.
+  // Each window starts with an empty cache.
+  const open = async (delay: number) => {
     const page = await browser.newPage({ baseURL, storageState });
     await page.addInitScript(instrument, { total: PODS, matches });
+    await page.waitForTimeout(delay);
     await page.goto("/r/pods", { waitUntil: "commit" });
+    return page;
+  };
+  const duringStartup: number[] = [];
+  for (let round = 0; round < ROUNDS; round++) {
+    const starting = await open(0);
+    duringStartup.push(await measured(starting, "first-rows"));
+    await starting.close();
+    const page = await open(WINDOW_STARTUP_MS);
     firstRows.push(await measured(page, "first-rows"));
     allRows.push(await measured(page, "all-rows"));
     await page.getByRole("searchbox", { name: "Filter" }).focus();
@@ -126,6 +137,7 @@ test("the table of all pods", async ({ browser, page: first, playwright }) => {
     await page.close();
   }
   report("first-rows", firstRows);
+  report("first-rows-while-window-starts", duringStartup);
   report("first-rows-cached-assets", reloads);
   report("all-rows", allRows);
   report("filter-keystroke", keystrokes);
