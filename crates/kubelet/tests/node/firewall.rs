@@ -24,14 +24,14 @@ fn neighbours_cannot_reach_loopback_services() {
             command("ip link set peer0 up");
             command("ip route add 127.0.0.1/32 via 192.0.2.1");
         });
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("the listener is bound");
         let connects =
             |seconds| neighbour.run(move || TcpStream::connect_timeout(&address, Duration::from_secs(seconds)).is_ok());
         for _ in 0..2 {
             assert!(connects(30));
-            kubelet::firewall::ensure().await.unwrap();
-            kubelet::firewall::ensure().await.unwrap();
+            kubelet::firewall::ensure().await.expect("iptables is installed");
+            kubelet::firewall::ensure().await.expect("iptables is installed");
             assert!(!connects(1));
             assert!(TcpStream::connect(address).is_ok());
             assert_eq!(command("iptables -S INPUT").matches("-A INPUT").count(), 1);
