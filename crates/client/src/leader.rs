@@ -147,7 +147,7 @@ struct Observed {
     began_solo: bool,
 }
 
-/// What a candidate does with the [`STANDBY`] annotation.
+/// A candidate's action on the [`STANDBY`] annotation.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
     /// Sets it while another instance leads, and clears it on acquiring the Lease. Has the solo duration.

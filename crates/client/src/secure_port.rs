@@ -73,8 +73,8 @@ pub struct Args {
 }
 
 impl Args {
-    /// Delegates authentication and authorization through the in-cluster configuration if the daemon itself uses it,
-    /// that is, if its `kubeconfig` is empty.
+    /// Delegates authentication and authorization through the in-cluster configuration if the daemon itself uses it.
+    /// An empty `kubeconfig` selects this case.
     pub fn inherit_in_cluster(&mut self, kubeconfig: &Path) {
         if kubeconfig.as_os_str().is_empty() {
             self.delegation.default_to_in_cluster();
