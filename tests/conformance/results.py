@@ -44,6 +44,20 @@ class Journal:
         for name, result in results.items():
             earlier = self.results.get(name)
             self.results[name] = replace(result, attempts=earlier.attempts + 1) if earlier else result
+        self.save()
+
+    def merge(self, path: Path) -> None:
+        """Adds the results of a part that ran on another cluster. Only a failure replaces an existing result."""
+        if not path.exists():
+            raise ValueError(f"cannot merge {path}: no such file")
+        other = Journal(path, self.settings, resume=True)
+        new = {name: each for name, each in other.results.items() if name not in self.results or each.state == "failed"}
+        if not new.items() <= self.results.items():
+            self.results |= new
+            self.parts += other.parts
+            self.save()
+
+    def save(self) -> None:
         fields = {name: asdict(result) for name, result in self.results.items()}
         temporary = self.path.with_suffix(".tmp")
         temporary.write_text(json.dumps({"settings": self.settings, "parts": self.parts, "results": fields}, indent=1))

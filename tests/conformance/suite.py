@@ -64,6 +64,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--time-limit", type=positive, metavar="MINUTES", help="stop after this time, and keep finished results")
     add("--resume", action="store_true", help="keep the results in --dir, and run only specs that have none")
     add("--retry-failed", action="store_true", help="like --resume, and also run failed specs again")
+    add("--merge", type=absolute, action="append", default=[], metavar="DIR", help="add the results of another --dir")
     add("--dir", type=absolute, required=True, help="directory for results and logs (default: target/conformance)")
     add("--bin", type=absolute, required=True, metavar="DIR", help="with BUILT=1, the directory of Coxswain's programs")
     add("--check-arguments", action="store_true", help=argparse.SUPPRESS)
@@ -199,10 +200,12 @@ def main() -> int:
         raise RuntimeError(f"another run is using {args.dir}; choose another --dir") from error
     version = subprocess.check_output([args.suite / "e2e.test", "--version"], text=True).splitlines()[-1]
     settings = {"suite": version, "images": args.images, "proxy mode": args.proxy_mode}
-    path, resume = args.dir / "results.json", args.resume or args.retry_failed
+    path, resume = args.dir / "results.json", args.resume or args.retry_failed or bool(args.merge)
     if path.exists() and not resume:
         path.replace(args.dir / "results.previous.json")
     journal = Journal(path, settings, resume)
+    for other in args.merge:
+        journal.merge(other / "results.json")
     done = {name for name, result in journal.results.items() if not (args.retry_failed and result.state == "failed")}
     pending = [spec for spec in selected if spec.name not in done and spec.name not in excluded]
     try:

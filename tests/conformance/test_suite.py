@@ -64,3 +64,12 @@ class RunnerTest(unittest.TestCase):
         self.assertIn("Passed only on a retry: 1", summary(journal.results))
         self.assertEqual(len(ElementTree.fromstring(junit(journal.results)).findall(".//failure")), 1)
         self.assertRaisesRegex(ValueError, "cannot resume", Journal, path, {"images": "stand-ins"}, True)
+
+    def test_merge_adds_new_results_and_never_hides_a_failure(self) -> None:
+        other, passed, failed = self.dir / "other.json", Result("passed"), Result("failed")
+        journal = Journal(self.dir / "results.json", {}, False)
+        self.assertRaisesRegex(ValueError, "no such file", journal.merge, other)
+        journal.add({"a": failed, "b": passed})
+        Journal(other, {}, False).add({"a": passed, "b": failed, "c": passed})
+        journal.merge(other)
+        self.assertEqual(Journal(journal.path, {}, True).results, {"a": failed, "b": failed, "c": passed})
