@@ -1,6 +1,6 @@
 //! Treats `--flag=` and `--flag ""` as unset, as Go programs do for strings, paths, addresses and lists.
 //!
-//! An empty boolean, number or duration remains an error.
+//! An empty boolean, number or duration remains an error. As upstream, `_` in the name of a flag means `-`.
 
 use std::any::TypeId;
 use std::ffi::OsString;
@@ -42,12 +42,21 @@ fn takes_text(flag: &Arg) -> bool {
     flag.get_action().takes_values() && !flag.is_require_equals_set() && others.iter().all(|other| parsed != *other)
 }
 
+/// Replaces the underscores in a flag's name, if the command has the resulting flag.
+fn with_dashes(command: &Command, word: &OsString) -> Option<OsString> {
+    let text = word.to_str()?.strip_prefix("--")?;
+    let (name, value) = text.split_at(text.find('=').unwrap_or(text.len()));
+    let name = name.replace('_', "-");
+    command.get_arguments().any(|flag| flag.get_long() == Some(&name)).then(|| format!("--{name}{value}").into())
+}
+
 fn remove_if(command: &Command, arguments: Vec<OsString>, is_unset: fn(&Arg) -> bool) -> Vec<OsString> {
     let is_last = |word: &OsString| word == "--" || command.find_subcommand(word).is_some();
     let mut words = arguments.into_iter().peekable();
     // Each word with the name of the flag that it belongs to.
     let mut kept: Vec<(Option<&str>, OsString)> = Vec::new();
     while let Some(word) = words.next_if(|word| !is_last(word)) {
+        let word = with_dashes(command, &word).unwrap_or(word);
         let text = word.to_string_lossy();
         let (name, inline) = text.split_once('=').map_or((&*text, None), |(name, value)| (name, Some(value)));
         let find = |name| command.get_arguments().find(|flag| flag.get_long() == Some(name) && takes_text(flag));
@@ -73,6 +82,13 @@ mod tests {
 
     use super::*;
     use crate::flags::BooleanArg as _;
+
+    #[test]
+    fn underscores_become_dashes_only_in_the_names_of_known_flags() {
+        let command = Command::new("daemon").arg(Arg::new("a").long("root-dir"));
+        let given = ["--root_dir=a_b", "--root_dir", "--root_dir", "--no_such"].map(OsString::from);
+        assert_eq!(remove(&command, given.into()), ["--root-dir=a_b", "--root-dir", "--root_dir", "--no_such"]);
+    }
 
     #[test]
     fn empty_text_is_unset_and_other_empty_values_reach_the_parser() {
