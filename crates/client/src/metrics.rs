@@ -20,6 +20,7 @@ struct Metrics {
     sent: Family<Labels<2>, Histogram>,
     received: Family<Labels<2>, Histogram>,
     leading: Family<Labels<1>, Gauge>,
+    dropped_events: Family<Labels<1>, Counter>,
 }
 
 static METRICS: OnceLock<Metrics> = OnceLock::new();
@@ -34,6 +35,7 @@ pub fn register(registry: &daemon::metrics::Metrics) {
         sent: Family::new_with_constructor(bytes),
         received: Family::new_with_constructor(bytes),
         leading: Family::default(),
+        dropped_events: Family::default(),
     });
     registry.register(|r| {
         r.register("rest_client_requests", "Number of HTTP requests sent to the API server", all.requests.clone());
@@ -41,7 +43,17 @@ pub fn register(registry: &daemon::metrics::Metrics) {
         r.register("rest_client_request_size_bytes", "API request body size in bytes", all.sent.clone());
         r.register("rest_client_response_size_bytes", "API response size in bytes, if known", all.received.clone());
         r.register("leader_election_master_status", "1 if this process is the leader, else 0", all.leading.clone());
+        r.register("coxswain_events_dropped", "Number of Events that were not written", all.dropped_events.clone());
     });
+    for event_type in ["Normal", "Warning"] {
+        count_dropped_events(event_type, 0);
+    }
+}
+
+pub(crate) fn count_dropped_events(event_type: &str, count: u64) {
+    if let Some(all) = METRICS.get() {
+        all.dropped_events.get_or_create(&[("type", event_type.to_owned())]).inc_by(count);
+    }
 }
 
 pub(crate) fn lead(lease: &str, is_leader: bool) {

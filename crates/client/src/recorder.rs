@@ -16,8 +16,12 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::metrics::count_dropped_events;
+
 /// Events waiting to be written. In a rush they fall behind the work that they tell of, and are written after it.
 const BACKLOG: usize = 16_384;
+/// Further places in the queue that only Warning events can take.
+const WARNING_RESERVE: usize = 4_096;
 /// How long an event waits for an API server, and the pause between its tries.
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
 const RETRY: Duration = Duration::from_secs(5);
@@ -83,7 +87,7 @@ impl std::fmt::Debug for Wanted {
 impl Recorder {
     /// `component` is the daemon's name; `host` the node it speaks for, when it runs on one. Events with an [`Action`] need one.
     pub fn new(client: Client, component: &str, host: Option<&str>) -> Self {
-        let (sender, receiver) = mpsc::channel(BACKLOG);
+        let (sender, receiver) = mpsc::channel(BACKLOG + WARNING_RESERVE);
         let source = EventSource { component: Some(component.to_owned()), host: host.map(ToOwned::to_owned) };
         tokio::spawn(Writer { client, source, seen: HashMap::new(), similar: HashMap::new() }.run(receiver));
         Self { sender }
@@ -109,7 +113,9 @@ impl Recorder {
         };
         let wanted =
             Wanted { action, about: about.clone(), same, at: Timestamp::now(), given_up_at: Instant::now() + PATIENCE };
-        if self.sender.try_send(Arc::new(wanted)).is_err() {
+        let has_room = kind == Type::Warning || self.sender.capacity() > WARNING_RESERVE;
+        if !has_room || self.sender.try_send(Arc::new(wanted)).is_err() {
+            count_dropped_events(kind.name(), 1);
             tracing::warn!(reason, "dropped Event because the event queue is full");
         }
     }
@@ -133,6 +139,7 @@ impl Writer {
     async fn run(mut self, mut receiver: mpsc::Receiver<Arc<Wanted>>) {
         while let Some(wanted) = receiver.recv().await {
             if let Err(error) = self.write(&wanted).await {
+                count_dropped_events(wanted.same.kind.name(), 1);
                 tracing::debug!(%error, reason = wanted.same.reason, "failed to write Event");
             }
         }
@@ -248,6 +255,17 @@ mod tests {
             }
         });
         (Recorder::new(Client::new(service, "default"), "test", None), told)
+    }
+
+    #[test]
+    fn a_flood_of_normal_events_leaves_room_for_warnings() {
+        let (sender, mut queue) = mpsc::channel(2 + WARNING_RESERVE);
+        let recorder = Recorder { sender };
+        for kind in std::iter::repeat_n(Type::Normal, 2 * WARNING_RESERVE).chain([Type::Warning]) {
+            recorder.event(&ObjectReference::default(), kind, "Reason", "message");
+        }
+        let queued = std::iter::from_fn(|| queue.try_recv().ok()).map(|event| event.same.kind);
+        assert_eq!(queued.collect::<Vec<_>>(), [Type::Normal, Type::Normal, Type::Warning]);
     }
 
     #[tokio::test]

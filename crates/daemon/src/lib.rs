@@ -14,6 +14,7 @@ pub mod gates;
 pub mod health;
 pub mod indentation;
 pub mod join;
+mod log_limit;
 pub mod metrics;
 pub mod notify;
 pub mod places;

@@ -5,6 +5,8 @@ use parking_lot::Mutex;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
+use crate::log_limit::Limited;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     #[default]
@@ -70,9 +72,10 @@ pub fn init_to(args: &LogArgs, level: &str, output: Output) {
     };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(directives));
     let registry = tracing_subscriber::registry().with(filter);
-    let installed = match args.logging_format {
-        LogFormat::Text => registry.with(fmt::layer().with_writer(output.writer()).with_ansi(false)).try_init(),
-        LogFormat::Json => registry.with(fmt::layer().json().with_writer(output.writer())).try_init(),
+    let (format, layer) = (args.logging_format, fmt::layer().with_writer(output.writer()).with_ansi(false));
+    let installed = match format {
+        LogFormat::Text => registry.with(layer.map_event_format(|inner| Limited::new(inner, format))).try_init(),
+        LogFormat::Json => registry.with(layer.json().map_event_format(|inner| Limited::new(inner, format))).try_init(),
     };
     if installed.is_err() {
         tracing::debug!("a tracing subscriber is already installed");
