@@ -73,12 +73,14 @@ fn main() -> ExitCode {
 async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     let client = client::connect(&flags.kubeconfig, "hollow")?;
     let run_for = Duration::from_millis(flags.run_milliseconds);
-    let nodes = Arc::new(nodes::Nodes { client: client.clone(), flags });
+    let nodes = Arc::new(nodes::Nodes::new(client.clone(), flags));
     let names = (0..nodes.flags.nodes).map(|index| nodes.name(index)).collect();
     let pods = tokio::spawn(pods::run(client, names, run_for, token.clone()));
+    // Registering thousands of nodes can take longer than the first ones may go without a heartbeat.
+    let heartbeats = tokio::spawn(nodes.clone().live());
     nodes.register().await?;
     tracing::info!(nodes = nodes.flags.nodes, "hollow nodes registered");
-    tokio::select! { () = nodes.live() => {}, () = token.cancelled() => {} }
+    tokio::select! { ended = heartbeats => ended?, () = token.cancelled() => {} }
     pods.await?;
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! Registers nodes and renews their Leases, evenly over the period.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -14,10 +13,12 @@ use kube::api::{Api, Patch, PatchParams, PostParams, Request};
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 
 use crate::Flags;
 
 const AT_ONCE: usize = 64;
+const RENEW_TIMEOUT: Duration = Duration::from_secs(30);
 const LEASES: &str = "kube-node-lease";
 const ZONES: usize = 3;
 const CONDITIONS: [[&str; 3]; 4] = [
@@ -28,17 +29,28 @@ const CONDITIONS: [[&str; 3]; 4] = [
 ];
 
 pub struct Nodes {
-    pub client: Client,
+    client: Client,
     pub flags: Flags,
+    /// The Unix time of each node's last heartbeat, once it is registered. It is locked during a renewal, so that a slow
+    /// API server gets one request per node at a time, as it does from kubelets.
+    heard: Vec<Mutex<Option<i64>>>,
 }
 
 impl Nodes {
+    pub fn new(client: Client, flags: Flags) -> Self {
+        Self { client, heard: (0..flags.nodes).map(|_| Mutex::default()).collect(), flags }
+    }
+
     pub fn name(&self, index: usize) -> String {
         format!("{}-{index}", self.flags.prefix)
     }
 
     pub async fn register(&self) -> anyhow::Result<()> {
-        let each = stream::iter(0..self.flags.nodes).map(|index| self.register_one(index));
+        let each = stream::iter(0..self.flags.nodes).map(async |index| {
+            self.register_one(index).await?;
+            *self.heard[index].lock().await = Some(Timestamp::now().as_second());
+            Ok(())
+        });
         each.buffer_unordered(AT_ONCE).try_collect().await
     }
 
@@ -69,17 +81,16 @@ impl Nodes {
     }
 
     /// Says that all live, for ever.
-    pub async fn live(self: &Arc<Self>) {
-        let heard =
-            Vec::from_iter((0..self.flags.nodes).map(|_| Arc::new(AtomicI64::new(Timestamp::now().as_second()))));
+    pub async fn live(self: Arc<Self>) {
         let between =
             Duration::from_secs(self.flags.renew_seconds) / u32::try_from(self.flags.nodes.max(1)).unwrap_or(u32::MAX);
         let mut turns = tokio::time::interval(between);
         for index in (0..self.flags.nodes).cycle() {
             turns.tick().await;
-            let (this, heard) = (self.clone(), heard[index].clone());
+            let this = self.clone();
             tokio::spawn(async move {
-                if let Err(error) = this.renew(index, &heard).await {
+                let renewed = tokio::time::timeout(RENEW_TIMEOUT, this.renew(index)).await;
+                if let Err(error) = renewed.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                     tracing::warn!(%error, index, "failed to renew node lease");
                 }
             });
@@ -87,7 +98,9 @@ impl Nodes {
     }
 
     /// A node that was last `heard` long ago may have been given up, and says again that it is ready.
-    async fn renew(&self, index: usize, heard: &AtomicI64) -> anyhow::Result<()> {
+    async fn renew(&self, index: usize) -> anyhow::Result<()> {
+        let Ok(mut heard) = self.heard[index].try_lock() else { return Ok(()) };
+        let Some(heard) = heard.as_mut() else { return Ok(()) };
         let (leases, name) = (Api::<Lease>::namespaced(self.client.clone(), LEASES), self.name(index));
         let patch = Patch::Merge(json!({"spec": self.lease(&name)}));
         let request = Request::new(leases.resource_url()).patch(&name, &PatchParams::default(), &patch)?;
@@ -96,10 +109,10 @@ impl Nodes {
             other => other.map(|_| false)?,
         };
         let now = Timestamp::now().as_second();
-        if is_gone || now.abs_diff(heard.load(Ordering::Relaxed)) > 3 * self.flags.renew_seconds {
+        if is_gone || now.abs_diff(*heard) > 3 * self.flags.renew_seconds {
             Box::pin(self.register_one(index)).await?;
         }
-        heard.store(now, Ordering::Relaxed);
+        *heard = now;
         Ok(())
     }
 }
