@@ -18,41 +18,74 @@ const LEAST_OCTAVES: f64 = 2.0;
 
 /// Where a ratio lies on the scale that covers all rows.
 struct Scale {
+    /// Doublings left and right of even.
+    octaves_below: f64,
     octaves: f64,
 }
 
 impl Scale {
     fn of(rows: &[Row]) -> Scale {
         let furthest = rows.iter().map(|row| row.ratio().log2().abs()).fold(LEAST_OCTAVES, f64::max);
-        Scale { octaves: furthest.ceil() }
+        Scale { octaves_below: furthest.ceil(), octaves: furthest.ceil() }
+    }
+
+    /// Extends left of even only as far as a bar does.
+    fn fitted(bars: &[(String, f64)]) -> Scale {
+        let furthest =
+            |sign: f64, least| bars.iter().map(|(_, ratio)| sign * ratio.log2()).fold(least, f64::max).ceil();
+        Scale { octaves_below: furthest(-1.0, 0.0), octaves: furthest(1.0, LEAST_OCTAVES) }
     }
 
     fn x(&self, ratio: f64) -> f64 {
-        let part = (ratio.log2() + self.octaves) / (2.0 * self.octaves);
+        let part = (ratio.log2() + self.octaves_below) / (self.octaves_below + self.octaves);
         LABEL_WIDTH + part * (WIDTH - LABEL_WIDTH - VALUE_WIDTH)
     }
 
     fn marks(&self) -> impl Iterator<Item = f64> {
-        let octaves = self.octaves as i32;
-        (-octaves..=octaves).map(|n| f64::from(n).exp2())
+        (-self.octaves_below as i32..=self.octaves as i32).map(|n| f64::from(n).exp2())
     }
 }
 
 pub fn svg(rows: &[Row]) -> String {
-    let scale = Scale::of(rows);
-    let bottom = TOP + rows.len() as f64 * STEP;
+    let bars: Vec<_> = rows.iter().map(|row| (label(row), row.ratio())).collect();
+    draw("kube-store against etcd: how many times better", &Scale::of(rows), &bars)
+}
+
+fn label(row: &Row) -> String {
+    let plural = |n: usize| if n == 1 { "" } else { "s" };
+    format!(
+        "{}, {} client{}, {} member{}",
+        row.kind.name,
+        row.clients,
+        plural(row.clients),
+        row.members,
+        plural(row.members)
+    )
+}
+
+/// Draws one bar for each label and ratio.
+pub fn ratios(title: &str, bars: &[(String, f64)]) -> String {
+    draw(&escaped(title), &Scale::fitted(bars), bars)
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;")
+}
+
+fn draw(title: &str, scale: &Scale, bars: &[(String, f64)]) -> String {
+    let bottom = TOP + bars.len() as f64 * STEP;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"12\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"12\" y=\"24\" font-size=\"15\" font-weight=\"bold\">kube-store against etcd: how many times better</text>\n",
+         <text x=\"12\" y=\"24\" font-size=\"15\" font-weight=\"bold\">{title}</text>\n",
         height = bottom + BOTTOM,
     );
     for mark in scale.marks() {
         axis(&mut svg, scale.x(mark), mark, bottom);
     }
-    for (n, row) in rows.iter().enumerate() {
-        bar(&mut svg, &scale, row, TOP + n as f64 * STEP);
+    for (n, (label, ratio)) in bars.iter().enumerate() {
+        bar(&mut svg, scale, label, *ratio, TOP + n as f64 * STEP);
     }
     svg.push_str("</svg>\n");
     svg
@@ -67,21 +100,12 @@ fn axis(svg: &mut String, x: f64, mark: f64, bottom: f64) {
     let _ = writeln!(svg, "{line}\n{text}");
 }
 
-fn bar(svg: &mut String, scale: &Scale, row: &Row, y: f64) {
-    let ratio = row.ratio();
+fn bar(svg: &mut String, scale: &Scale, label: &str, ratio: f64, y: f64) {
     let (even, end) = (scale.x(1.0), scale.x(ratio));
     let (x, width) = (even.min(end), (end - even).abs().max(1.0));
     let fill = if ratio >= 1.0 { FASTER } else { SLOWER };
     let base = y + 12.0;
-    let plural = |n: usize| if n == 1 { "" } else { "s" };
-    let label = format!(
-        "{}, {} client{}, {} member{}",
-        row.kind.name,
-        row.clients,
-        plural(row.clients),
-        row.members,
-        plural(row.members)
-    );
+    let label = escaped(label);
     let value = even.max(end) + 6.0;
     let right = LABEL_WIDTH - 10.0;
     let texts = format!(
@@ -98,6 +122,13 @@ fn bar(svg: &mut String, scale: &Scale, row: &Row, y: f64) {
 mod tests {
     use super::*;
     use crate::report::tests::row;
+
+    #[test]
+    fn a_fitted_scale_makes_room_for_losses() {
+        let marks = |ratio| Vec::from_iter(Scale::fitted(&[(String::new(), ratio)]).marks());
+        assert_eq!(marks(5.0), [1.0, 2.0, 4.0, 8.0]);
+        assert_eq!(marks(0.9), [0.5, 1.0, 2.0, 4.0]);
+    }
 
     #[test]
     fn even_is_in_the_middle_and_the_scale_holds_every_row() {

@@ -159,7 +159,7 @@ fn disk_bytes(dir: &Path) -> Result<u64> {
 }
 
 /// A linearizable read is answered: there is a leader.
-async fn serves(address: SocketAddr, tls: Option<&Certificates>) -> Result<()> {
+pub async fn serves(address: SocketAddr, tls: Option<&Certificates>) -> Result<()> {
     let environment = Environment::open(&[address], tls.map(|t| t.client.clone()), 1).await?;
     let range = RangeRequest { key: "/".into(), ..RangeRequest::default() };
     tokio::time::timeout(START_DEADLINE, environment.connection(0).range(&range)).await??;

@@ -1,5 +1,6 @@
 //! Benchmarks: kube-store and etcd under the same load, side by side; and, in [`api`], the API server, in [`scheduler`],
-//! the scheduler alone, and in [`plane`] a whole control plane with hollow nodes.
+//! the scheduler alone, and in [`plane`] a whole control plane with hollow nodes. [`versus`] compares the control plane
+//! with upstream's, and [`scale`] runs it at upstream's published limits.
 //!
 //! Invariants
 //! - Both sides get the same flags where they mean the same, the same disk, the same client
@@ -19,6 +20,7 @@ mod certificates;
 mod chart;
 mod cluster;
 mod connection;
+mod control_plane;
 mod disk;
 mod document;
 mod environment;
@@ -37,7 +39,9 @@ mod processors;
 mod progress;
 mod report;
 mod run;
+pub mod scale;
 pub mod scheduler;
+pub mod versus;
 mod workloads;
 
 pub use run::run;

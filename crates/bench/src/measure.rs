@@ -70,7 +70,7 @@ fn least_disturbed(mut rounds: Vec<Round>, count: usize) -> Vec<Round> {
 }
 
 /// The smallest sample that at least this part of all does not exceed.
-fn quantile(sorted: &[u32], part: f64) -> u32 {
+pub(crate) fn quantile(sorted: &[u32], part: f64) -> u32 {
     let rank = (sorted.len() as f64 * part).ceil() as usize;
     sorted[rank.clamp(1, sorted.len()) - 1]
 }

@@ -64,6 +64,7 @@ fn number(text: &str, name: &str) -> Option<u64> {
 
 #[derive(Debug)]
 pub struct Process {
+    command: Box<Command>,
     child: Child,
     log: PathBuf,
 }
@@ -76,7 +77,16 @@ impl Process {
         // Ctrl-C is for this process, which then ends its children itself.
         let spawned = command.process_group(0).spawn();
         let child = spawned.with_context(|| format!("cannot start {}", program.display()))?;
-        Ok(Process { child, log: log.to_owned() })
+        Ok(Process { command: command.into(), child, log: log.to_owned() })
+    }
+
+    /// Sends SIGKILL unless the process has exited, and starts it again. The log is continued.
+    pub fn restart(&mut self) -> Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        let spawned = self.command.spawn();
+        self.child = spawned.with_context(|| format!("cannot restart {}", self.command.get_program().display()))?;
+        Ok(())
     }
 
     pub fn usage(&self) -> Result<Usage> {

@@ -61,6 +61,10 @@ impl Connection {
         Ok(Connection { sender, address })
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
     /// The body of an answer that says yes, to be read.
     pub async fn begin(&self, ask: Ask) -> Result<Incoming> {
         let request = Request::builder()

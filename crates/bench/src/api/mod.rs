@@ -7,11 +7,11 @@ pub mod connection;
 pub mod flags;
 pub mod history;
 mod limits;
-mod pods;
+pub(crate) mod pods;
 mod report;
-mod requests;
+pub(crate) mod requests;
 pub mod server;
-mod watchers;
+pub(crate) mod watchers;
 
 use std::path::Path;
 use std::time::Duration;

@@ -10,13 +10,13 @@ use super::shared;
 
 /// Who create them, at once.
 pub const WRITERS: usize = 128;
-const NAMESPACES: usize = 10;
+pub const NAMESPACES: usize = 10;
 /// Of the label `app`.
 const APPS: usize = 100;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Pods {
-    count: usize,
+    pub count: usize,
 }
 
 pub fn namespace(n: usize) -> String {

@@ -10,8 +10,8 @@ use super::pods::{self, Pods};
 use super::shared;
 use crate::workloads::{Client, Clients};
 
-const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 /// Far enough from each other that clients seldom meet.
 const STRIDE: usize = 7919;

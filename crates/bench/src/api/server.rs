@@ -26,7 +26,7 @@ use crate::process::{Process, Usage};
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// Clients that share a connection. Upstream lets 100 requests be under way on one, and watchers leave room for a writer.
-const PER_CONNECTION: usize = 90;
+pub(crate) const PER_CONNECTION: usize = 90;
 
 pub struct Server {
     address: SocketAddr,
@@ -39,7 +39,7 @@ pub struct Server {
     dir: tempfile::TempDir,
 }
 
-fn identified(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
+pub(crate) fn identified(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
     client_config(
         CertificateDer::from_pem_slice(ca.cert_pem.as_bytes())?,
         CertificateDer::from_pem_slice(own.cert_pem.as_bytes())?,
@@ -68,14 +68,15 @@ impl Server {
         let dir = tempfile::Builder::new().prefix("api-bench.").tempdir_in(parent)?;
         let ports = free_ports(3)?;
         let [address, client, peer] = ports[..] else { anyhow::bail!("three ports were asked for") };
-        let store = Process::start(
-            store(slowed(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer),
-            &dir.path().join("store.log"),
-        )?;
+        let mut command = store(slowed(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer);
+        command.args(["--quota-backend-bytes", &(8_u64 << 30).to_string()]);
+        let store = Process::start(command, &dir.path().join("store.log"))?;
         let files = Files(dir.path());
         let ca = Authority::create("kubernetes", Timestamp::now())?;
         let authority = Authority::load(&ca)?;
         let mut command = Command::new(binary);
+        // 128 lists of 100,000 pods at once take minutes.
+        command.arg("--request-timeout=10m");
         command.args(flags(&files, &ca, &authority, address, client)?).args(extra);
         let process = Process::start(command, &dir.path().join("apiserver.log"))?;
         let admin = authority.issue(&Leaf::client("admin", Some("system:masters")), Timestamp::now())?;
@@ -135,10 +136,7 @@ impl Server {
 
     /// The answer of the store's `/metrics`, with its headers.
     pub async fn metrics_of_store(&self) -> Result<String> {
-        let (mut socket, mut text) = (TcpStream::connect(self.store_address).await?, String::new());
-        socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: store\r\nConnection: close\r\n\r\n").await?;
-        socket.read_to_string(&mut text).await?;
-        Ok(text)
+        store_metrics(self.store_address).await
     }
 
     /// Starts a daemon with the rights that it has in a cluster, and with `--kubeconfig` before its other flags.
@@ -156,6 +154,14 @@ impl Server {
     }
 }
 
+/// Returns the store's `/metrics` response with its headers. HTTP/1.0 keeps etcd from splitting it into chunks.
+pub(crate) async fn store_metrics(address: SocketAddr) -> Result<String> {
+    let (mut socket, mut text) = (TcpStream::connect(address).await?, String::new());
+    socket.write_all(b"GET /metrics HTTP/1.0\r\nHost: store\r\nConnection: close\r\n\r\n").await?;
+    socket.read_to_string(&mut text).await?;
+    Ok(text)
+}
+
 /// The tracer stands aside (`-D`), so that the child is the program itself, and stops it at no other call.
 fn slowed(binary: &Path, sync_delay_ms: u8) -> Command {
     if sync_delay_ms == 0 {
@@ -167,25 +173,20 @@ fn slowed(binary: &Path, sync_delay_ms: u8) -> Command {
     command
 }
 
-fn store(mut command: Command, dir: &Path, client: SocketAddr, peer: SocketAddr) -> Command {
+pub(crate) fn store(mut command: Command, dir: &Path, client: SocketAddr, peer: SocketAddr) -> Command {
     let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
     command.arg("--data-dir").arg(dir.join("store"));
     command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
     command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-    command.args([
-        "--initial-cluster",
-        &format!("default={peer}"),
-        "--quota-backend-bytes",
-        &(8_u64 << 30).to_string(),
-    ]);
+    command.args(["--initial-cluster", &format!("default={peer}")]);
     command
 }
 
 /// Where keys and certificates go.
-struct Files<'a>(&'a Path);
+pub(crate) struct Files<'a>(pub &'a Path);
 
 impl Files<'_> {
-    fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
+    pub fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
         let path = self.0.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
@@ -199,7 +200,7 @@ impl Files<'_> {
     }
 }
 
-fn flags(
+pub(crate) fn flags(
     files: &Files<'_>,
     ca: &Pair,
     authority: &Authority,
@@ -218,8 +219,6 @@ fn flags(
         format!("--bind-address={}", address.ip()),
         format!("--secure-port={}", address.port()),
         "--authorization-mode=Node,RBAC".to_owned(),
-        // 128 lists of 100,000 pods at once take minutes.
-        "--request-timeout=10m".to_owned(),
         "--advertise-address=10.77.0.1".to_owned(),
         "--service-account-issuer=https://kubernetes.default.svc".to_owned(),
         file("--client-ca-file", "ca.crt", &ca.cert_pem)?,

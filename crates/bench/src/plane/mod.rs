@@ -88,7 +88,7 @@ pub async fn run(flags: Flags) -> Result<()> {
         let mut known = ROWS.iter().map(|(name, _)| *name).chain(LOADS.iter().map(|load| load.name)).chain(["loads"]);
         ensure!(known.any(|name| name == only), "--only: unknown benchmark {only:?}");
     }
-    unless_stopped(async {
+    unless_stopped(Box::pin(async {
         let mut points = Vec::new();
         for &nodes in &flags.nodes {
             for (name, row) in ROWS.iter().filter(|(name, _)| wanted(name)) {
@@ -102,7 +102,7 @@ pub async fn run(flags: Flags) -> Result<()> {
         ensure!(!points.is_empty(), "--chart: no selected benchmark measures pods per second");
         let chart = growth::svg("time of the whole control plane for one pod, in µs", "nodes", &points);
         std::fs::write(file, chart).with_context(|| format!("cannot write {}", file.display()))
-    })
+    }))
     .await
 }
 
@@ -265,7 +265,7 @@ fn tolerations() -> Value {
 }
 
 /// A Deployment or a ReplicaSet.
-fn workload(n: usize, replicas: usize) -> Value {
+pub(crate) fn workload(n: usize, replicas: usize) -> Value {
     let name = format!("web-{n}");
     let spec = json!({"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template(&name)});
     json!({"metadata": {"name": name}, "spec": spec})

@@ -45,7 +45,7 @@ pub const LOADS: &[Load] = &[
     load("backlog", None, (10_000, too_large), (10_000, plain)),
 ];
 
-fn sized(cpu: &str, priority: i32) -> Value {
+pub fn sized(cpu: &str, priority: i32) -> Value {
     let requests = json!({"cpu": cpu, "memory": "500Mi"});
     json!({"metadata": {"labels": {"app": "load"}}, "spec": {"priority": priority,
         "containers": [{"name": "main", "image": "main", "resources": {"requests": requests}}]}})
@@ -55,11 +55,11 @@ fn plain(_: usize) -> Value {
     sized("100m", 0)
 }
 
-fn low(_: usize) -> Value {
+pub fn low(_: usize) -> Value {
     sized("900m", 0)
 }
 
-fn high(_: usize) -> Value {
+pub fn high(_: usize) -> Value {
     sized("3000m", HIGH)
 }
 

@@ -1,0 +1,77 @@
+//! An administrator's API client that reconnects after a server restart.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use futures::future::try_join_all;
+use rustls::ClientConfig;
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use crate::api::connection::{Ask, Connection};
+
+/// Number of concurrent requests in [`Client::send_all`].
+pub const WRITERS: usize = 64;
+const WRITERS_PER_CONNECTION: usize = 16;
+
+pub struct Client {
+    address: SocketAddr,
+    tls: Arc<ClientConfig>,
+    current: Mutex<Option<Connection>>,
+}
+
+impl Client {
+    pub fn new(address: SocketAddr, tls: Arc<ClientConfig>) -> Self {
+        Self { address, tls, current: Mutex::default() }
+    }
+
+    /// Returns the client's connection, and replaces it if it has closed.
+    pub async fn connection(&self) -> Result<Connection> {
+        let mut current = self.current.lock().await;
+        match &*current {
+            Some(connection) if !connection.is_closed() => Ok(connection.clone()),
+            _ => Ok(current.insert(Box::pin(Connection::open(self.address, self.tls.clone())).await?).clone()),
+        }
+    }
+
+    /// Opens additional connections.
+    pub async fn connections(&self, count: usize) -> Result<Vec<Connection>> {
+        try_join_all((0..count).map(|_| Connection::open(self.address, self.tls.clone()))).await
+    }
+
+    /// Sends a request and discards the response without parsing it.
+    pub async fn send(&self, request: Ask) -> Result<()> {
+        self.connection().await?.ask(request).await
+    }
+
+    pub async fn read(&self, request: Ask) -> Result<Value> {
+        self.connection().await?.read(request).await
+    }
+
+    pub async fn metrics(&self) -> Result<String> {
+        self.connection().await?.text(Ask { accept: "text/plain", ..Ask::get("/metrics") }).await
+    }
+
+    /// Sends `count` requests in a closed loop. Requests `n` and `n + WRITERS` never overlap.
+    pub async fn send_all(&self, count: usize, request: &dyn Fn(usize) -> Ask) -> Result<()> {
+        let connections = self.connections(WRITERS / WRITERS_PER_CONNECTION).await?;
+        let writers = (0..WRITERS).map(async |writer| {
+            for n in (writer..count).step_by(WRITERS) {
+                connections[writer % connections.len()].ask(request(n)).await?;
+            }
+            Ok(())
+        });
+        try_join_all(writers).await.map(drop)
+    }
+
+    /// Counts the objects of a collection without listing them.
+    pub async fn count(&self, collection: &str) -> Result<usize> {
+        let page = self.read(Ask::get(format!("{collection}?limit=1"))).await?;
+        let remaining = match page["metadata"]["continue"].as_str() {
+            None | Some("") => 0,
+            Some(_) => page["metadata"]["remainingItemCount"].as_u64().context("the list has no remainingItemCount")?,
+        };
+        Ok(page["items"].as_array().map_or(0, Vec::len) + usize::try_from(remaining)?)
+    }
+}

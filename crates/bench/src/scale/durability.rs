@@ -1,0 +1,78 @@
+//! Checks that the benchmark's acknowledged writes survive the kills.
+
+use std::collections::{HashMap, HashSet};
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Run;
+use crate::api::connection::Ask;
+use crate::control_plane::Client;
+use crate::control_plane::requests::post;
+use crate::control_plane::watch::Object;
+
+const MARKERS: &str = "/api/v1/namespaces/default/configmaps";
+const COLLECTIONS: [&str; 3] = [MARKERS, "/api/v1/services", "/apis/apps/v1/deployments"];
+const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
+
+/// The UID and generation that each write returned. Every write creates an object or changes its spec.
+#[derive(Default)]
+pub struct Acknowledged(Vec<(String, u64)>);
+
+impl Acknowledged {
+    /// Counts writes whose object is missing or older, or whose generation was later assigned again.
+    fn lost(&self, generations: &HashMap<String, u64>) -> usize {
+        let survives = |(uid, written): &&(String, u64)| generations.get(uid).is_some_and(|stored| stored >= written);
+        self.0.len() - self.0.iter().filter(survives).collect::<HashSet<_>>().len()
+    }
+}
+
+/// Sends a write and records it if it succeeds.
+pub(super) async fn write(run: &Run<'_>, client: &Client, request: Ask) -> Result<()> {
+    let response = client.connection().await?.text(request).await?;
+    let Object { metadata, .. } = serde_json::from_slice(response.as_bytes()).context("invalid response to a write")?;
+    run.acknowledged.borrow_mut().0.push((metadata.uid, metadata.generation));
+    Ok(())
+}
+
+/// Creates a ConfigMap that must exist at the end.
+pub(super) async fn write_marker(run: &Run<'_>, client: &Client) -> Result<()> {
+    let marker = json!({"metadata": {"name": format!("marker-{:x}", rand::random::<u64>())}});
+    write(run, client, post(MARKERS, &marker)).await
+}
+
+pub(super) async fn verify(run: &Run<'_>) -> Result<()> {
+    #[derive(Deserialize)]
+    struct List {
+        items: Option<Vec<Object>>,
+    }
+    let (connection, mut generations) = (run.plane.api.connection().await?, HashMap::new());
+    for path in COLLECTIONS {
+        let response = connection.text(Ask { accept: METADATA_LIST, ..Ask::get(path) }).await?;
+        let list: List = serde_json::from_slice(response.as_bytes()).with_context(|| format!("invalid list {path}"))?;
+        generations.extend(list.items.into_iter().flatten().map(|item| (item.metadata.uid, item.metadata.generation)));
+    }
+    let acknowledged = run.acknowledged.borrow();
+    let (writes, lost) = (acknowledged.0.len(), acknowledged.lost(&generations));
+    let line = json!({"bench": "durability", "acknowledged_writes": writes, "lost": lost, "ok": lost == 0});
+    run.record.borrow_mut().lines.push(line);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_reverted_and_overwritten_writes_are_lost() {
+        let stored = HashMap::from([("a".to_owned(), 3)]);
+        let lost = |writes: &[(&str, u64)]| {
+            Acknowledged(writes.iter().map(|&(uid, generation)| (uid.to_owned(), generation)).collect()).lost(&stored)
+        };
+        assert_eq!(lost(&[("a", 1), ("a", 2)]), 0, "a write may succeed without an acknowledgement");
+        assert_eq!(lost(&[("a", 3), ("b", 0)]), 1);
+        assert_eq!(lost(&[("a", 3), ("a", 4)]), 1);
+        assert_eq!(lost(&[("a", 2), ("a", 2), ("a", 3)]), 1);
+    }
+}

@@ -1,0 +1,73 @@
+//! Samples memory, CPU, store size and request histograms throughout a run.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::latency::{Histograms, overlaps};
+use super::report::Sample;
+use super::{Phase, Run};
+use crate::control_plane::{Daemon, PerDaemon, mib, rounded};
+use crate::process::Usage;
+
+/// A daemon that is down or slower than this leaves a gap in the sample.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Prints and records samples. Returns only with an error, such as the store reaching its quota.
+pub(super) async fn run(run: &Run<'_>) -> Result<()> {
+    let mut ticks = interval(Duration::from_secs(run.sizes.sample_seconds));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let (client, mut previous) = (run.plane.client(Daemon::ApiServer), None);
+    loop {
+        ticks.tick().await;
+        sample(run).await?;
+        if run.phase.get() != Phase::Rollouts {
+            continue;
+        }
+        let at = run.now();
+        let Some(metrics) = scrape(client.metrics()).await else { continue };
+        let (current, mut record) = (Histograms::parse(&metrics), run.record.borrow_mut());
+        if let Some((since, before)) = &previous {
+            let time = *since..run.now();
+            let restarted = record.exits.iter().any(|(daemon, at)| *daemon == Daemon::ApiServer && time.contains(at));
+            if !restarted && !overlaps(&record.outages, &time) {
+                record.histograms.add_difference(before, &current);
+            }
+        }
+        previous = Some((at, current));
+    }
+}
+
+async fn scrape<T>(request: impl Future<Output = Result<T>>) -> Option<T> {
+    timeout(SCRAPE_TIMEOUT, request).await.ok()?.ok()
+}
+
+async fn sample(run: &Run<'_>) -> Result<()> {
+    // This fails while a daemon that has exited waits for its restart.
+    let Ok(usage) = run.plane.usage() else { return Ok(()) };
+    let at = run.now();
+    let (status, dropped) = tokio::join!(scrape(run.plane.store_status()), scrape(run.plane.dropped_events()));
+    let each = |value: fn(&Usage) -> f64| PerDaemon::from_iter(usage.iter().map(|(daemon, it)| (*daemon, value(it))));
+    let sample = Sample {
+        at_seconds: rounded(at),
+        memory_mib: each(|usage| mib(usage.memory_bytes)),
+        peak_memory_mib: each(|usage| mib(usage.peak_memory_bytes)),
+        store_mib: status.as_ref().map(|status| mib(status.db_size.unsigned_abs())),
+        store_in_use_mib: status.as_ref().map(|status| mib(status.db_size_in_use.unsigned_abs())),
+        store_full: status.iter().flat_map(|status| &status.errors).any(|alarm| alarm.contains("NOSPACE")),
+        dropped_events: dropped.unwrap_or_default(),
+    };
+    let (mut line, store_full) = (json!(sample), sample.store_full);
+    line["bench"] = "sample".into();
+    line["phase"] = json!(run.phase.get());
+    line["store_revision"] = status.and_then(|status| status.header).map(|header| header.revision).into();
+    line["cpu_seconds"] = json!(each(|usage| rounded(usage.cpu.as_secs_f64())));
+    line["cpu_seconds"]["hollow"] = run.plane.hollow_cpu().ok().map(|cpu| rounded(cpu.as_secs_f64())).into();
+    line["cpu_seconds"]["client"] = rounded(Usage::of(std::process::id())?.cpu.as_secs_f64()).into();
+    println!("{line}");
+    run.record.borrow_mut().samples.push(sample);
+    ensure!(!store_full, "the store reached its quota and raised the NOSPACE alarm");
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! Compares our control plane with upstream's.
+//!
+//! Every round of a scenario gets a new control plane, only one runs at a time, and the side that goes first
+//! alternates. Both sides get the same requests, in JSON, and the same flags except for those in the `setup` line.
+
+mod api_scenarios;
+mod meter;
+mod pod_scenarios;
+mod report;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use futures::future::LocalBoxFuture;
+use serde::Serialize;
+use serde_json::json;
+
+use self::report::{Comparison, Figures, Row};
+use crate::control_plane::Daemon::{self, ApiServer, ControllerManager, Store};
+use crate::control_plane::{ControlPlane, Directories, Distribution, MAX_PODS_PER_NODE, positive};
+use crate::interrupts::unless_stopped;
+
+/// Flags for both sides.
+const SHARED_FLAGS: &[(Daemon, &str)] = &[
+    (Store, "--quota-backend-bytes=8589934592"),
+    // Without client rate limits, the default concurrency would turn bursts into 429 responses.
+    (ApiServer, "--max-requests-inflight=3000"),
+    (ApiServer, "--max-mutating-requests-inflight=1000"),
+    // Our default; upstream's is 5.
+    (ControllerManager, "--concurrent-replicaset-syncs=64"),
+    // See `NO_HEARTBEATS`.
+    (ControllerManager, "--node-monitor-grace-period=48h"),
+];
+/// A Lease renewal interval, in seconds. A fixed heartbeat load would take a larger share from the slower side.
+const NO_HEARTBEATS: u64 = 24 * 60 * 60;
+
+/// Compare Coxswain's control plane with upstream's
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Directory with etcd (3.5.13 or later), kube-apiserver, kube-controller-manager and kube-scheduler, or with
+    /// another build of Coxswain
+    #[arg(long, value_name = "DIR")]
+    peer: PathBuf,
+    /// Gateway API's HTTPRoute CRD (default: httproutes.yaml in the peer directory)
+    #[arg(long, value_name = "FILE")]
+    crd: Option<PathBuf>,
+    #[command(flatten)]
+    directories: Directories,
+    /// Comma-separated rows to measure (default: all)
+    #[arg(long, value_name = "ROW", value_delimiter = ',')]
+    only: Vec<Row>,
+    /// Write an SVG chart of the ratios to this file
+    #[arg(long, value_name = "FILE")]
+    chart: Option<PathBuf>,
+    /// Timeout for one round of one scenario
+    #[arg(long, default_value_t = 1_800, value_parser = positive::<u64>())]
+    timeout_seconds: u64,
+    #[command(flatten)]
+    sizes: Sizes,
+}
+
+#[derive(Debug, Serialize, clap::Args)]
+struct Sizes {
+    /// Number of rounds on each side
+    #[arg(long, default_value_t = 3, value_parser = positive::<usize>())]
+    rounds: usize,
+    /// Number of pods to create, list and schedule
+    #[arg(long, default_value_t = 10_000, value_parser = positive::<usize>())]
+    pods: usize,
+    /// Number of nodes for scheduling, preemption (one preemptor per node) and rollout
+    #[arg(long, default_value_t = 1_000, value_parser = positive::<usize>())]
+    nodes: usize,
+    /// Number of server-side applies and of HTTPRoute creates
+    #[arg(long, default_value_t = 5_000, value_parser = positive::<usize>())]
+    writes: usize,
+    /// Number of watchers for watch-fan-out
+    #[arg(long, default_value_t = 1_000, value_parser = positive::<usize>())]
+    watchers: usize,
+    /// Number of Deployments to roll out
+    #[arg(long, default_value_t = 1_000, value_parser = positive::<usize>())]
+    deployments: usize,
+    /// Number of replicas per Deployment
+    #[arg(long, default_value_t = 3, value_parser = positive::<usize>())]
+    replicas: usize,
+    /// How long idle CPU is measured
+    #[arg(long, default_value_t = 60, value_parser = positive::<u64>())]
+    idle_seconds: u64,
+    /// How long daemons are left idle before memory and idle CPU are measured
+    #[arg(long, default_value_t = 30, value_parser = positive::<u64>())]
+    settle_seconds: u64,
+}
+
+impl Flags {
+    fn wants(&self, row: Row) -> bool {
+        self.only.is_empty() || self.only.contains(&row)
+    }
+
+    fn crd(&self) -> PathBuf {
+        self.crd.clone().unwrap_or_else(|| self.peer.join("httproutes.yaml"))
+    }
+
+    fn validate(&self) -> Result<()> {
+        let Sizes { pods, nodes, deployments, replicas, .. } = self.sizes;
+        // A rollout adds a quarter of the replicas, rounded up.
+        for (row, pods) in [(Row::Scheduling, pods), (Row::Rollout, deployments * (replicas + replicas.div_ceil(4)))] {
+            ensure!(!self.wants(row) || pods < nodes * MAX_PODS_PER_NODE, "{pods} pods do not fit on --nodes={nodes}");
+        }
+        ensure!(
+            !self.wants(Row::Httproute) || self.crd().is_file(),
+            "{} is missing: copy config/crd/standard/gateway.networking.k8s.io_httproutes.yaml there from a \
+             Gateway API release, or select other rows with --only",
+            self.crd().display()
+        );
+        if let Some(chart) = &self.chart {
+            let has_directory = std::path::absolute(chart)?.parent().is_some_and(|dir| dir.is_dir());
+            ensure!(has_directory && !chart.is_dir(), "--chart: cannot create {}", chart.display());
+        }
+        Ok(())
+    }
+}
+
+/// Rows that are measured on the same control plane.
+struct Scenario {
+    name: &'static str,
+    rows: &'static [Row],
+    run: for<'a> fn(&'a ControlPlane, &'a Flags) -> LocalBoxFuture<'a, Result<Figures>>,
+}
+
+const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "idle",
+        rows: &[Row::Start, Row::IdleMemory, Row::IdleCpu],
+        run: |plane, flags| Box::pin(api_scenarios::idle(plane, flags)),
+    },
+    Scenario {
+        name: "pods",
+        rows: &[Row::PodCreate, Row::Memory, Row::ListJson, Row::ListProtobuf, Row::ListTable, Row::WatchFanOut],
+        run: |plane, flags| Box::pin(api_scenarios::pods(plane, flags)),
+    },
+    Scenario { name: "apply", rows: &[Row::Apply], run: |plane, flags| Box::pin(api_scenarios::apply(plane, flags)) },
+    Scenario {
+        name: "httproute",
+        rows: &[Row::Httproute],
+        run: |plane, flags| Box::pin(api_scenarios::http_routes(plane, flags)),
+    },
+    Scenario {
+        name: "scheduling",
+        rows: &[Row::Scheduling],
+        run: |plane, flags| Box::pin(pod_scenarios::scheduling(plane, &flags.sizes)),
+    },
+    Scenario {
+        name: "preemption",
+        rows: &[Row::Preemption],
+        run: |plane, flags| Box::pin(pod_scenarios::preemption(plane, &flags.sizes)),
+    },
+    Scenario {
+        name: "rollout",
+        rows: &[Row::Rollout],
+        run: |plane, flags| Box::pin(pod_scenarios::rollout(plane, &flags.sizes)),
+    },
+];
+
+/// Prints one JSON line per row. If a scenario fails, the others still run and an error is returned at the end.
+pub async fn run(flags: Flags) -> Result<()> {
+    let sides =
+        [("ours", Distribution::examine(&flags.directories.bin)?), ("peer", Distribution::examine(&flags.peer)?)];
+    flags.validate()?;
+    let setup = json!({"bench": "setup", "machine": flags.directories.examine()?, "sizes": flags.sizes,
+        "ours": sides[0].1, "peer": sides[1].1, "shared_flags": SHARED_FLAGS});
+    println!("{setup}");
+    unless_stopped(Box::pin(compare_all(&flags, &sides))).await
+}
+
+async fn compare_all(flags: &Flags, sides: &[(&str, Distribution); 2]) -> Result<()> {
+    let (mut bars, mut failed) = (Vec::new(), Vec::new());
+    for scenario in SCENARIOS.iter().filter(|scenario| scenario.rows.iter().any(|row| flags.wants(*row))) {
+        match run_rounds(scenario, flags, sides).await {
+            Ok([ours, peer]) => {
+                for &row in scenario.rows.iter().filter(|row| flags.wants(**row)) {
+                    let comparison = Comparison::new(row, &ours, &peer);
+                    println!("{}", comparison.line());
+                    bars.extend(comparison.bar(&flags.sizes));
+                }
+            }
+            Err(error) => {
+                println!("{}", json!({"bench": scenario.name, "error": format!("{error:#}")}));
+                failed.push(scenario.name);
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "failed scenarios: {}", failed.join(", "));
+    let Some(file) = &flags.chart else { return Ok(()) };
+    let title = format!("Coxswain against {}: how many times better", sides[1].1.release());
+    crate::run::write(file, &crate::chart::ratios(&title, &bars))
+}
+
+async fn run_rounds(
+    scenario: &Scenario,
+    flags: &Flags,
+    sides: &[(&str, Distribution); 2],
+) -> Result<[Vec<Figures>; 2]> {
+    let mut results = [Vec::new(), Vec::new()];
+    for round in 0..flags.sizes.rounds {
+        for side in [round % 2, 1 - round % 2] {
+            let name = format!("{}-{}-{}", scenario.name, sides[side].0, round + 1);
+            eprintln!("running {name}");
+            let measuring = async {
+                let plane = ControlPlane::start(&sides[side].1, &flags.directories, &name, SHARED_FLAGS).await?;
+                plane.supervise(Duration::from_secs(flags.timeout_seconds), (scenario.run)(&plane, flags)).await
+            };
+            results[side].push(Box::pin(measuring).await.map_err(|error| error.context(name))?);
+        }
+    }
+    Ok(results)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn every_row_is_in_one_scenario() {
+        let rows: Vec<Row> = SCENARIOS.iter().flat_map(|scenario| scenario.rows).copied().collect();
+        assert_eq!(rows, Row::value_variants());
+    }
+}

@@ -1,0 +1,185 @@
+//! The rows of the comparison, and their medians, spread and ratios.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::Sizes;
+use crate::control_plane::rounded;
+use crate::measure::median;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Row {
+    /// From starting the store until a controller creates the default ServiceAccount
+    Start,
+    /// Resident memory of the four daemons with one node
+    IdleMemory,
+    /// CPU of the four daemons with one node, in percent of a core
+    IdleCpu,
+    /// CPU time of the four daemons per pod; the pods name their node and stay Pending
+    PodCreate,
+    /// Resident memory of the four daemons with those pods
+    Memory,
+    /// A consistent, uncompressed list of those pods
+    ListJson,
+    /// The same list as protobuf
+    ListProtobuf,
+    /// The same list as a Table
+    ListTable,
+    /// From patching a pod until the last watcher has the event
+    WatchFanOut,
+    /// Server-side applies that each change a label of a Deployment
+    Apply,
+    /// Creates of a custom resource with CEL rules
+    Httproute,
+    /// From creating the first pod until all are bound
+    Scheduling,
+    /// The same, with three running pods to preempt for each
+    Preemption,
+    /// A rolling update of all Deployments at once
+    Rollout,
+}
+
+impl Row {
+    fn unit(self) -> &'static str {
+        match self {
+            Row::Start | Row::Rollout => "s",
+            Row::IdleMemory | Row::Memory => "MiB",
+            Row::IdleCpu => "%",
+            Row::PodCreate | Row::ListJson | Row::ListProtobuf | Row::ListTable | Row::WatchFanOut => "ms",
+            Row::Apply | Row::Httproute => "writes/s",
+            Row::Scheduling | Row::Preemption => "pods/s",
+        }
+    }
+
+    fn label(self, sizes: &Sizes) -> String {
+        let Sizes { pods, watchers, deployments, .. } = sizes;
+        match self {
+            Row::Start => "Start to first controller action".into(),
+            Row::IdleMemory => "Idle memory".into(),
+            Row::IdleCpu => "Idle CPU".into(),
+            Row::PodCreate => "CPU per pod create".into(),
+            Row::Memory => format!("Memory with {pods} pods"),
+            Row::ListJson => format!("List {pods} pods, JSON"),
+            Row::ListProtobuf => format!("List {pods} pods, protobuf"),
+            Row::ListTable => format!("List {pods} pods, Table"),
+            Row::WatchFanOut => format!("Event to {watchers} watchers"),
+            Row::Apply => "Server-side apply".into(),
+            Row::Httproute => "HTTPRoute create".into(),
+            Row::Scheduling => "Scheduling".into(),
+            Row::Preemption => "Preemption".into(),
+            Row::Rollout => format!("Rollout of {deployments} Deployments"),
+        }
+    }
+}
+
+/// One round's result for one row.
+pub struct Figure {
+    pub value: f64,
+    /// Supporting numbers, in nested objects.
+    pub details: Value,
+}
+
+pub type Figures = BTreeMap<Row, Figure>;
+
+#[derive(Serialize)]
+struct Side {
+    #[serde(skip)]
+    median: f64,
+    rounds: Vec<f64>,
+    /// The range of the rounds, as a fraction of their median.
+    spread: f64,
+    /// Dropped Events in each round, because a median would hide one bad round. Null if the daemons do not count them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    dropped_events: Vec<Value>,
+    medians: Value,
+}
+
+impl Side {
+    fn new(row: Row, rounds: &[Figures]) -> Self {
+        let values = || rounds.iter().map(|figures| figures[&row].value);
+        let details: Vec<_> = rounds.iter().map(|figures| &figures[&row].details).collect();
+        let range = values().fold(f64::MIN, f64::max) - values().fold(f64::MAX, f64::min);
+        Self {
+            median: median(values()),
+            rounds: values().map(rounded).collect(),
+            spread: rounded(range / median(values())),
+            dropped_events: details.iter().filter_map(|details| details.get("dropped_events").cloned()).collect(),
+            medians: medians(&details),
+        }
+    }
+}
+
+/// Takes the median of each number in objects of the same shape. A number that any round lacks is null.
+fn medians(rounds: &[&Value]) -> Value {
+    if let Some(fields) = rounds[0].as_object() {
+        let field = |name: &String| medians(&Vec::from_iter(rounds.iter().map(|round| &round[name])));
+        return fields.keys().map(|name| (name, field(name))).collect();
+    }
+    let numbers: Option<Vec<f64>> = rounds.iter().map(|round| round.as_f64()).collect();
+    numbers.map(|numbers| rounded(median(numbers.into_iter()))).into()
+}
+
+pub struct Comparison {
+    row: Row,
+    ours: Side,
+    peer: Side,
+}
+
+impl Comparison {
+    pub fn new(row: Row, ours: &[Figures], peer: &[Figures]) -> Self {
+        Self { row, ours: Side::new(row, ours), peer: Side::new(row, peer) }
+    }
+
+    /// Above 1 if ours is better. `None` if a figure was too small to measure.
+    fn ratio(&self) -> Option<f64> {
+        let (ours, peer) = (self.ours.median, self.peer.median);
+        Some(if self.row.unit().ends_with("/s") { ours / peer } else { peer / ours }).filter(|ratio| ratio.is_normal())
+    }
+
+    pub fn line(&self) -> Value {
+        json!({"bench": self.row, "unit": self.row.unit(), "ours": rounded(self.ours.median), "peer": rounded(self.peer.median),
+            "ratio": self.ratio().map(rounded), "details": {"ours": self.ours, "peer": self.peer}})
+    }
+
+    /// Returns the label and the ratio for the chart.
+    pub(super) fn bar(&self, sizes: &Sizes) -> Option<(String, f64)> {
+        let [ours, peer] = [self.ours.median, self.peer.median].map(|value| {
+            let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
+            format!("{value:.decimals$}")
+        });
+        Some((format!("{}: {ours} vs {peer} {}", self.row.label(sizes), self.row.unit()), self.ratio()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(row: Row, ours: [f64; 3], peer: [f64; 3]) -> Value {
+        let round = |value: f64, dropped: Option<f64>| {
+            Figures::from([(
+                row,
+                Figure { value, details: json!({"cpu": {"store": value}, "dropped_events": dropped}) },
+            )])
+        };
+        Comparison::new(row, &ours.map(|value| round(value, Some(value))), &peer.map(|value| round(value, None))).line()
+    }
+
+    #[test]
+    fn ratios_above_one_favor_ours() {
+        assert_eq!(line(Row::Apply, [30.0, 10.0, 20.0], [5.0; 3])["ratio"], 4.0);
+        assert_eq!(line(Row::Rollout, [30.0, 10.0, 20.0], [5.0; 3])["ratio"], 0.25);
+        assert!(line(Row::IdleCpu, [0.0; 3], [5.0; 3])["ratio"].is_null());
+    }
+
+    #[test]
+    fn details_keep_the_spread_and_unknown_counts() {
+        let details = &line(Row::Apply, [40.0, 10.0, 20.0], [5.0; 3])["details"];
+        assert_eq!(details["ours"]["spread"], 1.5);
+        assert_eq!(details["ours"]["dropped_events"], json!([40.0, 10.0, 20.0]));
+        assert_eq!(details["peer"]["medians"], json!({"cpu": {"store": 5.0}, "dropped_events": null}));
+    }
+}
