@@ -56,7 +56,8 @@ async fn write_path(
     writer: &Writer<'_>,
     mut object: Value,
 ) -> Result<Bytes, ApiError> {
-    check_new(kind, writer, &mut object)?;
+    let has_version = meta::resource_version(&object).parse::<u64>().is_ok_and(|version| version > 0);
+    check_new(kind, &mut object)?;
     admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
     api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
     for _ in 0..MAX_NAMES {
@@ -67,6 +68,10 @@ async fn write_path(
         let written = async {
             super::validate(kind, new, None, &ctx)?.into_iter().for_each(|warning| writer.warn(warning));
             admission::validate(api, kind, writer, Operation::Create, "", None, new).await?;
+            // Upstream checks this in storage, so validation and admission errors come first.
+            if has_version && !writer.dry_run {
+                return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
+            }
             charge_and_store(api, kind, writer, new).await
         }
         .await;
@@ -81,14 +86,10 @@ async fn write_path(
 }
 
 /// Rejects an object that cannot be created, and clears the metadata that the server sets.
-fn check_new(kind: &Kind, writer: &Writer<'_>, object: &mut Value) -> Result<(), ApiError> {
+fn check_new(kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
     if kind.kept_as().is_closing() {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), why));
-    }
-    let has_version = meta::resource_version(object).parse::<u64>().is_ok_and(|version| version > 0);
-    if has_version && !writer.dry_run {
-        return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
     // Webhooks and policies know a new object by the lack of these.
     unstamp(object);

@@ -348,3 +348,17 @@ async fn the_resource_version_is_checked_between_mutating_and_validating_admissi
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_create_with_a_resource_version_is_rejected_after_validation_and_admission() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let validations = json!([{"expression": "object.metadata.name != 'denied'", "reason": "Forbidden"}]);
+    validate(&c, "p", json!({"matchConstraints": about("", "configmaps"), "validations": validations})).await;
+    bind(&c, "p", "b", json!({"validationActions": ["Deny"]})).await;
+    for (name, code) in [("denied", 403), ("In_valid", 422), ("allowed", 400)] {
+        let object = json!({"metadata": {"name": name, "resourceVersion": "7"}});
+        assert_eq!(c.post(MAPS, &object).await.0, code, "{name}");
+    }
+    assert_eq!(c.get(&format!("{MAPS}/allowed")).await.0, 404);
+}
