@@ -196,12 +196,23 @@ impl View<'_> {
 
     fn status(&self, spec: &Spec, old: Option<&ContainerStatus>) -> ContainerStatus {
         let mut status = match self.input.runtime.latest(&spec.name) {
-            Some(container) => self.of_instance(spec, container, old),
+            Some(container) => match old.filter(|old| self.is_being_replaced(spec, old, container)) {
+                Some(old) => old.clone(),
+                None => self.of_instance(spec, container, old),
+            },
             None => self.of_none(spec),
         };
         keep_last_words(&mut status, old);
         let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(mounted).collect());
         ContainerStatus { volume_mounts, ..status }
+    }
+
+    /// Whether `old` describes an exited instance whose replacement is still starting. Clients take a higher restart
+    /// count to mean that the new instance has run. A postStart hook can take long, so its container is reported at once.
+    fn is_being_replaced(&self, spec: &Spec, old: &ContainerStatus, new: &Container) -> bool {
+        let has_hook = spec.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some());
+        let is_starting = new.exit().is_none() && self.input.memory.launching.contains(&spec.name);
+        is_starting && !has_hook && self.may_return(spec) && vanished::reported_end(old).is_some()
     }
 
     /// It has never been made.

@@ -370,3 +370,15 @@ fn a_resize_is_in_progress_until_the_container_has_restarted() {
         assert_eq!(in_progress, expected, "{:?}", case.containers);
     }
 }
+
+#[test]
+fn a_restart_is_reported_only_once_the_new_instance_has_started() {
+    let old = case(one("Always"), vec![exited("a", 0, 3, 50)]).status();
+    for new in [crate::testing::container("a", 1, State::Created), running("a", 1)] {
+        let mut restarting = case(one("Always"), vec![new, exited("a", 0, 3, 50)]);
+        restarting.memory.launching.insert("a".into());
+        assert_eq!(restarting.status_after(Some(old.clone())).container_statuses, old.container_statuses);
+    }
+    let started = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]).status_after(Some(old));
+    assert_eq!(words(&started), "Running; a=Running<3; ");
+}

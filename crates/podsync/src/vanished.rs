@@ -69,7 +69,7 @@ pub(crate) fn end_of(pod: &Pod, instance: &Container, now: Timestamp) -> State {
 }
 
 /// Of the instance that the report is about, not of the one before.
-fn reported_end(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+pub(crate) fn reported_end(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let is_own =
         |last: &&ContainerStateTerminated| said.container_id.is_none() || last.container_id == said.container_id;
     end(said.state.as_ref()).or_else(|| end(said.last_state.as_ref()).filter(is_own))
