@@ -1,6 +1,6 @@
 //! From requests and limits to the kernel's numbers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -116,16 +116,19 @@ pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i
     pods.map(|pod| pod_request_milli(pod, name)).fold(0, i64::saturating_add)
 }
 
-/// What the node gave to a pod that says something of itself as a whole.
+/// The pod's `status.allocatedResources`: its pod-level requests, or else those of its containers.
 pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
-    pod.spec.as_ref()?.resources.as_ref()?;
     let sum = |name: &str| of_containers(pod, |c| asked(c, name).0.map_or(0, quantity::milli));
     let summed = |name: &str| match name {
         "cpu" => quantity::from_milli(sum(name)),
-        _ => quantity::from_bytes(sum(name) / 1000),
+        _ => Quantity(quantity::binary(sum(name) / 1000)),
     };
     let of = |name: &str| whole(pod, name).0.cloned().or_else(|| (sum(name) > 0).then(|| summed(name)));
-    Some(["cpu", "memory"].into_iter().filter_map(|name| Some((name.to_owned(), of(name)?))).collect())
+    let of_each = init_containers(pod).iter().chain(containers(pod)).flat_map(|c| &c.resources);
+    let lists = of_each.chain(&pod.spec.as_ref()?.resources).flat_map(|r| r.requests.iter().chain(&r.limits));
+    let names = BTreeSet::from_iter(lists.flat_map(BTreeMap::keys));
+    let all = BTreeMap::from_iter(names.into_iter().filter_map(|name| Some((name.clone(), of(name)?))));
+    (!all.is_empty()).then_some(all)
 }
 
 /// Limited as a whole, or else in what all of its containers limit.

@@ -382,3 +382,12 @@ fn a_restart_is_reported_only_once_the_new_instance_has_started() {
     let started = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]).status_after(Some(old));
     assert_eq!(words(&started), "Running; a=Running<3; ");
 }
+
+#[test]
+fn allocated_resources_sum_the_requests_of_a_pod_without_pod_level_resources() {
+    let requests = json!({"cpu": "2m", "memory": "1Mi", "example.com/device": "1"});
+    let container = |name| json!({"name": name, "image": "i", "resources": {"requests": requests}});
+    let status = case(json!({"containers": [container("a"), container("b")]}), vec![]).status();
+    assert_eq!(json!(status.allocated_resources), json!({"cpu": "4m", "memory": "2Mi", "example.com/device": "2"}));
+    assert_eq!(case(one("Always"), vec![]).status().allocated_resources, None);
+}
