@@ -103,7 +103,7 @@ class StandIns:
         self.add("distroless-iptables", "busybox", tools("conntrack"), Cmd=["sh"])
         self.add("etcd", "busybox", program("usr/local/bin/etcd", "etcd"), Cmd=["etcd"])
         network = tools("dig", "nslookup", "getent", "curl", "ip", "ss", "iperf", "nsenter")
-        self.add("glibc-dns-testing", "busybox", network, Cmd=["sh"])
+        self.add("glibc-dns-testing", "busybox", network | tools("dd"), Cmd=["sh"])
         agnhost = agnhost_files(suite) | self.private_registry_files()
         self.add("agnhost", "glibc-dns-testing", agnhost, Entrypoint=["/agnhost"], Cmd=["pause"])
         for name in ("kitten", "nautilus"):
