@@ -12,6 +12,7 @@ use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 dependencies! {
     /// Dependencies of user namespace allocation and runtime feature checks.
@@ -112,13 +113,21 @@ fn has_own_users(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false))
 }
 
+/// The first host ID of every range below 2^31. The order depends on the pod's UID, so that a range is rarely reused at
+/// once or shared with a pod on another node.
+fn candidate_ranges(uid: &str) -> impl Iterator<Item = u32> {
+    let (count, hash) = (IDS / 2 - 1, Sha256::digest(uid));
+    let start = u32::from(u16::from_be_bytes([hash[0], hash[1]]));
+    (start..start + count).map(move |nth| (nth % count + 1) * IDS)
+}
+
 async fn range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdMapping, String> {
     let (dir, _turn) = (settings.pod_dir(spec::uid(pod)), locks.take(Range::FOLDER).await);
     let first = match checkpoint::read(&dir, NAME) {
         Some(Range(first)) => first,
         None => {
             let taken = checkpoint::of_node::<Range>(&settings.pods_dir());
-            let free = (1..IDS - 1).map(|nth| nth * IDS).find(|first| taken.iter().all(|range| range.0 != *first));
+            let free = candidate_ranges(spec::uid(pod)).find(|first| taken.iter().all(|range| range.0 != *first));
             let first = free.ok_or("no free UID/GID range is left on this node for the pod's user namespace")?;
             checkpoint::write(&dir, NAME, &Range(first))?;
             first
@@ -132,6 +141,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn pods_prefer_different_ranges_and_never_get_the_hosts() {
+        assert_ne!(candidate_ranges("a").next(), candidate_ranges("b").next());
+        let all = std::collections::BTreeSet::from_iter(candidate_ranges("a"));
+        assert!(all.into_iter().eq((65_536..1 << 31).step_by(65_536)));
+    }
 
     #[test]
     fn read_only_below_is_had_or_refused_unless_it_is_only_wished() {

@@ -111,7 +111,8 @@ pub fn a_pod_has_its_own_users_or_does_not_run(c: &Cluster) -> anyhow::Result<()
     if c.k("get node node-2 -o=jsonpath={.status.runtimeHandlers[*].features.userNamespaces}")?.contains("true") {
         c.k("wait pod/apart --for=condition=Ready --timeout=60s")?;
         let map = c.k("exec apart -- cat /proc/self/uid_map")?;
-        anyhow::ensure!(map.split_whitespace().eq(["0", "65536", "65536"]), "{map}");
+        let ids = map.split_whitespace().map(str::parse).collect::<Result<Vec<u32>, _>>()?;
+        ensure!(matches!(ids[..], [0, host, 65_536] if host > 0 && host.is_multiple_of(65_536)), "{map}");
     } else {
         eventually(PATIENCE, || {
             contains(&c.k("describe pod apart")?, &["does not support user namespaces", "Pending"])
