@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -347,14 +348,8 @@ impl Table {
 
     /// Every (group, version), in the order of the rows: what discovery and OpenAPI have one document each for.
     pub fn group_versions(&self) -> Vec<(&str, &str)> {
-        let mut found: Vec<(&str, &str)> = Vec::new();
-        for row in &self.rows {
-            let gv = (row.group.as_ref(), row.version.as_ref());
-            if !found.contains(&gv) {
-                found.push(gv);
-            }
-        }
-        found
+        let mut seen = BTreeSet::new();
+        self.rows.iter().map(|row| (&*row.group, &*row.version)).filter(|pair| seen.insert(*pair)).collect()
     }
 
     /// The rows of one group version, in order.
@@ -376,4 +371,18 @@ fn plural_key(row: &Resource) -> Key<'_> {
 
 fn kind_key(row: &Resource) -> Key<'_> {
     (&row.group, &row.version, &row.kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_group_versions_are_listed_once_in_row_order() {
+        let base = Resource { printer: None, ..Resource::clone(&Table::builtin().rows()[0]) };
+        let row = |n: usize| Resource { version: format!("v{n}").into(), ..base.clone() };
+        let table = Table::new((0..40_000).chain([7]).map(row));
+        let found = table.group_versions();
+        assert_eq!((found.len(), found[2].1), (40_000, "v2"));
+    }
 }

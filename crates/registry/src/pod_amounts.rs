@@ -1,5 +1,7 @@
 //! What a pod asks for and may use, as a whole.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 
 use crate::amounts::Amounts;
@@ -19,11 +21,20 @@ pub struct PodAmounts {
     pub limits: Amounts,
 }
 
+/// The parts of a pod's status that affect what its containers hold.
+#[derive(Default)]
+struct Running<'a> {
+    /// The first status that reports resources, by container name.
+    statuses: BTreeMap<&'a str, &'a ContainerStatus>,
+    is_infeasible: bool,
+}
+
 pub fn of(pod: &Pod, count: Count) -> PodAmounts {
     let Some(spec) = &pod.spec else { return PodAmounts::default() };
     let pod = if count == Count::Held { Some(pod) } else { None };
-    let mut requests = total(spec, &|c| requests_of(c, pod));
-    let mut limits = total(spec, &|c| limits_of(c, pod));
+    let running = pod.map(running).unwrap_or_default();
+    let mut requests = total(spec, &|c| requests_of(c, &running));
+    let mut limits = total(spec, &|c| limits_of(c, &running));
     let whole = whole(spec, pod);
     override_with(&mut requests, &whole.requests);
     override_with(&mut limits, &whole.limits);
@@ -57,7 +68,8 @@ fn whole(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
 
 /// What the containers say, whatever is said for the pod as a whole.
 pub fn of_containers(spec: &PodSpec) -> PodAmounts {
-    PodAmounts { requests: total(spec, &|c| requests_of(c, None)), limits: total(spec, &|c| limits_of(c, None)) }
+    let none = Running::default();
+    PodAmounts { requests: total(spec, &|c| requests_of(c, &none)), limits: total(spec, &|c| limits_of(c, &none)) }
 }
 
 pub fn of_requirements(resources: Option<&ResourceRequirements>) -> PodAmounts {
@@ -90,32 +102,34 @@ fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
 
 /// Until a resize is done, a container counts with the larger of what it has and what it is to get; one that its node
 /// cannot carry out does not count at all.
-fn requests_of(container: &Container, pod: Option<&Pod>) -> Amounts {
+fn requests_of(container: &Container, running: &Running<'_>) -> Amounts {
     let asked = of_requirements(container.resources.as_ref()).requests;
-    let Some((pod, status)) = running(container, pod) else { return asked };
+    let Some(status) = running.statuses.get(container.name.as_str()) else { return asked };
     let mut held = of_requirements(status.resources.as_ref()).requests;
     held.raise(&Amounts::of(status.allocated_resources.as_ref()));
-    if !is_infeasible(pod) {
+    if !running.is_infeasible {
         held.raise(&asked);
     }
     held
 }
 
-fn limits_of(container: &Container, pod: Option<&Pod>) -> Amounts {
+fn limits_of(container: &Container, running: &Running<'_>) -> Amounts {
     let asked = of_requirements(container.resources.as_ref()).limits;
-    let Some((pod, status)) = running(container, pod) else { return asked };
+    let Some(status) = running.statuses.get(container.name.as_str()) else { return asked };
     let mut held = of_requirements(status.resources.as_ref()).limits;
-    if !is_infeasible(pod) {
+    if !running.is_infeasible {
         held.raise(&asked);
     }
     held
 }
 
-fn running<'a>(container: &Container, pod: Option<&'a Pod>) -> Option<(&'a Pod, &'a ContainerStatus)> {
-    let status = pod?.status.as_ref()?;
-    let all = status.container_statuses.iter().flatten().chain(status.init_container_statuses.iter().flatten());
-    let found = all.into_iter().find(|s| s.name == container.name && s.resources.is_some())?;
-    Some((pod?, found))
+fn running(pod: &Pod) -> Running<'_> {
+    let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+    let mut statuses = BTreeMap::new();
+    for status in lists.flatten().flatten().filter(|status| status.resources.is_some()) {
+        statuses.entry(status.name.as_str()).or_insert(status);
+    }
+    Running { statuses, is_infeasible: is_infeasible(pod) }
 }
 
 fn is_infeasible(pod: &Pod) -> bool {
@@ -204,5 +218,19 @@ mod tests {
         let actual = json!({"requests": {"cpu": "1", "memory": "2Gi"}, "limits": {"cpu": "1"}});
         let spec = json!({"containers": [container("a", "3")], "resources": {"requests": {"memory": "1Gi"}}});
         check(json!({"spec": spec, "status": {"resources": actual}}), Count::Held, "cpu=3,memory=2Gi", "cpu=3");
+    }
+
+    #[test]
+    fn many_containers_count_with_their_statuses() {
+        let names = || (0..30_000).map(|n| format!("c{n}"));
+        let containers = names().map(|name| Container { name, ..Default::default() }).collect();
+        let status = |name| ContainerStatus { name, resources: Some(Default::default()), ..Default::default() };
+        let mut statuses: Vec<_> = names().map(status).collect();
+        statuses[29_999].allocated_resources = serde_json::from_value(json!({"cpu": "2"})).expect("amounts");
+        let mut pod = Pod { spec: Some(PodSpec { containers, ..Default::default() }), ..Default::default() };
+        let status = pod.status.get_or_insert_default();
+        status.container_statuses = Some(statuses);
+        status.conditions = Some(vec![Default::default(); 30_000]);
+        assert_eq!(of(&pod, Count::Held).requests.to_string(), "cpu=2");
     }
 }

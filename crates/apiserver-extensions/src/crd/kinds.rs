@@ -1,6 +1,7 @@
 //! From a CustomResourceDefinition to rows of the resource table.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::jsonpath::{BadPath, JsonPath};
@@ -149,9 +150,10 @@ fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinition
 /// Of all versions, in one order: objects are selected by what is read from them in the version they are kept in.
 fn selectable(definition: &CustomResourceDefinition) -> Result<Vec<(Text, FieldGetter)>, BadPath> {
     let mut found: Vec<(Text, FieldGetter)> = Vec::new();
+    let mut seen = BTreeSet::new();
     for field in definition.spec.versions.iter().flat_map(|version| version.selectable_fields.iter().flatten()) {
         let name = field_name(field);
-        if !found.iter().any(|(known, _)| *known == name) {
+        if seen.insert(name.clone()) {
             let path: JsonPath = field.json_path.parse()?;
             found.push((name, FieldGetter::Path(path)));
         }
@@ -257,5 +259,15 @@ mod tests {
             let stored = json!({"apiVersion": "a.io/v1", "kind": "X", "a": [{"b": {"c": 1}}], "d": 2});
             assert_eq!(CrdKinds::new(&definition).expect("usable").stored.refreshed(&stored), None);
         }
+    }
+
+    #[test]
+    fn many_selectable_fields_are_listed_once_in_order() {
+        let fields = (0..50_000).map(|n| SelectableField { json_path: format!(".f{n}") }).collect();
+        let version = CustomResourceDefinitionVersion { selectable_fields: Some(fields), ..Default::default() };
+        let mut definition = CustomResourceDefinition::default();
+        definition.spec.versions = vec![version; 2];
+        let found = selectable(&definition).expect("valid paths");
+        assert_eq!((found.len(), &*found[2].0), (50_000, "f2"));
     }
 }

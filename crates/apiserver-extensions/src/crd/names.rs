@@ -1,5 +1,6 @@
 //! Whether a kind may be called what its definition says: within a group, names are taken once.
 
+use std::collections::BTreeSet;
 use std::slice::from_ref;
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -64,7 +65,9 @@ fn take(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'
     let (resources, kinds): (Vec<_>, Vec<_>) = (resources.collect(), kinds.collect());
     let mut conflict = None;
     let mut is_free = |reason: &'static str, known: &[&String], names: &[String]| {
-        let taken = names.iter().filter(|name| !name.is_empty() && known.contains(name));
+        let asked: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        let used: BTreeSet<&str> = known.iter().map(|name| name.as_str()).filter(|name| asked.contains(name)).collect();
+        let taken = names.iter().filter(|name| !name.is_empty() && used.contains(name.as_str()));
         match &taken.map(|name| format!("{name:?} is already in use")).collect::<Vec<_>>()[..] {
             [] => return true,
             [one] => conflict = Some((reason, one.clone())),
@@ -141,5 +144,15 @@ mod tests {
         of.spec.group = "a.k8s.io".to_owned();
         of.metadata.annotations = Some([(APPROVED.to_owned(), "unapproved, see https://a".to_owned())].into());
         assert_eq!(approval(&of).map(|(status, ..)| status), Some("False"));
+    }
+
+    #[test]
+    fn a_conflict_is_found_among_many_short_names() {
+        let names = |range: std::ops::Range<usize>| Names {
+            short_names: Some(range.map(|n| format!("s{n}")).collect()),
+            ..Names::default()
+        };
+        let (_, conflict) = take(&names(0..80_001), Names::default(), &[&names(80_000..160_000)]);
+        assert_eq!(conflict, Some(("ShortNamesConflict", r#""s80000" is already in use"#.to_owned())));
     }
 }

@@ -318,4 +318,26 @@ mod tests {
         let kept = json!(definition.spec.versions[0].schema);
         assert_eq!(kept["openAPIV3Schema"]["properties"]["a"]["items"], json!({"default": false}));
     }
+
+    #[test]
+    fn versions_short_names_and_categories_are_limited() {
+        let grow = |object: &mut Value, count: usize| {
+            let schema = json!({"openAPIV3Schema": {"type": "object"}});
+            let version =
+                |n: usize| json!({"name": format!("v{n}"), "served": true, "storage": n == 1, "schema": schema});
+            object["spec"]["versions"] = (1..=count).map(version).collect();
+            for field in ["shortNames", "categories"] {
+                object["spec"]["names"][field] = (0..count).map(|n| format!("n{n}")).collect();
+            }
+        };
+        check(|object| grow(object, 256), &[]);
+        check(
+            |object| grow(object, 257),
+            &[
+                "spec.versions: Too many: 257: must have at most 256 items",
+                "spec.names.shortNames: Too many: 257: must have at most 256 items",
+                "spec.names.categories: Too many: 257: must have at most 256 items",
+            ],
+        );
+    }
 }

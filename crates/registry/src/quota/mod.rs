@@ -9,6 +9,7 @@ mod pod;
 mod service;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -152,8 +153,13 @@ impl Subject<'_> {
         let exists =
             |scope: &String| Requirement { operator: "Exists".to_owned(), scope_name: scope.clone(), values: None };
         let selected = spec.scope_selector.iter().flat_map(|s| s.match_expressions.iter().flatten());
-        spec.scopes.iter().flatten().all(|scope| self.is_in_scope(&exists(scope)))
-            && selected.into_iter().all(|scope| self.is_in_scope(scope))
+        // A scope check may read the whole pod, so skip repeats. Only class scopes depend on operator and values.
+        let is_class = |name: &str| matches!(name, "PriorityClass" | "VolumeAttributesClass");
+        let (mut seen_scopes, mut seen_selected) = (BTreeSet::new(), BTreeSet::new());
+        let mut scopes = spec.scopes.iter().flatten().filter(|scope| seen_scopes.insert(scope.as_str()));
+        let mut selected =
+            selected.filter(|of| is_class(&of.scope_name) || seen_selected.insert(of.scope_name.as_str()));
+        scopes.all(|scope| self.is_in_scope(&exists(scope))) && selected.all(|scope| self.is_in_scope(scope))
     }
 }
 

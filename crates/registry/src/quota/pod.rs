@@ -102,9 +102,9 @@ pub fn check_asks_for(pod: &Pod, limited: &Amounts) -> Result<(), String> {
     Err(format!("must specify {}", parts.join("; ")))
 }
 
-fn left_open<'a>(container: &Container, limited: &'a Amounts) -> impl Iterator<Item = &'a str> {
+fn left_open(container: &Container, limited: &Amounts) -> impl Iterator<Item = &'static str> {
     let given = measured(&pod_amounts::of_requirements(container.resources.as_ref()));
-    limited.names().filter(move |name| DEMANDED.contains(name) && given.get(name).is_none())
+    DEMANDED.into_iter().filter(move |name| limited.get(name).is_some() && given.get(name).is_none())
 }
 
 pub fn is_in_scope(pod: &Pod, scope: &Requirement) -> bool {

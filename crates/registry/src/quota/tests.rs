@@ -192,3 +192,27 @@ fn a_claim_counts_as_an_extended_resource_unless_its_pod_has() {
     check(&own, 3, Some("1"));
     check("another", 2, Some("2"));
 }
+
+#[test]
+fn repeated_scopes_cover_a_pod_with_many_containers() {
+    let containers = vec![json!({"name": "c"}); 10_000];
+    let pod = read("pods", &json!({"spec": {"containers": containers, "priorityClassName": "high"}}));
+    let class = |name: &str| json!({"scopeName": "PriorityClass", "operator": "In", "values": [name]});
+    for (last, expected) in [("high", true), ("low", false)] {
+        let mut expressions = vec![json!({"scopeName": "BestEffort", "operator": "Exists"}); 10_000];
+        expressions.extend([class("high"), class(last)]);
+        let scopes = vec!["BestEffort"; 10_000];
+        let spec = json!({"scopes": scopes, "scopeSelector": {"matchExpressions": expressions}});
+        assert_eq!(pod.is_covered_by(&quota(&spec, &json!({}), &json!({}))), expected);
+    }
+}
+
+#[test]
+fn many_containers_are_checked_against_many_limits() {
+    let mut limited = Amounts::default();
+    (0..50_000).for_each(|n| limited.set_count(format!("requests.example.com/r{n}"), 1));
+    limited.set_count("cpu", 1);
+    let containers = vec![json!({"name": "c"}); 20_000];
+    let many: Pod = serde_json::from_value(json!({"spec": {"containers": containers}})).expect("a pod");
+    assert_eq!(pod::check_asks_for(&many, &limited), Err("must specify cpu for: c".to_owned()));
+}

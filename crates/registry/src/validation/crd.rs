@@ -18,6 +18,8 @@ use api::names as rules;
 
 const SCOPES: &[&str] = &["Cluster", "Namespaced"];
 const APPROVED: &str = "api-approved.kubernetes.io";
+/// The cost of serving a CRD grows with the square of its version count.
+const MAX_VERSIONS: usize = 256;
 
 pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
     let path = Path::new("spec");
@@ -61,6 +63,9 @@ fn group(group: &str, path: &Path, errs: &mut ErrorList) {
 
 fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
     let path = spec.child("versions");
+    if versions.len() > MAX_VERSIONS {
+        errs.push(Error::too_many(&path, versions.len(), MAX_VERSIONS));
+    }
     for (at, version) in versions.iter().enumerate() {
         let path = path.index(at);
         names::label(&version.name, path.child("name"), errs);

@@ -208,9 +208,9 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
 /// A container that terminated for good cannot be reported as living again.
 fn restarts(now: &PodStatus, before: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let mut check = |field: &str, now: &Option<Vec<ContainerStatus>>, before: &Option<Vec<ContainerStatus>>, specs| {
+        let ended = ended_for_good(before, spec, specs);
         for (path, now) in items(now, &path.child(field)).filter(|(_, now)| exit_code(now).is_none()) {
-            let ended = before.iter().flatten().find(|before| before.name == now.name).and_then(exit_code);
-            if ended.is_some_and(|code| !may_restart(spec, specs, &now.name, code)) {
+            if ended.contains(now.name.as_str()) {
                 errs.push(Error::forbidden(&path.child("state"), "may not be transitioned to non-terminated state"));
             }
         }
@@ -225,20 +225,35 @@ fn exit_code(of: &ContainerStatus) -> Option<i32> {
     Some(of.state.as_ref()?.terminated.as_ref()?.exit_code)
 }
 
+/// Returns the names of the terminated containers that may not restart. The first status of a name counts.
+///
 /// `specs` is `None` for ephemeral containers, which run once.
-fn may_restart(pod: &PodSpec, specs: Option<&[Container]>, name: &str, code: i32) -> bool {
-    let Some(specs) = specs else { return false };
-    let restarts = |policy: &str| policy != "Never" && (policy != "OnFailure" || code != 0);
-    let rules = |of: &Container| of.restart_policy_rules.clone().unwrap_or_default();
+fn ended_for_good<'a>(
+    statuses: &'a Option<Vec<ContainerStatus>>,
+    pod: &PodSpec,
+    specs: Option<&[Container]>,
+) -> BTreeSet<&'a str> {
+    let mut seen = BTreeSet::new();
+    let first = statuses.iter().flatten().filter(|status| seen.insert(status.name.as_str()));
+    let ended = first.filter_map(|status| Some((status.name.as_str(), exit_code(status)?)));
+    let Some(specs) = specs else { return ended.map(|(name, _)| name).collect() };
     let all = pod.containers.iter().chain(pod.init_containers.iter().flatten());
-    let own = specs.iter().find(|spec| spec.name == name);
-    // In a new sandbox an init container runs again, whatever its own policy.
-    let is_init = pod.init_containers.iter().flatten().any(|spec| spec.name == name);
+    if all.flat_map(|of| of.restart_policy_rules.iter().flatten()).any(|rule| rule.action == "RestartAllContainers") {
+        return BTreeSet::new();
+    }
+    let specs: BTreeMap<&str, &Container> = specs.iter().rev().map(|spec| (spec.name.as_str(), spec)).collect();
+    let init: BTreeSet<&str> = pod.init_containers.iter().flatten().map(|spec| spec.name.as_str()).collect();
+    let stopped = ended.filter(|&(name, code)| !may_restart(pod, specs.get(name).copied(), init.contains(name), code));
+    stopped.map(|(name, _)| name).collect()
+}
+
+fn may_restart(pod: &PodSpec, own: Option<&Container>, is_init: bool, code: i32) -> bool {
+    let restarts = |policy: &str| policy != "Never" && (policy != "OnFailure" || code != 0);
+    let mut rules = own.into_iter().flat_map(|own| own.restart_policy_rules.iter().flatten());
     restarts(own.and_then(|own| own.restart_policy.as_deref()).unwrap_or(text(&pod.restart_policy)))
+        // In a new sandbox an init container runs again, whatever its own policy.
         || (is_init && restarts(text(&pod.restart_policy)))
-        || own
-            .is_some_and(|own| rules(own).iter().any(|rule| rule.exit_codes.as_ref().is_some_and(|on| meets(on, code))))
-        || all.flat_map(rules).any(|rule| rule.action == "RestartAllContainers")
+        || rules.any(|rule| rule.exit_codes.as_ref().is_some_and(|on| meets(on, code)))
 }
 
 fn meets(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
@@ -260,5 +275,31 @@ pub fn ephemeral_update(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut Er
             }
             Some(_) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated};
+
+    use super::*;
+
+    #[test]
+    fn a_forbidden_restart_is_found_among_many_containers() {
+        let names = || (0..50_000).map(|n| format!("c{n}"));
+        let status = |state: Option<ContainerState>| {
+            let one = |name| ContainerStatus { name, state: state.clone(), ..Default::default() };
+            PodStatus { container_statuses: Some(names().map(one).collect()), ..Default::default() }
+        };
+        let failed = ContainerStateTerminated { exit_code: 1, ..Default::default() };
+        let before = status(Some(ContainerState { terminated: Some(failed), ..Default::default() }));
+        let containers = names().map(|name| Container { name, ..Default::default() }).collect();
+        let mut spec = PodSpec { containers, restart_policy: Some("OnFailure".to_owned()), ..Default::default() };
+        spec.containers[49_999].restart_policy = Some("Never".to_owned());
+        let mut errs = ErrorList::new();
+        restarts(&status(None), &before, &spec, &Path::new("status"), &mut errs);
+        let expected =
+            "status.containerStatuses[49999].state: Forbidden: may not be transitioned to non-terminated state";
+        assert_eq!(errs.to_string(), expected);
     }
 }

@@ -9,6 +9,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use serde_json::Value;
 
 use super::BadSchema;
+use super::checks::join;
 use super::defaults::DefaultValue;
 use super::rules::Rule;
 use crate::cel::shapes::ListKeys;
@@ -89,7 +90,7 @@ impl Place {
     }
 
     fn new(schema: &JSONSchemaProps, path: &str) -> Result<Self, BadSchema> {
-        let below = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+        let below = |name: &str| join(path, name);
         let properties = schema.properties.iter().flatten();
         let properties = properties.map(|(name, schema)| Ok((name.clone(), Self::new(schema, &below(name))?)));
         let others = match &schema.additional_properties {

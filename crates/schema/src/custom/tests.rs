@@ -282,3 +282,12 @@ fn the_patterns_of_a_schema_are_bounded_together() {
     };
     assert!(faults(1100).to_string().contains("take more than 128 MiB") && faults(10).is_empty());
 }
+
+#[test]
+fn a_long_property_name_is_cut_in_the_paths_below_it() {
+    let name = "n".repeat(100_000);
+    let mut root = json!({"type": "object"});
+    root["properties"][&name] = json!({"type": "object", "properties": {"a": {"type": "string", "pattern": "("}}});
+    let error = Place::root(&schema(root)).expect_err("the pattern is invalid");
+    assert_eq!(error.path, format!("{}.a", api::field::shortened(&name)));
+}

@@ -6,7 +6,7 @@ mod flags;
 mod keys;
 mod signer_client;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -379,7 +379,7 @@ impl Tokens {
     /// The audiences of a token among those that the asker serves.
     pub(super) fn common(&self, given: &[String], wanted: &[String]) -> Result<Vec<String>, Error> {
         let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
-        let common: Vec<String> = wanted.iter().filter(|a| given.contains(a)).cloned().collect();
+        let common = intersection(wanted, given);
         if common.is_empty() {
             return Err(Error::Audience { given: given.to_vec(), wanted: wanted.to_vec() });
         }
@@ -412,6 +412,12 @@ impl Tokens {
             _ => Err(Error::Gone(format!("{path} {key} ({})", wanted.uid))),
         }
     }
+}
+
+/// Returns the items of `wanted` that are in `given`, keeping their order and repeats.
+fn intersection(wanted: &[String], given: &[String]) -> Vec<String> {
+    let given: BTreeSet<&str> = given.iter().map(String::as_str).collect();
+    wanted.iter().filter(|one| given.contains(one.as_str())).cloned().collect()
 }
 
 fn key_id(token: &str) -> Option<String> {
@@ -480,5 +486,13 @@ mod tests {
             [59, 61].map(|second| is_overdue(&entry, Timestamp::from_second(second).expect("a time"))),
             [false, true]
         );
+    }
+
+    #[test]
+    fn long_audience_lists_intersect_in_the_requested_order() {
+        let given: Vec<String> = (0..100_000).map(|n| format!("a{n}")).collect();
+        let mut wanted: Vec<String> = (0..100_000).map(|n| format!("b{n}")).collect();
+        wanted.extend(["a9", "a1", "a9"].map(str::to_owned));
+        assert_eq!(intersection(&wanted, &given), ["a9", "a1", "a9"]);
     }
 }

@@ -7,6 +7,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 
 use crate::validation::{Error, ErrorList, Path, items, metadata, required, text};
 
+/// Limits `shortNames` and `categories`, which every version copies into its discovery entry.
+const MAX_NAMES: usize = 256;
+
 /// The definition is named after what it defines.
 pub fn whole(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let name = text(&object.metadata.name);
@@ -33,6 +36,9 @@ pub fn given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut Erro
     kind(&names.kind, path.child("kind"), errs);
     kind(text(&names.list_kind), path.child("listKind"), errs);
     for (field, list) in [("shortNames", &names.short_names), ("categories", &names.categories)] {
+        if let Some(list) = list.as_ref().filter(|list| list.len() > MAX_NAMES) {
+            errs.push(Error::too_many(&path.child(field), list.len(), MAX_NAMES));
+        }
         for (path, name) in items(list, &path.child(field)) {
             label(name, path, errs);
         }

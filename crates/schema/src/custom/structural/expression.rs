@@ -162,7 +162,7 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
         return Some(Type::Metadata);
     }
     let plain = unescaped(name);
-    if let Some((_, found)) = schema.properties.iter().flatten().find(|(known, _)| **known == plain) {
+    if let Some(found) = schema.properties.as_ref().and_then(|all| all.get(&plain)) {
         return Some(Type::Of(found));
     }
     match &schema.additional_properties {
@@ -360,5 +360,14 @@ mod tests {
         check("self.spec.any.whatever == 1", None, true);
         check("self.spec.names.all(a, self.spec.names.all(b, a != b))", None, false);
         check("self.spec.few.all(a, self.spec.few.all(b, a.a.contains(b.a)))", None, true);
+    }
+
+    #[test]
+    fn fields_are_found_among_many_properties() {
+        let names = || (0..50_000).map(|n| format!("f{n}"));
+        let properties = Some(names().map(|name| (name, JSONSchemaProps::default())).collect());
+        let schema = JSONSchemaProps { type_: Some("object".to_owned()), properties, ..Default::default() };
+        assert!(names().all(|name| member(&schema, &name, false).is_some()));
+        assert!(member(&schema, "other", false).is_none());
     }
 }

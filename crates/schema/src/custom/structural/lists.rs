@@ -1,5 +1,8 @@
 //! How lists and maps say that they are merged.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+
 use api::ErrorList;
 use api::field::{Error, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -72,12 +75,20 @@ fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, found: &mut 
         let why = "must be object if parent array's x-kubernetes-list-type is map";
         return found.push(Error::invalid(&path.child("items").child("type"), kind, why));
     }
-    for (n, key) in keys.iter().enumerate() {
-        if keys[..n].contains(key) {
-            found.push(Error::invalid(&at, keys.to_vec(), "must not contain duplicate entries"));
+    // Both errors show all keys, so each is formatted only once.
+    let duplicate = LazyCell::new(|| Error::invalid(&at, keys.to_vec(), "must not contain duplicate entries"));
+    let unknown = LazyCell::new(|| Error::invalid(&at, keys.to_vec(), "entries must all be names of item properties"));
+    let required: BTreeSet<&String> = items.required.iter().flatten().collect();
+    let mut seen = BTreeSet::new();
+    for key in keys {
+        if found.is_full() {
+            return;
         }
-        let Some(property) = items.properties.iter().flatten().find(|(name, _)| *name == key).map(|(_, p)| p) else {
-            found.push(Error::invalid(&at, keys.to_vec(), "entries must all be names of item properties"));
+        if !seen.insert(key) {
+            found.push(Error::clone(&duplicate));
+        }
+        let Some(property) = items.properties.as_ref().and_then(|all| all.get(key)) else {
+            found.push(Error::clone(&unknown));
             continue;
         };
         let of_key = path.child("items").child("properties").key(key);
@@ -85,8 +96,7 @@ fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, found: &mut 
             let why = "must be a scalar type if parent array's x-kubernetes-list-type is map";
             found.push(Error::invalid(&of_key.child("type"), kind, why));
         }
-        let required = items.required.iter().flatten().any(|name| name == key);
-        if !required && property.default.is_none() {
+        if !required.contains(key) && property.default.is_none() {
             let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required \
                        property";
             found.push(Error::required(&of_key.child("default"), why));
@@ -95,5 +105,33 @@ fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, found: &mut 
             let why = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
             found.push(Error::forbidden(&of_key.child("nullable"), why));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn errors(keys: &[String], items: JSONSchemaProps) -> ErrorList {
+        let (items, mut found) = (JSONSchemaProps { type_: Some("object".to_owned()), ..items }, ErrorList::new());
+        map_items(keys, &items, &Path::new("s"), &mut found);
+        found
+    }
+
+    #[test]
+    fn an_optional_key_is_found_among_many_map_keys() {
+        let keys: Vec<String> = (0..40_000).map(|n| format!("k{n}")).collect();
+        let properties = Some(keys.iter().map(|key| (key.clone(), JSONSchemaProps::default())).collect());
+        let found =
+            errors(&keys, JSONSchemaProps { properties, required: Some(keys[1..].to_vec()), ..Default::default() });
+        assert_eq!(Vec::from_iter(found.iter().map(|error| error.path.as_str())), ["s.items.properties[k0].default"]);
+    }
+
+    #[test]
+    fn many_invalid_map_keys_fill_the_error_list() {
+        let found = errors(&vec!["k".to_owned(); 50_000], JSONSchemaProps::default());
+        let details = Vec::from_iter(found.iter().take(2).filter_map(|error| error.body().rsplit(": ").next()));
+        assert_eq!(details, ["entries must all be names of item properties", "must not contain duplicate entries"]);
+        assert!(found.is_full());
     }
 }

@@ -1,5 +1,7 @@
 //! Rules in CEL must name what there is, be of the right types, and be affordable.
 
+use std::cell::LazyCell;
+
 use api::ErrorList;
 use api::field::{Error, Path};
 use api::jsonpath::JsonPath;
@@ -43,6 +45,7 @@ pub(super) fn check(
     costs: &mut Costs,
     found: &mut ErrorList,
 ) {
+    let times = LazyCell::new(|| within.times.unwrap_or_else(|| bounds::most(schema)));
     for (at, rule) in schema.x_kubernetes_validations.iter().flatten().enumerate() {
         let path = path.child("x-kubernetes-validations").index(at);
         let at = path.child("rule");
@@ -51,12 +54,7 @@ pub(super) fn check(
             _ if rule.rule.trim().is_empty() => found.push(Error::required(&at, "rule is not specified")),
             Err(why) => found.push(unfit(rule, &at, &why)),
             Ok(cost) => {
-                costs.add(
-                    cost.saturating_mul(within.times.unwrap_or_else(|| bounds::most(schema))),
-                    &path,
-                    "rule",
-                    found,
-                );
+                costs.add(cost.saturating_mul(*times), &path, "rule", found);
                 transition(rule, within, &path, found);
             }
         }
@@ -235,5 +233,18 @@ mod tests {
             check(json!({"rule": rule}), expected);
         }
         check(json!({"rule": r"'%s%% %d'.format(['a', self.port]).matches(r'\++[*+]')"}), "");
+    }
+
+    #[test]
+    fn many_rules_are_accepted_beside_many_required_fields() {
+        let schema = JSONSchemaProps {
+            type_: Some("object".to_owned()),
+            required: Some((0..100_000).map(|n| format!("f{n}")).collect()),
+            x_kubernetes_validations: Some(vec![ValidationRule { rule: "true".to_owned(), ..Default::default() }; 300]),
+            ..Default::default()
+        };
+        let (unbounded, mut found) = (Within { times: None, uncorrelatable: None }, ErrorList::new());
+        super::check(&schema, &Path::default(), false, unbounded, &mut Costs::default(), &mut found);
+        assert!(found.is_empty(), "{found}");
     }
 }
