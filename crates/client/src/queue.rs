@@ -4,6 +4,7 @@
 
 mod backlog;
 mod lanes;
+mod overflow;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::Future;
@@ -53,6 +54,10 @@ struct Inner<T> {
     waiting: HashSet<T>,
     active: HashMap<T, Turn>,
     shared_workers: usize,
+    max_temporary_workers: usize,
+    /// Notified whenever at least `saturated_at` keys are active.
+    saturated: Arc<Notify>,
+    saturated_at: usize,
     delayed: BTreeMap<(Instant, u64), T>,
     due: HashMap<T, (Instant, u64)>,
     failures: HashMap<T, u32>,
@@ -98,6 +103,9 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             waiting: HashSet::new(),
             active: HashMap::new(),
             shared_workers: usize::MAX,
+            max_temporary_workers: 0,
+            saturated: Arc::default(),
+            saturated_at: usize::MAX,
             delayed: BTreeMap::new(),
             due: HashMap::new(),
             failures: HashMap::new(),
@@ -217,17 +225,25 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             let (queue, token, work) = (self.clone(), token.clone(), work.clone());
             tasks.spawn(async move {
                 loop {
-                    // A few objects that meet a bug would else take all workers, and nobody would notice.
-                    let outcome = AssertUnwindSafe(work(key.clone())).catch_unwind().await;
-                    queue.finish(key, outcome.unwrap_or(Outcome::Retry));
-                    // Keys that need nothing done never wait, and would keep the thread from watches and answers.
-                    tokio::task::yield_now().await;
+                    let outcome = work(key.clone());
+                    queue.complete(key, outcome).await;
                     let Some(next) = queue.next_until(&token).await else { return };
                     key = next;
                 }
             });
         }
+        if self.inner.lock().max_temporary_workers > 0 {
+            self.run_overflow(workers, token, work).await;
+        }
         while tasks.join_next().await.is_some() {}
+    }
+
+    async fn complete(&self, key: T, work: impl Future<Output = Outcome>) {
+        // A few objects that meet a bug would else take all workers, and nobody would notice.
+        let outcome = AssertUnwindSafe(work).catch_unwind().await;
+        self.finish(key, outcome.unwrap_or(Outcome::Retry));
+        // Keys that need nothing done never wait, and would keep the thread from watches and answers.
+        tokio::task::yield_now().await;
     }
 
     async fn next_until(&self, token: &CancellationToken) -> Option<T> {
@@ -298,12 +314,17 @@ impl<T: Clone + Eq + Hash> Inner<T> {
     fn take(&mut self) -> Option<T> {
         self.is_backlogs_turn = !self.is_backlogs_turn || self.ready.len() == 0;
         let (active, lane_of, shared) = (&self.active, self.ready.lane_of, self.shared_workers);
-        let is_open = |lane: &str| active.len() < shared || active.keys().all(|key| lane_of(key) != lane);
+        let busy: HashSet<&str> =
+            if active.len() < shared { HashSet::new() } else { active.keys().map(lane_of).collect() };
+        let is_open = |lane: &str| !busy.contains(lane);
         let old = if self.is_backlogs_turn { self.backlog.pop(&is_open) } else { None };
         let (key, since) = old.or_else(|| self.ready.pop(&is_open)).or_else(|| self.backlog.pop(&is_open))?;
         self.waiting.remove(&key);
         let begun = Instant::now();
         self.active.insert(key.clone(), Turn { begun, waited: begun - since });
+        if self.active.len() >= self.saturated_at {
+            self.saturated.notify_one();
+        }
         Some(key)
     }
 }

@@ -222,9 +222,20 @@ macro_rules! informers {
         }
 
         impl Caches {
-            /// Waits until all are listed, and have every change up to that revision of the store.
+            /// Waits until all but the Secret caches are listed, and have every change up to that revision of the store.
             pub async fn catch_up(&self, revision: u64) {
-                join_all([$(self.$field.catch_up(revision).boxed(),)*]).await;
+                self.catch_up_kinds(revision, |kind| kind != "Secret").await;
+            }
+
+            /// Like [`Self::catch_up`], for the Secret caches.
+            pub async fn catch_up_secrets(&self, revision: u64) {
+                self.catch_up_kinds(revision, |kind| kind == "Secret").await;
+            }
+
+            async fn catch_up_kinds(&self, revision: u64, is_wanted: fn(&str) -> bool) {
+                let all = [$((<$kind as k8s_openapi::Resource>::KIND, self.$field.catch_up(revision).boxed()),)*];
+                let wanted: Vec<_> = all.into_iter().filter(|(kind, _)| is_wanted(kind)).map(|(_, wait)| wait).collect();
+                join_all(wanted).await;
             }
 
             /// Whether plans would see a write. So they do where there is no cache.

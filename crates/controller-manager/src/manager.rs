@@ -61,6 +61,8 @@ pub struct Standby<'a> {
     manager: &'a Manager,
     caches: Caches,
     crews: Vec<Crew>,
+    /// Workers of the controllers that read Secrets.
+    secret_crews: Vec<Crew>,
     /// Ends the work, or the wait for it.
     term: CancellationToken,
     watching: CancellationToken,
@@ -122,8 +124,14 @@ impl Manager {
         let (mut informers, term, watching) = (Informers::default(), token.child_token(), CancellationToken::new());
         let (client, rediscover) = (self.client.clone(), Arc::new(Notify::new()));
         let counted = Arc::new(Counted::new(client.clone(), rediscover.clone(), watching.clone()));
-        let mut standby =
-            Standby { manager: self, caches: informers.caches(), crews: Vec::new(), term, watching: watching.clone() };
+        let mut standby = Standby {
+            manager: self,
+            caches: informers.caches(),
+            crews: Vec::new(),
+            secret_crews: Vec::new(),
+            term,
+            watching: watching.clone(),
+        };
         standby.add_table(&mut informers, &counted);
         standby.add_autoscalers(&mut informers);
         let emptied = standby.add_namespaces(&mut informers);
@@ -175,6 +183,9 @@ impl Standby<'_> {
         let _shown = self.manager.gauges.show(&self.caches);
         let mut tasks = JoinSet::from_iter(self.crews.iter().map(|crew| crew()));
         tracing::info!("controllers running");
+        if self.term.run_until_cancelled(self.caches.catch_up_secrets(revision)).await.is_some() {
+            tasks.extend(self.secret_crews.iter().map(|crew| crew()));
+        }
         self.term.cancelled().await;
         while tasks.join_next().await.is_some() {}
     }
@@ -210,6 +221,7 @@ impl Standby<'_> {
     }
 
     fn add_row(&mut self, row: &Row, Built { work, workers, controller }: Built) {
+        let reads_secrets = controller.reads_secrets();
         let runner = Runner {
             name: row.name,
             controller,
@@ -221,7 +233,8 @@ impl Standby<'_> {
             samples: self.manager.samples.clone(),
             clock: self.manager.clock,
         };
-        self.crews.push(self.crew(work, workers, Arc::new(runner), Runner::sync));
+        let crew = self.crew(work, workers, Arc::new(runner), Runner::sync);
+        if reads_secrets { self.secret_crews.push(crew) } else { self.crews.push(crew) }
     }
 
     fn add_namespaces(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {

@@ -33,8 +33,10 @@ use crate::samples::Samples;
 /// How soon to look again whether the caches caught up; their events usually are sooner.
 const CATCH_UP: Duration = Duration::from_secs(1);
 const LONGEST_LIST: Duration = Duration::from_secs(60);
-/// So many namespaces may hang without holding up another.
+/// Workers for namespaces that have none while all others are busy.
 const SPARE_WORKERS: usize = 16;
+/// Replacements for blocked workers. Writes can hang in this many namespaces without stalling the others.
+const TEMPORARY_WORKERS: usize = 256;
 
 /// Where the time comes from.
 pub type Clock = fn() -> Timestamp;
@@ -56,6 +58,11 @@ pub trait Controller: Send + Sync + 'static {
 
     /// Whether [`Self::confirm`] gets the manager's client, because the controller's own role cannot list what it needs.
     fn confirms_as_manager(&self) -> bool {
+        false
+    }
+
+    /// Whether plans read a Secret cache. Other controllers start without those, which one undecryptable Secret keeps empty.
+    fn reads_secrets(&self) -> bool {
         false
     }
 
@@ -210,6 +217,7 @@ impl Work {
             }
         };
         self.queue.limit_lanes(workers);
+        self.queue.replace_blocked_workers(if workers > 1 { TEMPORARY_WORKERS } else { 0 });
         self.queue.run(if workers > 1 { workers + SPARE_WORKERS } else { workers }, token, timed).await;
     }
 

@@ -35,7 +35,7 @@ pub struct Caches {
     progress: watch::Sender<u64>,
     pub(super) progress_wanted: Notify,
     decisive: AtomicU64,
-    /// By an object that cannot be decrypted, or one of a vital kind that cannot be read.
+    /// By an object of a vital kind that cannot be read.
     held_up: AtomicBool,
     /// Since when they are known to be behind the store, and have not moved.
     stalled: watch::Sender<Option<Instant>>,

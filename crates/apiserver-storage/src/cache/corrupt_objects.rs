@@ -10,7 +10,7 @@ use apiserver_model::object::EventType;
 
 use super::ring::Ring;
 use super::{Cache, Entry, Selection, State};
-use crate::store::Stored;
+use crate::store::{Error, Store, Stored};
 
 /// All of one resource, as it is read from the store.
 #[derive(Default)]
@@ -46,6 +46,20 @@ impl State {
 }
 
 impl Cache {
+    /// Replaces the contents with the store's. No watch events may be applied meanwhile.
+    pub(super) async fn relist(&self, store: &Store) -> Result<(), Error> {
+        let prefix = format!("{}/{}/", store.prefix(), self.kind.storage_path);
+        let mut contents = Contents::default();
+        let add = |stored: Stored| contents.add(&self.kind, &stored.key[prefix.len()..], &stored);
+        let revision = store.scan(&prefix, add).await?;
+        self.install(contents, revision);
+        Ok(())
+    }
+
+    pub(super) fn is_unreadable(&self, key: &str) -> bool {
+        self.state.read().corrupt.contains(key)
+    }
+
     /// What `read` finds in this cache, unless an unreadable object's key `concerns` it.
     pub fn intact<T>(&self, concerns: impl Fn(&str) -> bool, read: impl Fn() -> T) -> Result<T, ApiError> {
         loop {

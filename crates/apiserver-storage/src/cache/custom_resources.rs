@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Cache;
-use super::corrupt_objects::Contents;
 use crate::store::{Error, Store};
 
 #[derive(Default)]
@@ -107,10 +106,7 @@ impl CustomCaches {
 }
 
 async fn load(kind: &Arc<Kind>, store: &Store) -> Result<Arc<Cache>, Error> {
-    let prefix = format!("{}/{}/", store.prefix(), kind.storage_path);
-    let mut contents = Contents::default();
-    let revision = store.scan(&prefix, |stored| contents.add(kind, &stored.key[prefix.len()..], &stored)).await?;
     let cache = Arc::new(Cache::new(kind.clone()));
-    cache.install(contents, revision);
+    cache.relist(store).await?;
     Ok(cache)
 }

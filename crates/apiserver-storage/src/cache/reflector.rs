@@ -2,9 +2,11 @@
 //! reconnects where it stopped, and reads everything anew when that point has been compacted away.
 
 use std::collections::HashMap;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures::{Stream, StreamExt as _, stream};
 
 use super::corrupt_objects::Contents;
 use super::{Caches, RawChange};
@@ -107,8 +109,9 @@ impl Caches {
         };
         let prefix = format!("{}/", store.prefix());
         let mut stalled = pin!(self.stay_stalled(patience.of_watch_from(self.revision())));
+        let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
-            match self.step(store, &mut changes, &prefix, stalled.as_mut()).await {
+            match self.step(store, &mut changes, &prefix, stalled.as_mut(), decryptable.as_mut()).await {
                 Ok(()) => *backoff = BACKOFF_MIN,
                 Err(end) => return end,
             }
@@ -121,6 +124,7 @@ impl Caches {
         changes: &mut Changes,
         prefix: &str,
         stalled: impl Future,
+        mut decryptable: Pin<&mut impl Stream<Item = String>>,
     ) -> Result<(), WatchEnd> {
         tokio::select! {
             next = changes.next() => {
@@ -134,7 +138,24 @@ impl Caches {
             _ = stalled => Err(WatchEnd::Silent),
             // While these are read nothing is applied: what happens meanwhile comes after it.
             wanted = self.customs.wanted() => self.customs.settle(wanted, store).await.map_err(WatchEnd::Failed),
+            Some(key) = decryptable.next() => self.recover(store, prefix, &key).await.map_err(WatchEnd::Failed),
         }
+    }
+
+    /// Relists the kind of a key that can be decrypted again, if its cache still lacks the object.
+    async fn recover(&self, store: &Store, prefix: &str, key: &str) -> Result<(), Error> {
+        let route = |key: &str| {
+            let (cache, name) = self.route(key.strip_prefix(prefix)?)?;
+            cache.is_unreadable(name).then_some(cache)
+        };
+        // The relist records the key again if it still fails.
+        store.forget_undecryptable(|other| other == key);
+        if let Some(cache) = route(key) {
+            tracing::info!(key, "object in etcd can be decrypted again; relisting its kind");
+            cache.relist(store).await.inspect_err(|_| store.retry_undecryptable(key))?;
+        }
+        store.forget_undecryptable(|other| route(other).is_none());
+        Ok(())
     }
 
     /// Applies a batch, keeping together what goes to the same cache.

@@ -10,6 +10,7 @@ mod history;
 mod lease;
 mod retry;
 mod tunneled;
+mod undecryptable;
 mod upstream_format;
 mod watch;
 
@@ -28,6 +29,7 @@ use traces::Span;
 
 use self::encryption::Encryption;
 use self::retry::persist;
+use self::undecryptable::Undecryptable;
 use self::upstream_format::UpstreamDecoder;
 
 pub use self::compact::run as run_compactor;
@@ -160,6 +162,7 @@ pub struct Store {
     leases: lease::Leases,
     foreign: Arc<UpstreamDecoder>,
     encryption: Arc<Encryption>,
+    undecryptable: Arc<Undecryptable>,
 }
 
 impl Store {
@@ -183,7 +186,14 @@ impl Store {
         let encryption = Arc::new(Encryption::new(config, &prefix, catalog, metrics)?);
         let (client, foreign) =
             (connection::open(config, dialer).await?, Arc::new(UpstreamDecoder::new(&prefix, catalog)));
-        Ok(Self { client, prefix, leases: lease::Leases::default(), foreign, encryption })
+        Ok(Self {
+            client,
+            prefix,
+            leases: lease::Leases::default(),
+            foreign,
+            encryption,
+            undecryptable: Arc::default(),
+        })
     }
 
     /// `/registry`, without a trailing slash.
@@ -261,6 +271,16 @@ impl Store {
                     %error,
                     "failed to decode object stored in etcd; lists that could include it will fail"
                 );
+                stored.value.clear();
+                Ok(())
+            }
+            Err(error @ Error::Open { .. }) if !self.foreign.is_vital(&stored.key) => {
+                if self.undecryptable.insert(&stored.key) {
+                    tracing::error!(
+                        %error,
+                        "failed to decrypt object stored in etcd; lists that could include it will fail"
+                    );
+                }
                 stored.value.clear();
                 Ok(())
             }

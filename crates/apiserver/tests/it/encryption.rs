@@ -11,7 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{Harness, until};
+use crate::harness::{Harness, config_map, until};
 use crate::metrics::sum;
 use crate::outsider::file;
 
@@ -74,7 +74,45 @@ async fn a_rewrite_moves_a_secret_to_the_first_provider() {
     }
     // It must not say that there are none.
     let (code, status) = h.beside(&[]).await.admin().get(&format!("{SECRETS}?resourceVersion=0")).await;
-    assert_eq!(code, 503, "{status}");
+    assert!([500, 503].contains(&code), "{status}");
+}
+
+#[tokio::test]
+async fn an_undecryptable_secret_fails_only_the_reads_that_include_it_until_its_key_is_back() {
+    let provider = |byte: u8| {
+        let secret = base64::prelude::BASE64_STANDARD.encode([byte; 32]);
+        json!({"secretbox": {"keys": [{"name": format!("k{byte}"), "secret": secret}]}})
+    };
+    let (dir, other_dir) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let first = with_secret(&["--encryption-provider-config", &configure(&dir, &[&provider(1)])]).await;
+    let flag = format!("--encryption-provider-config={}", configure(&other_dir, &[&provider(2)]));
+    let second = first.beside(&[&flag, "--encryption-provider-config-automatic-reload"]).await;
+    second.wait_ready().await;
+    let c = second.admin();
+    let fails = async |path: &str| {
+        let (code, status) = c.get(path).await;
+        assert!(code == 500 && status["message"].to_string().contains("default/s"), "{path}: {status}");
+    };
+    for path in [SECRET, SECRETS, "/api/v1/secrets", "/api/v1/secrets?resourceVersion=0"] {
+        fails(path).await;
+    }
+    assert_eq!(c.post(SECRETS, &json!({"metadata": {"name": "s"}})).await.0, 500, "it must not be overwritten");
+    assert!(sum(&c, "apiserver_storage_transformation_operations_total", "status=unknown-non-grpc").await > 0.0);
+
+    // The second one arrives through the watch.
+    assert_eq!(first.admin().post(SECRETS, &json!({"metadata": {"name": "s2"}})).await.0, 201);
+    let maps = "/api/v1/namespaces/default/configmaps";
+    assert_eq!(c.post(maps, &config_map("m", json!({}))).await.0, 201);
+    assert_eq!(c.get(maps).await.0, 200);
+    assert_eq!(c.get("/api/v1/namespaces/kube-system/secrets").await.0, 200);
+    assert_eq!(c.get("/readyz").await.0, 200);
+    fails(&format!("{SECRETS}/s2")).await;
+
+    configure(&other_dir, &[&provider(2), &provider(1)]);
+    let cached = format!("{SECRETS}?resourceVersion=0");
+    until("both are listed", async || c.get(&cached).await.1["items"].as_array().is_some_and(|all| all.len() == 2))
+        .await;
+    assert_eq!(c.get(SECRET).await.1["data"]["k"], "c2VzYW1l");
 }
 
 /// A plugin whose key is a byte to add, with its messages by hand: all fields are short.

@@ -27,6 +27,10 @@ pub fn signer(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Signer {
+    fn reads_secrets(&self) -> bool {
+        true
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let info = self.infos.get(key).filter(|_| key.namespace == PUBLIC);
         info.map(|info| bootstrap_token::sign(&info, &self.tokens.list(), now)).unwrap_or_default()
@@ -42,6 +46,10 @@ pub fn cleaner(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Cleaner {
+    fn reads_secrets(&self) -> bool {
+        true
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         self.0.get(key).map(|token| bootstrap_token::clean(&token, now)).unwrap_or_default()
     }

@@ -52,6 +52,10 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
+    fn reads_secrets(&self) -> bool {
+        true
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if self.postponed.lock().remove(key) {
             return Plan { requeue_after: Some(RECHECK), ..Plan::default() };

@@ -54,6 +54,10 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
+    fn reads_secrets(&self) -> bool {
+        true
+    }
+
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(issuer) = &self.issuer else { return Plan::default() };
         let Some(secret) = self.caches.token_secrets.get(key) else {

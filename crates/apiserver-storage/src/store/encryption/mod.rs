@@ -127,7 +127,7 @@ impl Encryption {
 
     pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
-        let mut why = "no configured provider and key name match the stored value".to_owned();
+        let mut why = None;
         for (nth, (prefix, provider)) in self.providers(&rules.0, &stored.key).into_iter().enumerate() {
             let opened = match (provider, stored.value.strip_prefix(prefix.as_bytes())) {
                 (Provider::Identity, _) if !stored.value.starts_with(ENCRYPTED) => {
@@ -143,9 +143,13 @@ impl Encryption {
                     (stored.value, stored.is_stale) = (plain, is_stale || nth > 0);
                     return Ok(());
                 }
-                Err(error) => why = error,
+                Err(error) => why = Some(error),
             }
         }
+        let why = why.unwrap_or_else(|| {
+            self.done.note(self.resource(&stored.key).unwrap_or_default(), "from_storage", "unknown", false);
+            "no configured provider and key name match the stored value".to_owned()
+        });
         Err(Error::Open { key: stored.key.clone(), why })
     }
 }
