@@ -11,6 +11,7 @@ pub mod metrics;
 pub mod node_logs;
 pub mod pod_resources;
 pub mod pods;
+mod preauth;
 pub mod request;
 pub mod server;
 pub mod stats;

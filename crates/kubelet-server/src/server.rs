@@ -23,6 +23,7 @@ use traces::{Caller, Provider, Span};
 
 use crate::auth::{Attributes, Authenticator, ClientCertificate};
 use crate::body::{self, Body, text};
+use crate::preauth::Budget;
 use crate::request::Query;
 use crate::stats::StatsDeps;
 use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls};
@@ -43,13 +44,14 @@ pub struct Server {
     z_pages: Health,
     authenticator: Authenticator,
     tracing: Option<Provider>,
+    preauth: Budget,
 }
 
 impl Server {
     pub fn new(deps: Arc<dyn StatsDeps>, pods: Arc<Pods>, health: Health, authenticator: Authenticator) -> Server {
         let z_pages = Health::new();
         daemon::z_pages::register(&z_pages, "kubelet", Flags::command);
-        Server { deps, pods, health, z_pages, authenticator, tracing: None }
+        Server { deps, pods, health, z_pages, authenticator, tracing: None, preauth: Budget::new() }
     }
 
     /// Records a span for each authorized request, continuing the caller's trace.
@@ -90,8 +92,13 @@ impl Server {
     ) {
         let _ = stream.set_nodelay(true);
         let _ = keep_alive(&stream);
+        let trusted = known.child_token();
+        let stream = self.preauth.limit(stream, trusted.clone());
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
         let shown = clients.map(|trust| Arc::new(Shown::new(trust, stream.get_ref().1.peer_certificates())));
+        if shown.as_ref().is_some_and(|shown| shown.certificate().is_some() && shown.is_believed()) {
+            trusted.cancel();
+        }
         let service = service_fn(move |request| {
             let (server, shown, known) = (self.clone(), shown.clone(), known.clone());
             async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &known).await) }
