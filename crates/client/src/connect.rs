@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use http::{HeaderValue, header};
-use hyper::body::Incoming;
 use kube::client::Body;
 use kube::client::middleware::BaseUriLayer;
 use tower::{BoxError, Service, ServiceBuilder};
@@ -14,7 +13,7 @@ use tower::{BoxError, Service, ServiceBuilder};
 use crate::accounts::Accounts;
 use crate::in_cluster;
 use crate::kubeconfig::{self, Kubeconfig};
-use crate::pool::{Narrow, Pool};
+use crate::pool::{Narrow, Pool, ResponseBody};
 
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
 pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
@@ -111,7 +110,7 @@ fn client(transport: Transport) -> kube::Client {
 /// A client whose requests say where they go and who sends them.
 pub(crate) fn addressed<S>(transport: Transport, service: S) -> kube::Client
 where
-    S: Service<http::Request<Body>, Response = http::Response<Incoming>, Error = BoxError> + Send + 'static,
+    S: Service<http::Request<Body>, Response = http::Response<ResponseBody>, Error = BoxError> + Send + 'static,
     S::Future: Send + 'static,
 {
     let Transport { server, namespace, agent, .. } = transport;

@@ -16,6 +16,7 @@ pub mod rate;
 pub mod recorder;
 pub mod secure_port;
 pub mod sparing;
+mod streams;
 
 pub use accounts::Accounts;
 pub use connect::{connect, connect_accounts, connect_anywhere};

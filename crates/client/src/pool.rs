@@ -9,9 +9,11 @@ use anyhow::Context as _;
 use daemon::servers::Servers;
 use daemon::watch_file::Watch;
 use http::{HeaderValue, Request, Response, Uri};
-use hyper::body::Incoming;
+use http_body_util::BodyExt as _;
+use http_body_util::combinators::BoxBody;
+use hyper::body::Bytes;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
-use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::client::Body;
 use parking_lot::Mutex;
@@ -24,6 +26,7 @@ use tower::util::BoxCloneSyncService;
 use crate::dial::Dial;
 use crate::kubeconfig::{self, Kubeconfig};
 use crate::metrics::Call;
+use crate::streams::{Connections, Stream};
 
 /// As client-go: a silent connection is pinged, and dropped when the ping is not answered within as long.
 const PING: Duration = Duration::from_secs(15);
@@ -41,6 +44,9 @@ pub type Narrow = fn(Kubeconfig) -> Kubeconfig;
 
 type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<tokio::net::TcpStream>>, BoxError>;
 
+/// The body of a response. Its stream counts as open until it is dropped.
+pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
+
 /// Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Pool(Arc<Mutex<State>>);
@@ -52,7 +58,9 @@ struct State {
     turn: usize,
     since: Instant,
     bearer: Option<HeaderValue>,
-    http: Client<Connector, Body>,
+    builder: Builder,
+    connector: Connector,
+    connections: Connections<Client<Connector, Body>>,
 }
 
 impl State {
@@ -68,22 +76,27 @@ impl State {
             https = https.with_server_name_resolver(FixedServerNameResolver::new(ANY_SERVER.try_into()?));
         }
         let ping = if servers.is_empty() { PING } else { PING_AMONG_SEVERAL };
-        let http = Client::builder(TokioExecutor::new())
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
             .http2_keep_alive_interval(ping)
             .http2_keep_alive_timeout(ping)
             // hyper takes a connection for idle when one watch is all that is left of it.
             .http2_keep_alive_while_idle(true)
-            .http2_adaptive_window(true)
-            .build(Connector::new(Timeout::new(
-                https.enable_all_versions().wrap_connector(Dial::new(servers)),
-                ping.max(HANDSHAKE),
-            )));
+            .http2_adaptive_window(true);
+        let connector = Connector::new(Timeout::new(
+            https.enable_all_versions().wrap_connector(Dial::new(servers)),
+            ping.max(HANDSHAKE),
+        ));
         let mut bearer =
             config.token.as_ref().map(|token| HeaderValue::from_str(&format!("Bearer {token}"))).transpose()?;
         bearer.iter_mut().for_each(|bearer| bearer.set_sensitive(true));
-        Ok(Self { config, turn, bearer, since: Instant::now(), http })
+        Ok(Self { config, turn, bearer, since: Instant::now(), builder, connector, connections: Connections::new() })
+    }
+
+    fn open_stream(&mut self) -> (Client<Connector, Body>, Stream) {
+        self.connections.open_stream(|| self.builder.build(self.connector.clone()))
     }
 }
 
@@ -108,8 +121,8 @@ impl Pool {
         self.0.lock().bearer.clone()
     }
 
-    pub async fn send(self, request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
-        let http = self.0.lock().http.clone();
+    pub async fn send(self, request: Request<Body>) -> Result<Response<ResponseBody>, BoxError> {
+        let (http, stream) = self.0.lock().open_stream();
         let call = Call::begin(&request);
         let answer = http.request(request).await;
         if let Some(call) = call {
@@ -118,7 +131,11 @@ impl Pool {
         if answer.as_ref().map_or(true, |answer| answer.status().is_server_error()) {
             self.move_on();
         }
-        Ok(answer?)
+        let keep_stream = move |error: hyper::Error| {
+            let _open: &Stream = &stream;
+            error
+        };
+        Ok(answer?.map(|body| body.map_err(keep_stream).boxed()))
     }
 
     fn move_on(&self) {

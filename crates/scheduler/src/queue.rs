@@ -463,8 +463,11 @@ mod tests {
     #[test]
     fn a_namespace_whose_writes_hang_is_passed_over() {
         let (mut queue, mut now, mut held) = (Queue::default(), Instant::now(), Vec::new());
-        for (namespace, expected) in [("a", 185), ("b", 21), ("c", 2), ("d", 1), ("e", 1)] {
-            for n in 0..300 {
+        let others = Vec::from_iter((0..100).map(|nth| format!("other{nth}-")));
+        for (namespace, expected) in
+            [("a", 185), ("b", 21), ("c", 2)].into_iter().chain(others.iter().map(|name| (&**name, 1)))
+        {
+            for n in 0..expected + 2 {
                 let uid = format!("{namespace}{n}").into();
                 queue.put(Arc::new(PodInfo { namespace: namespace.into(), uid, ..PodInfo::default() }), false, now);
             }

@@ -2,15 +2,15 @@
 //! pile of requests.
 //!
 //! A namespace gets another slot while it has less than [`SHARE`] times as many as are free beyond [`FIRST_WRITES`]: 185 if it is
-//! alone. If those hang, the next can have 21, a third 2, and 16 more have one each. Pods keep their order unless a namespace without a slot has a write that is [`SLOW`].
+//! alone. If those hang, the next can have 21, a third 2, and 256 more have one each. Pods keep their order unless a namespace without a slot has a write that is [`SLOW`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Many share the syncs of the store. A connection carries 250 requests, among them the watches, events and the Lease.
-const MAX_WRITES: usize = 224;
+/// Many share the syncs of the store.
+const MAX_WRITES: usize = 208 + FIRST_WRITES;
 /// Kept for namespaces that have no write under way.
-const FIRST_WRITES: usize = 16;
+const FIRST_WRITES: usize = 256;
 const SHARE: usize = 8;
 const SLOW: Duration = Duration::from_secs(1);
 

@@ -244,7 +244,7 @@ async fn mutate(
         for (index, hook) in prepared.mutating.iter().enumerate() {
             let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
             let turn = Invocation { round: rounds.number(), index, version };
-            let changed = subject.request.wait_for(hook.mutate(subject, objects, turn)).await?;
+            let changed = subject.request.wait_for_webhooks(hook.mutate(subject, objects, turn)).await?;
             rounds.note(&hook.id, hook.again, changed);
             any |= changed;
         }
@@ -265,7 +265,7 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
                 asked.push(hook.validate(subject, objects, Invocation { round: 0, index, version }));
             }
         }
-        subject.request.wait_for(future::join_all(asked)).await.into_iter().collect()
+        subject.request.wait_for_webhooks(future::join_all(asked)).await.into_iter().collect()
     });
     run(api, PluginId::ValidatingAdmissionWebhook, Step::Validate, operation, hooks).await
 }

@@ -20,7 +20,7 @@ use arc_swap::ArcSwap;
 use http::HeaderValue;
 use k8s_openapi::api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use self::classify::Schema;
 use self::metrics::{FlowLabels, FlowMetrics};
@@ -34,9 +34,12 @@ const OBJECTS_PER_SEAT: usize = 100;
 const MAX_WIDTH: usize = 10;
 /// Of the time that a request may take, it waits for a seat at most this part.
 const WAITING_PART: u32 = 4;
+/// Requests that may wait for slow webhooks without a seat, as a multiple of the total number of seats.
+const PARKED_PER_SEAT: usize = 4;
 
 pub struct Flow {
     total: usize,
+    parked: Arc<Semaphore>,
     config: ArcSwap<Config>,
     seats: Mutex<Seats<u64>>,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
@@ -72,6 +75,13 @@ pub struct Seat {
     _counted: [GaugeGuard; 2],
 }
 
+impl Seat {
+    /// Reserves room to continue without this seat. Returns `None` if too many requests already do.
+    pub(crate) fn try_park(&self) -> Option<OwnedSemaphorePermit> {
+        self.flow.parked.clone().try_acquire_owned().ok()
+    }
+}
+
 impl Drop for Seat {
     fn drop(&mut self) {
         let mut seats = self.flow.seats.lock();
@@ -87,6 +97,7 @@ impl Flow {
     pub fn new(total: usize) -> Arc<Self> {
         Arc::new(Self {
             total,
+            parked: Arc::new(Semaphore::new(total.saturating_mul(PARKED_PER_SEAT).min(Semaphore::MAX_PERMITS))),
             config: ArcSwap::default(),
             seats: Mutex::new(Seats::new(total)),
             waiting: Mutex::default(),

@@ -35,6 +35,8 @@ const LONG_WARNINGS: usize = 4096;
 const CUT_WARNING: usize = 256;
 /// A larger object may take seconds to validate or to merge.
 const HEAVY_BYTES: usize = 64 << 10;
+/// How long a request keeps its seat while it waits for admission webhooks.
+const SLOW_WEBHOOK: Duration = Duration::from_millis(500);
 
 pub struct Request {
     pub caller: Arc<Caller>,
@@ -55,6 +57,8 @@ pub struct Request {
     pub classified: Option<Classified>,
     /// Whoever goes on after the answer has begun takes it along.
     pub seat: Mutex<Option<Seat>>,
+    /// Held instead of the seat after a slow webhook.
+    parked: Mutex<Option<tokio::sync::OwnedSemaphorePermit>>,
     pub conversions: Conversions,
     /// Counts one that runs long; whoever goes on after the answer has begun keeps a copy.
     pub lasting: Option<Arc<GaugeGuard>>,
@@ -94,6 +98,7 @@ impl Request {
             audit_id,
             classified: None,
             seat: Mutex::default(),
+            parked: Mutex::default(),
             conversions: Conversions::default(),
             lasting: None,
             waited: Mutex::default(),
@@ -162,6 +167,26 @@ impl Request {
         let outcome = others.await;
         *self.waited.lock() += begun.elapsed();
         outcome
+    }
+
+    /// Like [`Self::wait_for`], for admission webhooks. If they are slow, a small request releases its seat, so that a
+    /// webhook that hangs does not stall the requests it does not match.
+    pub async fn wait_for_webhooks<T>(&self, calls: impl Future<Output = T>) -> T {
+        let mut calls = std::pin::pin!(self.wait_for(calls));
+        if let Ok(outcome) = tokio::time::timeout(SLOW_WEBHOOK, &mut calls).await {
+            return outcome;
+        }
+        self.park();
+        calls.await
+    }
+
+    fn park(&self) {
+        let mut seat = self.seat.lock();
+        if !self.is_heavy.load(Ordering::Relaxed)
+            && let Some(permit) = seat.as_ref().and_then(Seat::try_park)
+        {
+            (*seat, *self.parked.lock()) = (None, Some(permit));
+        }
     }
 
     pub fn waited(&self) -> Duration {

@@ -85,6 +85,36 @@ async fn so_has_the_initial_state_of_a_watch() {
     drop(stall("watch=1&timeoutSeconds=1").await);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_wait_for_a_hung_webhook_release_their_seats() {
+    let h = Harness::start().await;
+    let (c, ann) = (h.admin(), h.user("ann", None));
+    let binding = crate::access::binding("ClusterRoleBinding", "ann", "cluster-admin", "ann");
+    c.post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("https://{}", listener.local_addr().expect("an address"));
+    h.validate_config_maps("hung", json!({"url": url, "caBundle": h.ca_bundle()})).await;
+    until(&ann, "/api/v1/namespaces/default", 200).await;
+
+    let map = config_map("m", json!({}));
+    let write = std::pin::pin!(ann.post("/api/v1/namespaces/default/configmaps", &map));
+    let seats_are_free = async {
+        let unanswered = listener.accept().await.expect("the webhook is called");
+        while crate::metrics::sum(&c, "apiserver_flowcontrol_current_executing_seats", "").await > 0.0 {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+        unanswered
+    };
+    tokio::select! {
+        biased;
+        (code, status) = write => panic!("the write kept its seat until it ended with {code}: {status}"),
+        _unanswered = seats_are_free => {
+            let calls = "apiserver_admission_webhook_admission_duration_seconds_count";
+            assert_eq!(crate::metrics::sum(&c, calls, "").await, 0.0, "the call is still in progress");
+        }
+    }
+}
+
 /// Fills a level with answers that nobody reads, waits until it has room again, and reads the first.
 async fn stall(query: &str) -> kube::Result<bytes::Bytes> {
     let h = Harness::with_flags(&["--request-timeout=12s"]).await;
