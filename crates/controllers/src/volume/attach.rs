@@ -28,6 +28,8 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const UNMOUNT_SECONDS: i64 = 6 * 60;
 /// How long an attacher may stay silent before pods get an event.
 const ATTACH_SECONDS: i64 = 2 * 60;
+/// How long an attachment stays after its driver stops requiring one, so that a starting pod can still mount the volume.
+const OBSOLETE_SECONDS: i64 = 60;
 /// How the unique names of CSI volumes begin.
 const CSI: &str = "kubernetes.io/csi/";
 const FAILED: &str = "FailedAttachVolume";
@@ -141,6 +143,8 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
         let since = *unneeded.since.entry(uid.to_owned()).or_insert(known.since.get(uid).copied().unwrap_or(now));
         let forced = at.may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
         let due = place.map_or(forced, |(node, name)| detached_at(node, name, forced, now));
+        let grace = is_wanted_without_attaching(attachment, cluster).then(|| after_seconds(since, OBSOLETE_SECONDS));
+        let due = due.map(|due| grace.map_or(due, |grace| due.max(grace)));
         if is_leaving || due.is_some_and(|due| due <= now) {
             unneeded.leaving.extend(is_unlisted.then(|| uid.to_owned()));
             plan.push(detachment(attachment, place));
@@ -154,6 +158,14 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
         list(node, &staying, &needed, cluster, &mut plan);
     }
     plan
+}
+
+/// Whether a pod on the attachment's node uses the volume, although its driver now has `attachRequired: false`.
+fn is_wanted_without_attaching(attachment: &VolumeAttachment, cluster: &impl Cluster) -> bool {
+    let Some(volume) = &attachment.spec.source.persistent_volume_name else { return false };
+    let uses = |pod: &Arc<Pod>| needs_volumes(pod) && volumes_of(pod, cluster).contains(volume);
+    cluster.driver(&attachment.spec.attacher).is_some_and(|driver| driver.spec.attach_required == Some(false))
+        && cluster.pods_on(&attachment.spec.node_name).iter().any(uses)
 }
 
 fn has_lost_its_volume(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {

@@ -145,6 +145,18 @@ fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
 }
 
 #[test]
+fn a_starting_pod_keeps_its_attachment_for_a_minute_after_the_driver_stops_requiring_it() {
+    let plan = |pods: &'static [&'static str], since: i64| {
+        let world = World { attach_required: false, ..world(pods, status(false, false, "True")) };
+        let plan = world.plan_node(&world.attached("a", true), since);
+        (plan.ops.iter().any(Op::is_delete), plan.requeue_after.map(|after| after.as_secs()))
+    };
+    assert_eq!(plan(&["a"], 400), (false, Some(60)));
+    assert_eq!(plan(&["a"], 340), (true, None));
+    assert_eq!(plan(&[], 400), (true, None));
+}
+
+#[test]
 fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
     let after = |world: World| {
         let mut stray = (*world.attached("a", true)).clone();
