@@ -22,6 +22,8 @@ Report = dict[str, Any]
 NAMES_PER_FLAG = 100
 # The pod garbage collector's spec counts on having the only terminated pods, and HPA specs on idle CPUs.
 SERIAL_TAGS = ("[Serial]", "[Disruptive]", "[Feature:PodGarbageCollector]", "[Feature:HPA]")
+# Interrupted workers still visit each remaining spec of the whole suite, which takes minutes on a busy host.
+REPORT_SECONDS = 900
 
 
 def read_reports(path: Path) -> list[Report]:
@@ -112,7 +114,7 @@ def run(
     while process.poll() is None and not should_stop():
         time.sleep(0.5)
     # The second interrupt skips the specs' cleanup but still writes the report.
-    for number, seconds in [(signal.SIGINT, 5), (signal.SIGINT, 120), (signal.SIGKILL, 10)]:
+    for number, seconds in [(signal.SIGINT, 5), (signal.SIGINT, REPORT_SECONDS), (signal.SIGKILL, 10)]:
         with suppress(ProcessLookupError, subprocess.TimeoutExpired):
             if process.poll() is None:
                 interrupt(process.pid, number)
@@ -120,9 +122,10 @@ def run(
     # Specs can leave kubectl running.
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
-    if not (directory / "report.json").exists():
+    reports = read_reports(directory / "report.json") if (directory / "report.json").exists() else []
+    if not reports:
         raise RuntimeError(f"Ginkgo wrote no report; see {directory}/ginkgo.log")
-    return collect(read_reports(directory / "report.json"), directory)
+    return collect(reports, directory)
 
 
 def interrupt(ginkgo: int, number: int) -> None:
