@@ -4,6 +4,10 @@
 //! with the old object at hand; after a lost connection the copy is re-listed and the differences are reported like
 //! any other change, deletions included.
 
+mod cached;
+#[cfg(test)]
+mod packing_tests;
+mod pruning;
 mod reflector;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -13,18 +17,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt as _, Stream, StreamExt, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Resource};
+use packed::Packer;
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use cached::Cached;
+use cached::Decoder;
 use reflector::{Ask, Cache, Reflector};
+pub use skim::Fields;
 
+/// An informer packs objects only while it has at least this many.
+const PACK_FROM: usize = 64;
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_MOST: Duration = Duration::from_secs(5);
 
@@ -104,8 +114,8 @@ impl<K> Change<K> {
 }
 
 pub type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
-type Trim<K> = Box<dyn Fn(&mut K) + Send + Sync>;
-type Objects<K> = BTreeMap<String, HashMap<String, Arc<K>>>;
+type Trim<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
+type Objects<K> = BTreeMap<String, HashMap<Box<str>, Cached<K>>>;
 
 /// A handle on the copy; cheap to clone.
 pub struct Informer<K> {
@@ -142,6 +152,8 @@ pub struct Builder<K> {
     config: watcher::Config,
     handlers: Vec<Handler<K>>,
     trim: Option<Trim<K>>,
+    fields: Option<Fields>,
+    is_packed: bool,
 }
 
 impl<K> Informer<K>
@@ -149,19 +161,30 @@ where
     K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
     pub fn builder(api: Api<K>, config: watcher::Config) -> Builder<K> {
-        Builder { api, config, handlers: Vec::new(), trim: None }
+        Builder { api, config, handlers: Vec::new(), trim: None, fields: None, is_packed: false }
     }
 
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
-        self.objects.read().get(&key.namespace)?.get(&key.name).cloned()
+        self.find([&key.namespace, &key.name]).map(|cached| cached.get())
+    }
+
+    /// Returns a handle to the current version of an object. Unlike an `Arc`, it does not keep the object decoded.
+    pub fn cached(&self, object: &K) -> Option<Cached<K>> {
+        self.find(cached::names(object))
+    }
+
+    fn find(&self, [namespace, name]: [&str; 2]) -> Option<Cached<K>> {
+        self.objects.read().get(namespace)?.get(name).cloned()
     }
 
     pub fn list(&self) -> Vec<Arc<K>> {
-        self.objects.read().values().flat_map(HashMap::values).cloned().collect()
+        let all = Vec::from_iter(self.objects.read().values().flat_map(HashMap::values).cloned());
+        all.iter().map(Cached::get).collect()
     }
 
     pub fn list_in(&self, namespace: &str) -> Vec<Arc<K>> {
-        self.objects.read().get(namespace).map(|objects| objects.values().cloned().collect()).unwrap_or_default()
+        let all = Vec::from_iter(self.objects.read().get(namespace).into_iter().flat_map(HashMap::values).cloned());
+        all.iter().map(Cached::get).collect()
     }
 
     /// Waits until the handlers have heard of all changes up to a revision that the store has reached, or the informer is stopped.
@@ -185,6 +208,11 @@ where
     pub fn settled<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         let _told = self.handlers.lock();
         (!self.is_listing.load(Ordering::SeqCst)).then(read)
+    }
+
+    /// Returns whether changes currently come from a list instead of a watch.
+    pub fn is_listing(&self) -> bool {
+        self.is_listing.load(Ordering::SeqCst)
     }
 
     /// Whether the first full list has arrived.
@@ -214,8 +242,20 @@ where
     /// Drops what the daemon never reads, before the object is kept.
     #[must_use]
     pub fn trim(mut self, trim: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
-        self.trim = Some(Box::new(trim));
+        self.trim = Some(Arc::new(trim));
         self
+    }
+
+    /// Removes fields before decoding, which is cheaper than [`Builder::trim`].
+    #[must_use]
+    pub fn fields(self, fields: Fields) -> Self {
+        Self { fields: Some(fields), ..self }
+    }
+
+    /// Keeps objects compressed and decodes them on demand. Use it for numerous objects that are rarely all read.
+    #[must_use]
+    pub fn packed(self) -> Self {
+        Self { fields: self.fields.or(Some(Fields::All)), is_packed: true, ..self }
     }
 
     /// Runs until the token is cancelled.
@@ -224,7 +264,21 @@ where
         let handlers = Arc::new(Mutex::new(self.handlers));
         let informer =
             Informer { objects: Arc::default(), handlers: handlers.clone(), is_listing: Arc::default(), synced, asks };
-        let state = State { objects: informer.objects.clone(), handlers, trim: self.trim, fresh: None };
+        let packing = self.is_packed.then(|| {
+            let trim = self.trim.clone();
+            let decoder = Arc::new(Decoder::new(Box::new(move |json| {
+                trimmed(codec::from_slice(json).expect("this JSON was decoded before it was packed"), trim.as_ref())
+            })));
+            tokio::spawn(token.clone().run_until_cancelled_owned(decoder.clone().run()).boxed());
+            (Packer::default(), decoder)
+        });
+        let state = State {
+            objects: informer.objects.clone(),
+            trim: self.trim,
+            fields: self.fields,
+            packing,
+            ..State::new(handlers)
+        };
         let reflector = Reflector {
             kind: std::any::type_name::<K>(),
             requests: kube::core::Request::new(self.api.resource_url()),
@@ -247,6 +301,9 @@ struct State<K> {
     trim: Option<Trim<K>>,
     /// The keys seen in the list under way.
     fresh: Option<HashSet<Key>>,
+    fields: Option<Fields>,
+    packing: Option<(Packer, Arc<Decoder<K>>)>,
+    count: usize,
 }
 
 impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
@@ -255,6 +312,12 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 
     fn add_page(&mut self, json: &str) -> serde_json::Result<ListMeta> {
+        if let Some((items, metadata)) = self.fields.and_then(|fields| pruning::list(json, fields)) {
+            for item in items {
+                self.step_with(Event::InitApply(codec::from_slice(&item)?), Some(&item));
+            }
+            return Ok(metadata);
+        }
         let (items, metadata) = codec::from_list(json)?;
         for object in items {
             self.step(Event::InitApply(object));
@@ -267,9 +330,11 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 
     fn apply_event(&mut self, json: &str, is_deleted: bool) -> serde_json::Result<Option<String>> {
-        let object: K = codec::from_event(json)?;
+        // For a malformed line, the decoder tells whether it was cut off.
+        let pruned = self.fields.and_then(|fields| pruning::event(json, fields));
+        let object: K = pruned.as_deref().map_or_else(|| codec::from_event(json), codec::from_slice)?;
         let version = object.meta().resource_version.clone();
-        self.step(if is_deleted { Event::Delete(object) } else { Event::Apply(object) });
+        self.step_with(if is_deleted { Event::Delete(object) } else { Event::Apply(object) }, pruned.as_deref());
         Ok(version)
     }
 
@@ -279,16 +344,25 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
 }
 
 impl<K: Resource + Clone> State<K> {
+    fn new(handlers: Arc<Mutex<Vec<Handler<K>>>>) -> Self {
+        Self { objects: Arc::default(), handlers, trim: None, fresh: None, fields: None, packing: None, count: 0 }
+    }
+
     fn step(&mut self, event: Event<K>) {
+        self.step_with(event, None);
+    }
+
+    /// `json` is the text from which the event's object was decoded.
+    fn step_with(&mut self, event: Event<K>, json: Option<&[u8]>) {
         match event {
             Event::Init => self.fresh = Some(HashSet::new()),
             Event::InitApply(object) => {
                 if let Some(fresh) = &mut self.fresh {
                     fresh.insert(Key::of(&object));
                 }
-                self.put(object);
+                self.put(object, json);
             }
-            Event::Apply(object) => self.put(object),
+            Event::Apply(object) => self.put(object, json),
             Event::Delete(object) => self.remove(&Key::of(&object), Some(object)),
             Event::InitDone => {
                 let fresh = self.fresh.take().unwrap_or_default();
@@ -304,17 +378,25 @@ impl<K: Resource + Clone> State<K> {
         objects.iter().flat_map(|(ns, in_ns)| in_ns.keys().map(move |name| Key::new(ns, name))).collect()
     }
 
-    fn put(&mut self, mut object: K) {
-        if let Some(trim) = &self.trim {
-            trim(&mut object);
-        }
+    fn put(&mut self, object: K, json: Option<&[u8]>) {
         let key = Key::of(&object);
-        // A decoder leaves room for four items in every list, and items are hundreds of bytes. A copy has none to spare.
-        let (new, handlers) = (Arc::new(codec::clone(&object)), self.handlers.lock());
-        let old = self.objects.write().entry(key.namespace).or_default().insert(key.name, new.clone());
+        let old = self.objects.read().get(&key.namespace).and_then(|objects| objects.get(&*key.name).cloned());
+        // A relist returns unchanged objects too. Indexes share the version that is already here.
+        if old.as_ref().is_some_and(|old| old.resource_version() == object.meta().resource_version.as_deref()) {
+            return;
+        }
+        let old = old.map(|old| old.peek());
+        let object = trimmed(object, self.trim.as_ref());
+        let packing = self.packing.as_mut().filter(|_| self.count >= PACK_FROM);
+        let cached = match packing.and_then(|(packer, decoder)| Some((packer.pack(&[], json?)?, decoder))) {
+            Some((json, decoder)) => Cached::packed(Arc::new(object), json, decoder),
+            // A decoder leaves room for four items in every list, and items are hundreds of bytes. A copy has none to spare.
+            None => Arc::new(codec::clone(&object)).into(),
+        };
+        self.count += usize::from(old.is_none());
+        let (new, handlers) = (cached.peek(), self.handlers.lock());
+        self.objects.write().entry(key.namespace).or_default().insert(key.name.into(), cached);
         match old {
-            // A re-list brings what is already here: not a change.
-            Some(old) if old.meta().resource_version == new.meta().resource_version => {}
             // Or a namesake, which no handler is to take for the same object.
             Some(old) if old.meta().uid != new.meta().uid => {
                 tell(&handlers, &Change::Deleted(old));
@@ -330,16 +412,24 @@ impl<K: Resource + Clone> State<K> {
         let removed = {
             let mut objects = self.objects.write();
             let Some(in_namespace) = objects.get_mut(&key.namespace) else { return };
-            let removed = in_namespace.remove(&key.name);
+            let removed = in_namespace.remove(&*key.name);
             if in_namespace.is_empty() {
                 objects.remove(&key.namespace);
             }
             removed
         };
         if let Some(removed) = removed {
-            tell(&handlers, &Change::Deleted(last.map_or(removed, Arc::new)));
+            self.count -= 1;
+            tell(&handlers, &Change::Deleted(last.map_or_else(|| removed.peek(), Arc::new)));
         }
     }
+}
+
+fn trimmed<K>(mut object: K, trim: Option<&Trim<K>>) -> K {
+    if let Some(trim) = trim {
+        trim(&mut object);
+    }
+    object
 }
 
 fn tell<K>(handlers: &[Handler<K>], change: &Change<K>) {
@@ -370,8 +460,7 @@ mod tests {
             };
             log.lock().push(format!("{word}{}", Key::of(change.object().as_ref())));
         });
-        let mut state =
-            State { objects: Arc::default(), handlers: Arc::new(Mutex::new(vec![handler])), trim: None, fresh: None };
+        let mut state = State::new(Arc::new(Mutex::new(vec![handler])));
         for event in events {
             state.step(event);
         }
@@ -435,11 +524,10 @@ mod tests {
                 .lock()
                 .push((matches!(change, Change::Deleted(_)), change.object().metadata.uid.clone().unwrap_or_default()));
         });
-        let mut state =
-            State { objects: Arc::default(), handlers: Arc::new(Mutex::new(vec![handler])), trim: None, fresh: None };
+        let mut state = State::new(Arc::new(Mutex::new(vec![handler])));
         for uid in ["1", "2"] {
             let pod = serde_json::json!({"metadata": {"name": "db-0", "uid": uid, "resourceVersion": uid}});
-            state.put(serde_json::from_value(pod).expect("a pod"));
+            state.put(serde_json::from_value(pod).expect("a pod"), None);
         }
         assert_eq!(*told.lock(), [(false, "1".into()), (true, "1".into()), (false, "2".to_owned())]);
     }

@@ -36,6 +36,10 @@ const PING_AMONG_SEVERAL: Duration = Duration::from_secs(3);
 const HANDSHAKE: Duration = Duration::from_secs(6);
 /// A server that fails requests, cut off from its store perhaps, is left for the next; but not more often than this.
 const STAY: Duration = Duration::from_secs(5);
+/// The HTTP/2 windows are fixed. An adaptive window stays small while a busy server is slow to answer pings, so that
+/// watches fall behind and expire.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// The name that every API server has in its certificate.
 const ANY_SERVER: &str = "kubernetes";
 
@@ -84,7 +88,8 @@ impl State {
             .http2_keep_alive_timeout(ping)
             // hyper takes a connection for idle when one watch is all that is left of it.
             .http2_keep_alive_while_idle(true)
-            .http2_adaptive_window(true);
+            .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let connector = Connector::new(Timeout::new(
             https.enable_all_versions().wrap_connector(Dial::new(servers)),
             ping.max(HANDSHAKE),

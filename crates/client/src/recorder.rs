@@ -10,7 +10,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::Error::BuildRequest;
+use kube::api::{Patch, PatchParams, PostParams, Request};
 use kube::{Client, Resource};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -147,7 +148,7 @@ impl Writer {
 
     async fn write(&mut self, wanted: &Wanted) -> kube::Result<()> {
         let namespace = wanted.about.namespace.as_deref().filter(|ns| !ns.is_empty()).unwrap_or("default");
-        let api: Api<Event> = Api::namespaced(self.client.clone(), namespace);
+        let api = Request::new(Event::url_path(&(), Some(namespace)));
         let (same, message) = self.combined(wanted);
         if let Some((name, count, written)) = self.seen.get_mut(&same) {
             *count += 1;
@@ -160,19 +161,19 @@ impl Writer {
                 None => json!({"count": *count, "lastTimestamp": Time(wanted.at), "message": message}),
             };
             let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-            match persist(wanted, || api.patch(name, &params, &patch)).await {
+            match persist(&self.client, wanted, api.patch(name, &params, &patch).map_err(BuildRequest)?).await {
                 // Expired in the meantime: start anew below.
                 Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.remove(&same)),
-                result => return result.map(drop),
+                result => return result,
             }
         }
         let event = Event { message: Some(message), ..self.event(wanted, namespace) };
         let name = event.metadata.name.clone().unwrap_or_default();
-        let params = PostParams::default();
-        match persist(wanted, || api.create(&params, &event)).await {
+        let body = codec::to_vec(&event).map_err(kube::Error::SerdeError)?;
+        match persist(&self.client, wanted, api.create(&PostParams::default(), body).map_err(BuildRequest)?).await {
             // Only the answer to an earlier try was lost.
             Err(kube::Error::Api(status)) if status.code == 409 => {}
-            result => drop(result?),
+            result => result?,
         }
         if self.seen.len() >= REMEMBERED {
             self.seen.clear();
@@ -221,15 +222,12 @@ impl Writer {
 }
 
 /// Until a server has answered.
-async fn persist<F: Future<Output = kube::Result<Event>>>(
-    wanted: &Wanted,
-    write: impl Fn() -> F,
-) -> kube::Result<Event> {
+async fn persist(client: &Client, wanted: &Wanted, request: http::Request<Vec<u8>>) -> kube::Result<()> {
     loop {
-        let error = match write().await {
+        let error = match client.request_text(request.clone()).await {
             Err(error @ (kube::Error::Service(_) | kube::Error::HyperError(_))) => error,
             Err(kube::Error::Api(status)) if status.code == 503 => kube::Error::Api(status),
-            answered => return answered,
+            answered => return answered.map(drop),
         };
         if Instant::now() >= wanted.given_up_at {
             tracing::warn!(%error, reason = wanted.same.reason, "dropped Event after repeated failures to write it");

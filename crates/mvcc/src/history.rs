@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use crate::Error;
 use crate::kv::Event;
+use crate::record::{Head as _, StoredEvent};
 use crate::watch::Filter;
 
 /// How many events one reading looks at before it lets go of the store again.
@@ -31,6 +32,9 @@ const MAX_SCANNED: usize = 16_384;
 const KEPT_BYTES: usize = 16 << 20;
 /// What an event costs beside its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
+
+/// A compressing store also keeps this many bytes of the newest events uncompressed, for watchers to share.
+pub(crate) const RECENT_BYTES: usize = 2 << 20;
 
 /// Where one reading stops; it always gets at least one transaction further.
 #[derive(Debug, Clone, Copy)]
@@ -43,32 +47,52 @@ pub struct Limits {
 
 /// All changes of one main revision, in order. Never empty, and cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Transaction(Events);
+pub struct Transaction(Events<Event>);
 
 /// Most have one, which needs no room of its own.
 #[derive(Debug, Clone)]
-enum Events {
-    One(Event),
-    Several(Arc<Box<[Event]>>),
+enum Events<E> {
+    One(E),
+    Several(Arc<Box<[E]>>),
 }
 
-impl Transaction {
-    pub(crate) fn of(mut events: Vec<Event>) -> Transaction {
+impl<E> Events<E> {
+    fn of(mut events: Vec<E>) -> Self {
         assert!(!events.is_empty(), "a transaction has events");
-        Transaction(match (events.pop(), events.is_empty()) {
+        match (events.pop(), events.is_empty()) {
             (Some(only), true) => Events::One(only),
             (last, _) => {
                 events.extend(last);
                 Events::Several(Arc::new(events.into_boxed_slice()))
             }
-        })
+        }
     }
 
-    pub fn events(&self) -> &[Event] {
-        match &self.0 {
+    fn events(&self) -> &[E] {
+        match self {
             Events::One(event) => std::slice::from_ref(event),
             Events::Several(events) => events,
         }
+    }
+}
+
+impl Events<StoredEvent> {
+    fn revision(&self) -> i64 {
+        self.events()[0].kv.head().mod_revision
+    }
+
+    fn bytes(&self) -> usize {
+        self.events().iter().map(|event| event.bytes() + EVENT_OVERHEAD_BYTES).sum()
+    }
+
+    fn load(&self, load: fn(&StoredEvent) -> Event) -> Transaction {
+        Transaction(Events::of(self.events().iter().map(load).collect()))
+    }
+}
+
+impl Transaction {
+    pub fn events(&self) -> &[Event] {
+        self.0.events()
     }
 
     pub fn revision(&self) -> i64 {
@@ -83,7 +107,10 @@ impl Transaction {
 /// The transactions from `oldest` on, oldest first.
 #[derive(Debug, Default)]
 pub struct History {
-    transactions: VecDeque<Transaction>,
+    transactions: VecDeque<Events<StoredEvent>>,
+    /// The last of `transactions`, uncompressed.
+    recent: VecDeque<Transaction>,
+    recent_bytes: usize,
     compacted: i64,
     /// From here on nothing is missing; not after `compacted`.
     oldest: i64,
@@ -115,20 +142,34 @@ pub struct Part {
 }
 
 impl History {
-    pub(crate) fn push(&mut self, transaction: Transaction) {
+    /// Keeps uncompressed copies of the newest transactions, up to `max_recent_bytes`.
+    pub(crate) fn push(&mut self, events: Vec<StoredEvent>, max_recent_bytes: usize) {
+        let transaction = Events::of(events);
         assert!(
             self.transactions.back().is_none_or(|last| last.revision() < transaction.revision()),
             "revisions only grow"
         );
+        let bytes = transaction.bytes();
+        while self.recent_bytes + bytes > max_recent_bytes && !self.recent.is_empty() {
+            self.drop_oldest_recent();
+        }
+        if bytes <= max_recent_bytes {
+            self.recent_bytes += bytes;
+            self.recent.push_back(transaction.load(StoredEvent::load));
+        }
         self.transactions.push_back(transaction);
     }
 
+    fn drop_oldest_recent(&mut self) {
+        self.recent_bytes -= self.recent.pop_front().map_or(0, |oldest| oldest.bytes());
+    }
+
     /// Lets go of everything before `at`, but for what watchers may be about to read. Returns what no longer counts as
-    /// unread history since the last time: the transactions up to and including `at`.
-    pub(crate) fn compact(&mut self, at: i64) -> Vec<Transaction> {
+    /// unread history since the last time: the events up to and including `at`.
+    pub(crate) fn compact(&mut self, at: i64) -> Vec<StoredEvent> {
         assert!(at >= self.compacted, "compaction only goes forward");
         let (from, gone, passed) = (self.position(self.compacted), self.position(at), self.position(at + 1));
-        let list = self.transactions.range(from..passed).cloned().collect();
+        let list = self.transactions.range(from..passed).flat_map(Events::events).cloned().collect();
         self.kept_bytes += self.transactions.range(from..gone).map(|t| t.bytes()).sum::<usize>();
         self.compacted = at;
         self.keep(KEPT_BYTES);
@@ -147,6 +188,9 @@ impl History {
         {
             self.kept_bytes -= gone.bytes();
             self.oldest = gone.revision() + 1;
+            if self.recent.len() > self.transactions.len() {
+                self.drop_oldest_recent();
+            }
         }
         if self.transactions.capacity() > 4 * self.transactions.len() {
             self.transactions.shrink_to_fit();
@@ -176,9 +220,16 @@ impl History {
         self.transactions.partition_point(|t| t.revision() < revision)
     }
 
-    /// The transactions from `revision` on.
+    /// The transactions from `revision` on. A compressing store returns only the newest; use [`History::part`] there.
     pub fn since(&self, revision: i64) -> impl Iterator<Item = &Transaction> {
-        self.transactions.range(self.position(revision)..)
+        self.recent.range(self.recent.partition_point(|t| t.revision() < revision)..)
+    }
+
+    /// Returns the transactions from `revision` on, each with its uncompressed copy if there is one.
+    fn stored(&self, revision: i64) -> impl Iterator<Item = (&Events<StoredEvent>, Option<&Transaction>)> {
+        let older = self.transactions.len() - self.recent.len();
+        let places = self.position(revision)..self.transactions.len();
+        places.map(move |at| (&self.transactions[at], at.checked_sub(older).map(|at| &self.recent[at])))
     }
 
     /// Reads on for one watcher: whole transactions, until a limit or the end is reached, or enough was looked at for one
@@ -187,17 +238,22 @@ impl History {
         self.check(revisions.start, self.oldest)?;
         let mut batch = Batch { next: revisions.start, ..Batch::default() };
         let mut bytes = 0;
-        for transaction in self.since(revisions.start).take_while(|t| t.revision() < revisions.end) {
+        for (transaction, recent) in self.stored(revisions.start).take_while(|(t, _)| t.revision() < revisions.end) {
             if batch.events.len() >= limits.events || batch.scanned >= MAX_SCANNED {
                 return Ok(batch);
             }
             batch.scanned += transaction.events().len();
-            let matching = || transaction.events().iter().filter(|event| filter.matches(event));
-            bytes += matching().map(Event::bytes).sum::<usize>();
+            let matching = || transaction.events().iter().filter(|event| filter.matches_version(event.kv.head()));
+            bytes += matching().map(StoredEvent::bytes).sum::<usize>();
             if bytes > limits.bytes && !batch.events.is_empty() {
                 return Ok(batch);
             }
-            batch.events.extend(matching().cloned());
+            match recent {
+                Some(recent) => {
+                    batch.events.extend(recent.events().iter().filter(|event| filter.matches(event)).cloned())
+                }
+                None => batch.events.extend(matching().map(StoredEvent::load)),
+            }
             batch.next = transaction.revision() + 1;
         }
         batch.done = true;
@@ -206,16 +262,25 @@ impl History {
 
     /// The next transactions for watchers who read on together, until they have so many events.
     pub fn part(&self, from: i64, events: usize) -> Result<Part, Error> {
+        self.load_part(from, events, StoredEvent::load)
+    }
+
+    /// Like [`History::part`], for a caller that reads only keys and revisions. Nothing is decompressed.
+    pub fn part_keys(&self, from: i64, events: usize) -> Result<Part, Error> {
+        self.load_part(from, events, |event| Event { kv: event.kv.load_key(), prev: None })
+    }
+
+    fn load_part(&self, from: i64, events: usize, load: fn(&StoredEvent) -> Event) -> Result<Part, Error> {
         self.check(from, self.oldest)?;
         let mut part = Part { next: from, ..Part::default() };
         let mut taken = 0;
-        for transaction in self.since(from) {
+        for (transaction, recent) in self.stored(from) {
             if taken >= events {
                 return Ok(part);
             }
             taken += transaction.events().len();
             part.next = transaction.revision() + 1;
-            part.transactions.push(transaction.clone());
+            part.transactions.push(recent.cloned().unwrap_or_else(|| transaction.load(load)));
         }
         part.done = true;
         Ok(part)
@@ -234,7 +299,7 @@ mod tests {
         let event =
             |revision| Event { kv: Arc::new(KeyValue { mod_revision: revision, ..KeyValue::default() }), prev: None };
         for events in 1..4 {
-            let transaction = Transaction::of((0..events).map(|_| event(7)).collect());
+            let transaction = Transaction(Events::of((0..events).map(|_| event(7)).collect()));
             assert_eq!((transaction.events().len(), transaction.revision()), (events, 7));
         }
     }

@@ -32,30 +32,37 @@
 use std::sync::Arc;
 
 use crate::kv::{KeyValue, Revision};
+use crate::record::Head;
 
 /// All versions of one key that are not compacted, oldest first; empty only before the first
 /// version and after a compaction, and dropped then.
-#[derive(Debug, Default)]
-pub struct KeyIndex {
-    versions: Versions,
+#[derive(Debug)]
+pub struct KeyIndex<R = Arc<KeyValue>> {
+    versions: Versions<R>,
+}
+
+impl Default for KeyIndex {
+    fn default() -> Self {
+        Self::empty()
+    }
 }
 
 #[derive(Debug)]
-enum Versions {
-    One(Version),
-    Many(Vec<Version>),
+enum Versions<R> {
+    One(Version<R>),
+    Many(Vec<Version<R>>),
 }
 
 /// The main revision is the one that the key-value tells.
 #[derive(Debug)]
-struct Version {
+struct Version<R> {
     sub: i64,
-    kv: Arc<KeyValue>,
+    kv: R,
 }
 
-impl Version {
+impl<R: Head> Version<R> {
     fn main(&self) -> i64 {
-        self.kv.mod_revision
+        self.kv.head().mod_revision
     }
 
     fn revision(&self) -> Revision {
@@ -63,14 +70,14 @@ impl Version {
     }
 }
 
-impl Default for Versions {
-    fn default() -> Versions {
+impl<R> Default for Versions<R> {
+    fn default() -> Versions<R> {
         Versions::Many(Vec::new())
     }
 }
 
-impl Versions {
-    fn list(&self) -> &[Version] {
+impl<R> Versions<R> {
+    fn list(&self) -> &[Version<R>] {
         match self {
             Versions::One(version) => std::slice::from_ref(version),
             Versions::Many(versions) => versions,
@@ -78,7 +85,7 @@ impl Versions {
     }
 
     /// Changes the versions as a list.
-    fn change(&mut self, change: impl FnOnce(&mut Vec<Version>)) {
+    fn change(&mut self, change: impl FnOnce(&mut Vec<Version<R>>)) {
         let mut list = match std::mem::take(self) {
             Versions::One(version) => vec![version],
             Versions::Many(versions) => versions,
@@ -94,15 +101,19 @@ impl Versions {
     }
 }
 
-impl KeyIndex {
+impl<R: Head> KeyIndex<R> {
+    pub(crate) fn empty() -> Self {
+        Self { versions: Versions::default() }
+    }
+
     /// Appends a version: a put continues the open generation or begins one; a tombstone ends
     /// the open one.
-    pub fn push(&mut self, revision: Revision, kv: Arc<KeyValue>) {
+    pub fn push(&mut self, revision: Revision, kv: R) {
         assert!(
             self.last().is_none_or(|last| last.revision() < revision),
             "a version must be newer than all before it"
         );
-        assert_eq!(revision.main, kv.mod_revision, "a version is written under its own revision");
+        assert_eq!(revision.main, kv.head().mod_revision, "a version is written under its own revision");
         let version = Version { sub: revision.sub, kv };
         match self.versions.list() {
             // The first one: a list of one would be allocated only to be taken apart.
@@ -111,7 +122,7 @@ impl KeyIndex {
         }
     }
 
-    fn last(&self) -> Option<&Version> {
+    fn last(&self) -> Option<&Version<R>> {
         self.versions.list().last()
     }
 
@@ -121,27 +132,27 @@ impl KeyIndex {
     }
 
     /// The version that lives now.
-    pub fn current(&self) -> Option<&Arc<KeyValue>> {
-        self.last().map(|v| &v.kv).filter(|kv| !kv.is_tombstone())
+    pub fn current(&self) -> Option<&R> {
+        self.last().map(|v| &v.kv).filter(|kv| !kv.head().is_tombstone())
     }
 
     /// The version that lived at main revision `at`.
-    pub fn get(&self, at: i64) -> Option<&Arc<KeyValue>> {
+    pub fn get(&self, at: i64) -> Option<&R> {
         let versions = self.versions.list();
         let next = versions.partition_point(|v| v.main() <= at);
         let found = &versions[next.checked_sub(1)?];
-        (!found.kv.is_tombstone()).then_some(&found.kv)
+        (!found.kv.head().is_tombstone()).then_some(&found.kv)
     }
 
     /// Forgets what no read or watch at or after `at` needs and hands it to `dropped`.
-    pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, Arc<KeyValue>)) {
+    pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, R)) {
         let versions = self.versions.list();
         let not_newer = versions.partition_point(|v| v.main() <= at);
         let Some(kept) = not_newer.checked_sub(1) else {
             return;
         };
-        let watchable = |v: &Version| v.kv.is_tombstone() && v.main() == at;
-        let goes = versions[kept].kv.is_tombstone() && !watchable(&versions[kept]);
+        let watchable = |v: &Version<R>| v.kv.head().is_tombstone() && v.main() == at;
+        let goes = versions[kept].kv.head().is_tombstone() && !watchable(&versions[kept]);
         let passed = kept + usize::from(goes);
         if passed == 0 {
             return;
@@ -159,7 +170,7 @@ impl KeyIndex {
     }
 
     /// Every version, oldest first.
-    pub fn versions(&self) -> impl Iterator<Item = (Revision, &Arc<KeyValue>)> {
+    pub fn versions(&self) -> impl Iterator<Item = (Revision, &R)> {
         self.versions.list().iter().map(|v| (v.revision(), &v.kv))
     }
 }

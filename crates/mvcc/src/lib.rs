@@ -9,7 +9,8 @@
 //!   in the same order gives the same state on every member.
 //! - Revisions only grow. A transaction that changes nothing takes none.
 //! - A command either applies whole or fails before it has changed anything.
-//! - Keys and values are shared [`bytes::Bytes`]; a reader or a watcher never copies them.
+//! - Keys and values are shared [`bytes::Bytes`]; a reader or a watcher never copies them,
+//!   except for the values that [`Store::compressed`] compresses.
 //! - `compacted <= revision`; everything at or after `compacted` is readable and watchable.
 //!
 //! # Worked example
@@ -52,6 +53,7 @@ mod key_index;
 mod kv;
 mod lease;
 mod range;
+mod record;
 mod store;
 mod txn;
 mod watch;
@@ -61,7 +63,8 @@ pub use key_index::KeyIndex;
 pub use kv::{Event, KeyRange, KeyValue, Revision};
 pub use lease::{Expiry, LEASE_BYTES, Lease, Leases};
 pub use range::{Bounds, Order, Range, RangeResult, Target};
-pub use store::{Changes, DeleteRange, DeleteResult, Put, PutResult, Store};
+pub use record::Record;
+pub use store::{Changes, DeleteRange, DeleteResult, Put, PutResult, Store, Unsaved};
 pub use txn::{Compare, Op, OpResult, Relation, Txn, TxnResult, Value};
 pub use watch::{Filter, Registry};
 

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::kv::{KeyRange, KeyValue};
+use crate::record::{Head, Record};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
@@ -83,17 +84,26 @@ impl Range {
     }
 
     /// Applies bounds, order and limit to what was collected.
-    pub(crate) fn finish(&self, mut kvs: Vec<Arc<KeyValue>>, found: Found) -> RangeResult {
-        kvs.retain(|kv| self.bounds.admit(kv));
+    pub(crate) fn finish(&self, records: Vec<Record>, found: Found) -> RangeResult {
+        match self.target {
+            Target::Value => self.select(records.iter().map(Record::load).collect(), found, Arc::clone),
+            _ if self.keys_only => self.select(records, found, Record::load_key),
+            _ => self.select(records, found, Record::load),
+        }
+    }
+
+    fn select<R: Head>(&self, mut kvs: Vec<R>, found: Found, load: fn(&R) -> Arc<KeyValue>) -> RangeResult {
+        kvs.retain(|kv| self.bounds.admit(kv.head()));
         match self.effective_order() {
             Order::None => {}
-            Order::Ascend => kvs.sort_by(|a, b| self.compare(a, b)),
-            Order::Descend => kvs.sort_by(|a, b| self.compare(b, a)),
+            Order::Ascend => kvs.sort_by(|a, b| self.compare(a.head(), b.head())),
+            Order::Descend => kvs.sort_by(|a, b| self.compare(b.head(), a.head())),
         }
         let more = self.limit > 0 && kvs.len() > self.limit;
         if more {
             kvs.truncate(self.limit);
         }
+        let kvs = kvs.iter().map(load).collect();
         RangeResult { kvs, more, keys_only: self.keys_only, count: found.count, revision: found.revision }
     }
 

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use packed::Packer;
 
 use crate::Error;
-use crate::history::{History, Transaction};
+use crate::history::{History, RECENT_BYTES};
 use crate::key_index::KeyIndex;
-use crate::kv::{Event, KeyRange, KeyValue, Revision};
+use crate::kv::{KeyRange, KeyValue, Revision};
 use crate::lease::{LEASE_BYTES, Leases};
 use crate::range::{Found, Range, RangeResult};
+use crate::record::{Head as _, Record, StoredEvent};
 
 /// What a version costs beside its key and value: its place in index, history and checkpoint.
 const VERSION_OVERHEAD_BYTES: usize = 256;
@@ -53,16 +55,32 @@ pub struct Changes {
     pub written_bytes: usize,
 }
 
+/// [`Changes`] whose values may still be compressed.
+#[derive(Debug, Default)]
+pub struct Unsaved {
+    pub written: Vec<(Revision, Record)>,
+    pub removed: Vec<Revision>,
+    pub written_bytes: usize,
+}
+
+impl Unsaved {
+    /// Decompresses the values.
+    pub fn load(self) -> Changes {
+        Changes { written: load_all(&self.written), removed: self.removed, written_bytes: self.written_bytes }
+    }
+}
+
 #[derive(Debug)]
 pub struct Store {
-    index: BTreeMap<Bytes, KeyIndex>,
+    index: BTreeMap<Bytes, KeyIndex<Record>>,
     history: History,
     leases: Leases,
     revision: i64,
     compacted: i64,
     size_bytes: usize,
     live_keys: usize,
-    changes: Changes,
+    changes: Unsaved,
+    packer: Option<Packer>,
 }
 
 impl Default for Store {
@@ -76,12 +94,18 @@ impl Default for Store {
             compacted: 0,
             size_bytes: 0,
             live_keys: 0,
-            changes: Changes::default(),
+            changes: Unsaved::default(),
+            packer: None,
         }
     }
 }
 
 impl Store {
+    /// Creates an empty store that keeps Kubernetes objects compressed in memory. Sizes still count uncompressed bytes.
+    pub fn compressed() -> Store {
+        Store { packer: Some(Packer::default()), ..Store::default() }
+    }
+
     pub fn revision(&self) -> i64 {
         self.revision
     }
@@ -153,11 +177,11 @@ impl Store {
     }
 
     /// The living versions of a range, by key.
-    pub(crate) fn current(&self, keys: &KeyRange) -> impl Iterator<Item = &Arc<KeyValue>> {
+    pub(crate) fn current(&self, keys: &KeyRange) -> impl Iterator<Item = &Record> {
         self.index.range::<[u8], _>(keys.bounds()).filter_map(|(_, key)| key.current())
     }
 
-    fn current_key(&self, key: &[u8]) -> Option<&Arc<KeyValue>> {
+    fn current_key(&self, key: &[u8]) -> Option<&Record> {
         self.index.get(key)?.current()
     }
 
@@ -224,10 +248,8 @@ impl Store {
             return Err(Error::FutureRevision);
         }
         self.compacted = at;
-        for transaction in self.history.compact(at) {
-            for event in transaction.events() {
-                self.compact_key(&event.kv.key, at);
-            }
+        for event in self.history.compact(at) {
+            self.compact_key(&event.kv.head().key, at);
         }
         Ok(())
     }
@@ -252,16 +274,18 @@ impl Store {
     /// What changed since the last call, for a checkpoint. Versions that were written and
     /// compacted in between are in neither list.
     pub fn take_changes(&mut self) -> Changes {
-        let mut changes = std::mem::take(&mut self.changes);
-        if changes.removed.is_empty() || changes.written.is_empty() {
-            return changes;
+        self.take_unsaved().load()
+    }
+
+    /// Like [`Store::take_changes`], so that another thread can decompress the values.
+    pub fn take_unsaved(&mut self) -> Unsaved {
+        let Unsaved { mut written, mut removed, written_bytes } = std::mem::take(&mut self.changes);
+        if let Some(&(first, _)) = written.first() {
+            removed.sort_unstable();
+            written.retain(|(revision, _)| removed.binary_search(revision).is_err());
+            removed.retain(|revision| *revision < first);
         }
-        changes.removed.sort_unstable();
-        let removed = &changes.removed;
-        let first = changes.written[0].0;
-        changes.written.retain(|(revision, _)| removed.binary_search(revision).is_err());
-        changes.removed.retain(|revision| *revision < first);
-        changes
+        Unsaved { written, removed, written_bytes }
     }
 
     /// How many records [`Store::take_changes`] would at most name.
@@ -276,6 +300,11 @@ impl Store {
 
     /// Every version held, in the order in which they were written.
     pub fn records(&self) -> Vec<(Revision, Arc<KeyValue>)> {
+        load_all(&self.snapshot())
+    }
+
+    /// Like [`Store::records`], but leaves it to the caller to decompress one value at a time.
+    pub fn snapshot(&self) -> Vec<(Revision, Record)> {
         let versions = self.index.values().flat_map(KeyIndex::versions);
         let mut records: Vec<_> = versions.map(|(rev, kv)| (rev, kv.clone())).collect();
         records.sort_unstable_by_key(|(revision, _)| *revision);
@@ -290,7 +319,18 @@ impl Store {
         leases: impl IntoIterator<Item = (i64, i64)>,
         records: impl IntoIterator<Item = (Revision, KeyValue)>,
     ) -> Result<Store, Error> {
-        let mut store = Store { revision: 0, ..Store::default() };
+        Store::default().restored(revision, compacted, leases, records)
+    }
+
+    /// Like [`Store::restore`]. The result compresses values if this store does.
+    pub fn restored(
+        self,
+        revision: i64,
+        compacted: i64,
+        leases: impl IntoIterator<Item = (i64, i64)>,
+        records: impl IntoIterator<Item = (Revision, KeyValue)>,
+    ) -> Result<Store, Error> {
+        let mut store = Store { revision: 0, packer: self.packer, ..Store::default() };
         for (id, ttl_seconds) in leases {
             store.leases.grant(id, ttl_seconds)?;
         }
@@ -300,20 +340,20 @@ impl Store {
         for (at, mut kv) in records {
             assert!(at.main <= revision, "a record from after the checkpoint");
             if at.main != store.revision {
-                store.close_transaction(&mut events);
+                store.close_transaction(&mut events, 0);
                 store.revision = at.main;
             }
             let name = std::mem::take(&mut kv.key);
             let (event, before) = store.insert(at, name, |key, _| KeyValue { key, ..kv });
             if at.main >= compacted {
                 events.push(event);
-            } else if before.is_some() || event.is_delete() {
-                compactable.push(event.kv.key.clone());
+            } else if before.is_some() || event.kv.head().is_tombstone() {
+                compactable.push(event.kv.head().key.clone());
             }
         }
-        store.close_transaction(&mut events);
+        store.close_transaction(&mut events, 0);
         store.revision = revision;
-        store.changes = Changes::default();
+        store.changes = Unsaved::default();
         if compacted > 0 {
             compactable.iter().for_each(|key| store.compact_key(key, compacted));
             store.compact(compacted)?;
@@ -322,11 +362,11 @@ impl Store {
         Ok(store)
     }
 
-    fn close_transaction(&mut self, events: &mut Vec<Event>) {
+    fn close_transaction(&mut self, events: &mut Vec<StoredEvent>, recent_bytes: usize) {
         if events.is_empty() {
             return;
         }
-        self.history.push(Transaction::of(std::mem::take(events)));
+        self.history.push(std::mem::take(events), if self.packer.is_some() { recent_bytes } else { usize::MAX });
     }
 
     /// Adds a version to the index and moves its key between leases. `next` makes it of the key's name, as all its
@@ -335,17 +375,22 @@ impl Store {
         &mut self,
         at: Revision,
         key: Bytes,
-        next: impl FnOnce(Bytes, Option<&KeyValue>) -> KeyValue,
-    ) -> (Event, Option<Arc<KeyValue>>) {
+        next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue,
+    ) -> (StoredEvent, Option<Record>) {
         let (index, key) = match self.index.get_mut(&key) {
             Some(index) => {
-                let named = index.versions().next().map_or(key, |(_, first)| first.key.clone());
+                let named = index.versions().next().map_or(key, |(_, first)| first.head().key.clone());
                 (index, named)
             }
-            None => (self.index.entry(key.clone()).or_default(), key),
+            None => {
+                // The key may be a slice of the request, and would keep the uncompressed value alive.
+                let key = Bytes::copy_from_slice(&key);
+                (self.index.entry(key.clone()).or_insert_with(KeyIndex::empty), key)
+            }
         };
         let prev = index.current().cloned();
-        let kv = Arc::new(next(key, prev.as_deref()));
+        let kv = Arc::new(next(key, prev.as_ref()));
+        let record = Record::new(&kv, self.packer.as_mut());
         // A watcher sees a transaction whole: before it was what was there before all of it. Before a key is created there
         // is nothing, though the same transaction may have deleted it.
         let seen = match () {
@@ -353,26 +398,30 @@ impl Store {
             () if index.changed_at(at.main) => index.get(at.main - 1).cloned(),
             () => prev.clone(),
         };
-        index.push(at, kv.clone());
-        let before = prev.as_ref().map_or(0, |prev| prev.lease);
+        index.push(at, record.clone());
+        let before = prev.as_ref().map_or(0, |prev| prev.head().lease);
         self.leases.reattach(&kv.key, before, kv.lease);
-        self.size_bytes += charge(&kv);
+        self.size_bytes += charge(&record);
         self.live_keys += usize::from(prev.is_none() && !kv.is_tombstone());
         self.live_keys -= usize::from(prev.is_some() && kv.is_tombstone());
-        self.changes.written.push((at, kv.clone()));
-        self.changes.written_bytes += cost(&kv);
-        (Event { kv, prev: seen }, prev)
+        self.changes.written.push((at, record.clone()));
+        self.changes.written_bytes += cost(&record);
+        (StoredEvent { kv: record, prev: seen }, prev)
     }
 }
 
-fn cost(kv: &KeyValue) -> usize {
+fn load_all(records: &[(Revision, Record)]) -> Vec<(Revision, Arc<KeyValue>)> {
+    records.iter().map(|(at, record)| (*at, record.load())).collect()
+}
+
+fn cost(kv: &Record) -> usize {
     kv.bytes() + VERSION_OVERHEAD_BYTES
 }
 
 /// What counts for a quota. A deletion counts for nothing: when everything was deleted and compacted there must be room,
 /// though the newest deletions stay until the next compaction. Each follows a version that counts until then.
-fn charge(kv: &KeyValue) -> usize {
-    if kv.is_tombstone() { 0 } else { cost(kv) }
+fn charge(kv: &Record) -> usize {
+    if kv.head().is_tombstone() { 0 } else { cost(kv) }
 }
 
 /// A write transaction under way. Its changes are in the index at once, visible to its own
@@ -380,7 +429,7 @@ fn charge(kv: &KeyValue) -> usize {
 pub(crate) struct Write<'a> {
     store: &'a mut Store,
     main: i64,
-    events: Vec<Event>,
+    events: Vec<StoredEvent>,
 }
 
 impl Write<'_> {
@@ -397,31 +446,31 @@ impl Write<'_> {
         let main = self.main;
         let Put { key, value, lease, prev_kv, ignore_value, ignore_lease } = put;
         let prev = self.push(key, |key, kept| KeyValue {
-            create_revision: kept.map_or(main, |kv| kv.create_revision),
+            create_revision: kept.map_or(main, |kv| kv.head().create_revision),
             mod_revision: main,
-            version: kept.map_or(1, |kv| kv.version + 1),
+            version: kept.map_or(1, |kv| kv.head().version + 1),
             value: match kept {
-                Some(kv) if ignore_value => kv.value.clone(),
+                Some(kv) if ignore_value => kv.load().value.clone(),
                 _ => value,
             },
             lease: match kept {
-                Some(kv) if ignore_lease => kv.lease,
+                Some(kv) if ignore_lease => kv.head().lease,
                 _ => lease,
             },
             key,
         });
-        PutResult { prev_kv: prev.filter(|_| prev_kv), revision: main }
+        PutResult { prev_kv: prev.filter(|_| prev_kv).map(|prev| prev.load()), revision: main }
     }
 
     pub(crate) fn delete_range(&mut self, delete: &DeleteRange) -> DeleteResult {
-        let doomed: Vec<Arc<KeyValue>> = self.store.current(&delete.keys).cloned().collect();
+        let doomed: Vec<Record> = self.store.current(&delete.keys).cloned().collect();
         for kv in &doomed {
-            self.delete(kv.key.clone());
+            self.delete(kv.head().key.clone());
         }
         DeleteResult {
             deleted: doomed.len(),
             revision: self.visible_revision(),
-            prev_kvs: if delete.prev_kv { doomed } else { Vec::new() },
+            prev_kvs: if delete.prev_kv { doomed.iter().map(Record::load).collect() } else { Vec::new() },
         }
     }
 
@@ -432,7 +481,7 @@ impl Write<'_> {
     }
 
     /// Adds a version and returns the one that lived until then.
-    fn push(&mut self, key: Bytes, next: impl FnOnce(Bytes, Option<&KeyValue>) -> KeyValue) -> Option<Arc<KeyValue>> {
+    fn push(&mut self, key: Bytes, next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue) -> Option<Record> {
         let sub = i64::try_from(self.events.len()).expect("fewer changes than i64 can count");
         let (event, prev) = self.store.insert(Revision { main: self.main, sub }, key, next);
         self.events.push(event);
@@ -444,6 +493,6 @@ impl Write<'_> {
             return;
         }
         self.store.revision = self.main;
-        self.store.close_transaction(&mut self.events);
+        self.store.close_transaction(&mut self.events, RECENT_BYTES);
     }
 }

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use crate::Error;
 use crate::kv::{KeyRange, KeyValue};
 use crate::range::{Range, RangeResult};
+use crate::record::Head as _;
 use crate::store::{DeleteRange, DeleteResult, Put, PutResult, Store, Write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +75,10 @@ impl Compare {
                 _ => self.holds_for(&KeyValue::default()),
             };
         }
-        found.all(|kv| self.holds_for(kv))
+        match &self.value {
+            Value::Value(_) => found.all(|record| self.holds_for(&record.load())),
+            _ => found.all(|record| self.holds_for(record.head())),
+        }
     }
 
     fn holds_for(&self, kv: &KeyValue) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::history::Transaction;
 use crate::intervals::Intervals;
-use crate::kv::{Event, KeyRange};
+use crate::kv::{Event, KeyRange, KeyValue};
 
 /// Which events a watcher wants.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,8 +19,12 @@ pub struct Filter {
 
 impl Filter {
     pub fn matches(&self, event: &Event) -> bool {
-        let unwanted = if event.is_delete() { self.no_delete } else { self.no_put };
-        !unwanted && self.range.contains(&event.kv.key)
+        self.matches_version(&event.kv)
+    }
+
+    pub(crate) fn matches_version(&self, kv: &KeyValue) -> bool {
+        let unwanted = if kv.is_tombstone() { self.no_delete } else { self.no_put };
+        !unwanted && self.range.contains(&kv.key)
     }
 }
 

@@ -8,11 +8,13 @@ use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimeParser;
 use schema::{Node, Object, Scalar, Shape};
 use serde_json::Number;
+use skim::Token;
 
 use crate::form::Form;
-use crate::skim::{Skim, Token};
 use crate::union::{self, Union};
 use crate::wire::{Error, Writer};
+
+type Skim<'a> = skim::Skim<'a, Error>;
 
 /// Whether there is a message for what the node models.
 pub fn has_form(node: &Node) -> bool {

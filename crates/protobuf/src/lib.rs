@@ -8,7 +8,6 @@ mod decode;
 mod encode;
 mod form;
 mod frame;
-mod skim;
 mod tags;
 mod union;
 mod wire;

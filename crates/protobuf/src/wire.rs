@@ -20,6 +20,15 @@ pub enum Error {
     Json,
 }
 
+impl From<skim::Error> for Error {
+    fn from(error: skim::Error) -> Self {
+        match error {
+            skim::Error::Json => Self::Json,
+            skim::Error::Depth => Self::Depth,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire<'a> {
     Varint(u64),

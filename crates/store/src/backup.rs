@@ -11,12 +11,10 @@
 //! Behind the database, whose length is a multiple of 512, lies its SHA-256. Members and cluster are not in it: whoever
 //! restores it founds another cluster.
 
-use std::sync::Arc;
-
 use anyhow::{Context, Result, bail, ensure};
 use bolt::{Bucket, Database, Entries};
 use bytes::{Buf, Bytes};
-use mvcc::{KeyValue, Revision};
+use mvcc::{KeyValue, Record, Revision};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -40,7 +38,7 @@ pub struct Writer {
 
 impl Writer {
     /// From [`State::head`] and the store's records, taken together.
-    pub fn new(head: &kvraft::Head, records: Vec<(Revision, Arc<KeyValue>)>) -> Writer {
+    pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
         let mut buckets = vec![Bucket { name: "key", entries: Box::new(Records(records)) }];
         buckets.extend(small_buckets(head).map(|(name, mut entries)| {
             entries.sort();
@@ -73,11 +71,11 @@ impl Iterator for Writer {
     }
 }
 
-struct Records(Vec<(Revision, Arc<KeyValue>)>);
+struct Records(Vec<(Revision, Record)>);
 
 impl Records {
     fn message(&self, n: usize) -> mvccpb::KeyValue {
-        convert::key_value(&self.0[n].1)
+        convert::key_value(&self.0[n].1.load())
     }
 }
 
@@ -89,12 +87,16 @@ impl Entries for Records {
     fn key(&self, n: usize) -> Vec<u8> {
         let (revision, kv) = &self.0[n];
         let mut key = revision_key(*revision);
-        key.extend(kv.is_tombstone().then_some(TOMBSTONE));
+        key.extend(kv.load_key().is_tombstone().then_some(TOMBSTONE));
         key
     }
 
     fn value_bytes(&self, n: usize) -> usize {
-        self.message(n).encoded_len()
+        // All sizes are needed up front, so this must not decompress the value.
+        let (record, head) = (&self.0[n].1, self.0[n].1.load_key());
+        let omitted = record.bytes() - head.bytes();
+        let field = if omitted == 0 { 0 } else { 1 + prost::length_delimiter_len(omitted) + omitted };
+        convert::key_value(&head).encoded_len() + field
     }
 
     fn put_value(&self, n: usize, out: &mut Vec<u8>) {
@@ -225,7 +227,7 @@ mod tests {
     use super::*;
 
     fn file(state: &State) -> Bytes {
-        let mut writer = Writer::new(&state.head(), state.kv.records());
+        let mut writer = Writer::new(&state.head(), state.kv.snapshot());
         let total = writer.remaining();
         let file: Vec<u8> = writer.by_ref().flatten().collect();
         assert_eq!((file.len() as u64, writer.remaining()), (total, 0));
@@ -234,11 +236,17 @@ mod tests {
 
     #[test]
     fn what_is_saved_comes_back_and_damage_is_noticed() {
-        let mut state = State::default();
+        let mut state = State { kv: mvcc::Store::compressed(), ..State::default() };
         state.kv.grant(7, 60).expect("a new lease");
         for n in 0..500_u32 {
             let (key, lease) = (Bytes::from((n % 300).to_string()), i64::from(n % 2) * 7);
-            let put = mvcc::Put { value: Bytes::from(vec![1; 200]), key, lease, ..mvcc::Put::default() };
+            // The longer values are compressed.
+            let put = mvcc::Put {
+                value: format!(r#"{{"{}":1}}"#, "x".repeat(n as usize)).into(),
+                key,
+                lease,
+                ..mvcc::Put::default()
+            };
             state.kv.put(put).expect("a plain put");
         }
         let keys = mvcc::KeyRange::Between("1".into(), "2".into());

@@ -6,11 +6,9 @@
 //!
 //! Head and records are length-delimited messages; the zero length ends them.
 
-use std::sync::Arc;
-
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, Bytes, BytesMut};
-use mvcc::{KeyValue, Revision};
+use mvcc::{KeyValue, Record, Revision};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -24,19 +22,19 @@ const CHUNK_BYTES: usize = 32 << 10;
 
 /// Writes a snapshot piece by piece; holds the records, not their encoding.
 pub struct Writer {
-    records: std::vec::IntoIter<(Revision, Arc<KeyValue>)>,
+    records: std::vec::IntoIter<(Revision, Record)>,
     buf: BytesMut,
     hasher: Sha256,
     ended: bool,
 }
 
-fn record((at, kv): &(Revision, Arc<KeyValue>)) -> kvraft::Record {
-    kvraft::Record { main: at.main, sub: at.sub, kv: Some(convert::key_value(kv)) }
+fn record((at, kv): &(Revision, Record)) -> kvraft::Record {
+    kvraft::Record { main: at.main, sub: at.sub, kv: Some(convert::key_value(&kv.load())) }
 }
 
 impl Writer {
     /// From [`State::head`] and the store's records, taken together.
-    pub fn new(head: &kvraft::Head, records: Vec<(Revision, Arc<KeyValue>)>) -> Writer {
+    pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
         let mut buf = BytesMut::new();
         head.encode_length_delimited(&mut buf).expect("a growing buffer has room");
         Writer { records: records.into_iter(), buf, hasher: Sha256::new(), ended: false }
@@ -146,7 +144,7 @@ mod tests {
             let put = mvcc::Put { value: Bytes::from(vec![1; 200]), key, ..mvcc::Put::default() };
             state.kv.put(put).expect("a plain put");
         }
-        let file: Vec<u8> = Writer::new(&state.head(), state.kv.records()).flatten().collect();
+        let file: Vec<u8> = Writer::new(&state.head(), state.kv.snapshot()).flatten().collect();
         let read = |file: &[u8]| {
             let mut reader = Reader::default();
             file.chunks(777).try_for_each(|piece| reader.take(piece))?;

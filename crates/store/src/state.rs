@@ -70,6 +70,7 @@ impl State {
             conf: ConfState { voters, ..ConfState::default() },
             members,
             applied: FOUNDED,
+            kv: mvcc::Store::compressed(),
             ..State::default()
         }
     }
@@ -246,7 +247,7 @@ impl State {
             conf: conf_of(&head),
             removed: head.removed.iter().copied().collect(),
             cluster_id: head.cluster_id,
-            kv: mvcc::Store::restore(head.revision, head.compact_revision, leases, records)?,
+            kv: mvcc::Store::compressed().restored(head.revision, head.compact_revision, leases, records)?,
             members: head.members.into_iter().map(|m| (m.id, m)).collect(),
             auth: auth::Store::restore(head.auth),
             alarms: head.alarms.into_iter().map(|a| (a.member_id, a.alarm)).collect(),

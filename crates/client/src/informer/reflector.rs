@@ -132,6 +132,7 @@ impl Reflector {
                 tracing::warn!(%error, kind = self.kind, "failed to decode a list response; will retry");
                 SerdeError(error)
             })?;
+            params.limit = params.limit.map(|limit| next_limit(limit, json.len()));
             params.continue_token = page.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
                 self.cache.end_list();
@@ -197,6 +198,14 @@ impl Reflector {
     }
 }
 
+/// Doubles the size of short pages. A list of hundreds of pages would outlast the server's watch history, so that the
+/// watch after it expires and the list starts again.
+fn next_limit(limit: u32, page_bytes: usize) -> u32 {
+    const GROWS_BELOW_BYTES: usize = 8 << 20;
+    const GROWS_BELOW_OBJECTS: u32 = 4000;
+    if page_bytes < GROWS_BELOW_BYTES && limit < GROWS_BELOW_OBJECTS { 2 * limit } else { limit }
+}
+
 /// Reads a watch event without its object. API servers write the type first, so most lines need no parsing here.
 fn classify(line: &str) -> kube::Result<WatchEvent<IgnoredAny>> {
     match line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.split_once('"')) {
@@ -259,5 +268,12 @@ mod tests {
         assert_eq!(caught_up(9, &[json!({"type": "ADDED", "object": 1}), event("ADDED", "10")]).await, (1, 1));
         assert_eq!(caught_up(9, &[event("ADDED", "7"), event("BOOKMARK", "8")]).await, (2, 0));
         assert_eq!(caught_up(9, &[json!({"type": "ERROR", "object": {"code": 410}})]).await, (2, 0));
+    }
+
+    #[test]
+    fn pages_grow_up_to_a_limit() {
+        for (object_bytes, expected) in [(100, 4000), (5000, 2000), (100_000, 500)] {
+            assert_eq!((0..10).fold(500, |limit, _| next_limit(limit, limit as usize * object_bytes)), expected);
+        }
     }
 }

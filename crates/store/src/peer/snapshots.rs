@@ -120,7 +120,7 @@ mod tests {
 
     fn send_all(pieces: &Pieces) {
         let state = State::default();
-        for blob in Writer::new(&state.head(), state.kv.records()) {
+        for blob in Writer::new(&state.head(), state.kv.snapshot()) {
             pieces.send(Ok(SnapshotPiece { blob, ..SnapshotPiece::default() })).expect("it is waited for");
         }
     }

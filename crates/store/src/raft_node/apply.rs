@@ -39,7 +39,7 @@ impl Core {
             self.apply_entry(entry, &mut state, &mut answers)?;
             failpoint!("raft-in-apply");
             if state.kv.revision() > told {
-                transactions.extend(state.kv.history().since(told + 1).cloned());
+                transactions.extend(state.kv.history().part_keys(told + 1, usize::MAX)?.transactions);
                 told = state.kv.revision();
             }
         }

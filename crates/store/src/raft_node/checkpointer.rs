@@ -35,9 +35,9 @@ pub fn run(
         failpoint!("checkpoint-before-save");
         let saved = gauges.checkpoint_disk.during(may_take(bytes as u64), || {
             if job.whole {
-                checkpoint.replace(&job.head, &job.changes.written)
+                checkpoint.replace(&job.head, &job.changes.load().written)
             } else {
-                checkpoint.save(&job.head, job.changes)
+                checkpoint.save(&job.head, job.changes.load())
             }
         });
         failpoint!("checkpoint-after-save");

@@ -524,7 +524,7 @@ impl Core {
             let mut state = self.shared.state.write();
             // Until the log begins behind a snapshot, each checkpoint says that it may not.
             let installed = self.persisted < self.begun_anew;
-            (Head { installed, ..state.head() }, state.kv.take_changes())
+            (Head { installed, ..state.head() }, state.kv.take_unsaved())
         };
         self.checkpointed = head.applied_index;
         (self.unsaved, self.unsaved_bytes) = (0, 0);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mvcc::{Changes, KeyValue, Revision, Transaction};
+use mvcc::{Record, Revision, Transaction, Unsaved};
 use raft::prelude::{Entry, HardState, Message};
 use raftlog::Mark;
 use tokio::sync::oneshot;
@@ -26,7 +26,7 @@ pub enum Write {
 /// A checkpoint to be written.
 pub struct Job {
     pub head: Head,
-    pub changes: Changes,
+    pub changes: Unsaved,
     /// The changes are the whole state: what an earlier checkpoint held goes.
     pub whole: bool,
     /// The state that this one takes the place of: to let go of a large one takes time.
@@ -42,7 +42,7 @@ pub struct Outgoing {
 /// The whole state as of one entry.
 pub struct Captured {
     pub head: Head,
-    pub records: Vec<(Revision, Arc<KeyValue>)>,
+    pub records: Vec<(Revision, Record)>,
 }
 
 /// What those who wait outside are told.

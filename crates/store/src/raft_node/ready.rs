@@ -268,7 +268,7 @@ impl Core {
             return;
         }
         let state = self.shared.state.read();
-        view.set_captured(Captured { head: state.head(), records: state.kv.records() });
+        view.set_captured(Captured { head: state.head(), records: state.kv.snapshot() });
     }
 
     /// The snapshot's state takes the place of this member's at once; it is promised once its checkpoint is durable.
@@ -277,8 +277,8 @@ impl Core {
         let (_, Arrived { state, turn }) = arrived.context("Raft accepted a snapshot whose data was not received")?;
         let install = Install { turn, ..install };
         let head = Head { installed: true, ..state.head() };
-        let (written, written_bytes) = (state.kv.records(), state.kv.size_bytes());
-        let changes = mvcc::Changes { written, written_bytes, ..mvcc::Changes::default() };
+        let (written, written_bytes) = (state.kv.snapshot(), state.kv.size_bytes());
+        let changes = mvcc::Unsaved { written, written_bytes, ..mvcc::Unsaved::default() };
         let revision = state.kv.revision();
         tracing::info!(index = install.mark.index, revision, "installing a snapshot from the leader");
         self.effects.members = Some(state.members.values().cloned().collect());

@@ -119,7 +119,7 @@ impl Maintenance {
 pub async fn hash(shared: &Shared, revision: i64) -> Result<pb::HashKvResponse, Status> {
     let (records, now, compact_revision) = {
         let state = shared.state.read();
-        (state.kv.records(), state.kv.revision(), convert::compact_revision(state.kv.compacted()))
+        (state.kv.snapshot(), state.kv.revision(), convert::compact_revision(state.kv.compacted()))
     };
     let hash_revision = if revision == 0 { now } else { revision };
     if hash_revision > now {
@@ -134,7 +134,7 @@ pub async fn hash(shared: &Shared, revision: i64) -> Result<pb::HashKvResponse, 
         for (at, kv) in records.iter().take_while(|(at, _)| at.main <= hash_revision) {
             hasher.update(&at.main.to_be_bytes());
             hasher.update(&at.sub.to_be_bytes());
-            hasher.update(&convert::key_value(kv).encode_to_vec());
+            hasher.update(&convert::key_value(&kv.load()).encode_to_vec());
         }
         hasher.finalize()
     });

@@ -14,7 +14,7 @@ use crate::shared::Shared;
 pub fn stream(shared: &Shared) -> Snapshots {
     let (head, records) = {
         let state = shared.state.read();
-        (state.head(), state.kv.records())
+        (state.head(), state.kv.snapshot())
     };
     let header = shared.header(head.revision);
     let (gauges, begun) = (shared.gauges.clone(), Instant::now());

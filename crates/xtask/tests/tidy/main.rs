@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 15] = [
+const PURE: [&str; 17] = [
     "api",
     "bolt",
     "codec",
@@ -15,6 +15,7 @@ const PURE: [&str; 15] = [
     "gosyntax",
     "mvcc",
     "netpolicy",
+    "packed",
     "pki",
     "podsync",
     "protobuf@0.1.0",
@@ -22,6 +23,7 @@ const PURE: [&str; 15] = [
     "registry",
     "schema",
     "scheduling",
+    "skim",
 ];
 const IMPURE: [&str; 7] = ["tokio", "hyper", "kube-client", "nix", "socket2", "rtnetlink", "tonic"];
 /// Longer files are split.

@@ -232,7 +232,7 @@ impl Cluster {
             }
             Packet::Snapshot(outgoing) => {
                 let captured = &outgoing.captured;
-                let records = captured.records.iter().map(|(at, kv)| (*at, mvcc::KeyValue::clone(kv)));
+                let records = captured.records.iter().map(|(at, kv)| (*at, mvcc::KeyValue::clone(&kv.load())));
                 let state = State::restore(captured.head.clone(), records).map_err(|e| e.to_string())?;
                 self.figures.count("snapshots");
                 self.input(n, Input::Snapshot(outgoing.message.clone(), state.into()))?;

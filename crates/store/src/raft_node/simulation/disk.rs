@@ -124,7 +124,7 @@ impl Disk {
         if job.whole {
             self.records.clear();
         }
-        self.records.extend(job.changes.written);
+        self.records.extend(job.changes.written.iter().map(|(at, record)| (*at, record.load())));
         for gone in &job.changes.removed {
             self.records.remove(gone);
         }

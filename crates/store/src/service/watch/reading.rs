@@ -159,7 +159,7 @@ struct Part {
 async fn look_through(shared: Arc<Shared>, behind: Behind, from: i64) -> (Behind, Result<Part, mvcc::Error>) {
     let events = (PART_WORK / behind.watches.len().max(1)).clamp(MIN_PART_EVENTS, TURN_EVENTS);
     let _turn = shared.hub.turn().await;
-    let part = shared.state.read().kv.history().part(from, events);
+    let part = shared.state.read().kv.history().part_keys(from, events);
     let part = part.map(|part| Part {
         concerned: behind.ranges.concerned(&part.transactions),
         next: part.next,

@@ -2,20 +2,33 @@
 //! (docs/design/api-server.md). It checks only what it needs to find its way: any other text gives an error or
 //! nonsense, never a panic.
 
+mod prune;
+
 use std::borrow::Cow;
+use std::marker::PhantomData;
 
 use serde_json::Number;
 
-use crate::wire::Error;
+pub use prune::{Fields, prune};
+
+/// The reason why a text cannot be scanned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// The text is not JSON, or is cut off.
+    Json,
+    /// The text is nested more than 128 levels deep.
+    Depth,
+}
 
 /// No decoder of ours accepts more.
 const MAX_DEPTH: usize = 128;
 
 /// What is left of the text.
 #[derive(Clone)]
-pub struct Skim<'a> {
+pub struct Skim<'a, E = Error> {
     rest: &'a [u8],
     depth: usize,
+    error: PhantomData<E>,
 }
 
 /// How a value begins. Who is told of a list or an object goes on to read or to [skip](Skim::skip) it.
@@ -30,13 +43,13 @@ pub enum Token<'a> {
     Object,
 }
 
-impl<'a> Skim<'a> {
+impl<'a, E: From<Error>> Skim<'a, E> {
     pub fn new(json: &'a [u8]) -> Self {
-        Self { rest: json, depth: 0 }
+        Self { rest: json, depth: 0, error: PhantomData }
     }
 
     #[inline]
-    pub fn token(&mut self) -> Result<Token<'a>, Error> {
+    pub fn token(&mut self) -> Result<Token<'a>, E> {
         Ok(match self.peek()? {
             b'"' => Token::Text(self.text()?),
             b'[' => Token::List,
@@ -51,12 +64,12 @@ impl<'a> Skim<'a> {
     }
 
     /// Calls `item` before each item of a list, which it must take.
-    pub fn items(&mut self, item: impl FnMut(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
+    pub fn items(&mut self, item: impl FnMut(&mut Self) -> Result<(), E>) -> Result<(), E> {
         self.between(*b"[]", item)
     }
 
     /// The same before the value of each member of an object.
-    pub fn members(&mut self, mut member: impl FnMut(&mut Self, &[u8]) -> Result<(), Error>) -> Result<(), Error> {
+    pub fn members(&mut self, mut member: impl FnMut(&mut Self, &[u8]) -> Result<(), E>) -> Result<(), E> {
         self.between(*b"{}", |json| {
             let name = json.text()?;
             json.expect(b':')?;
@@ -65,7 +78,7 @@ impl<'a> Skim<'a> {
     }
 
     /// Takes a whole value.
-    pub fn skip(&mut self) -> Result<&'a [u8], Error> {
+    pub fn skip(&mut self) -> Result<&'a [u8], E> {
         let length = match self.peek()? {
             b'"' => text_length(self.rest)?.0,
             b'[' | b'{' => nested_length(self.rest)?,
@@ -75,15 +88,11 @@ impl<'a> Skim<'a> {
     }
 
     #[inline]
-    fn between(
-        &mut self,
-        [open, close]: [u8; 2],
-        mut each: impl FnMut(&mut Self) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+    fn between(&mut self, [open, close]: [u8; 2], mut each: impl FnMut(&mut Self) -> Result<(), E>) -> Result<(), E> {
         self.expect(open)?;
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(Error::Depth);
+            return Err(Error::Depth.into());
         }
         if self.peek()? != close {
             each(self)?;
@@ -97,27 +106,27 @@ impl<'a> Skim<'a> {
     }
 
     #[inline]
-    fn text(&mut self) -> Result<Cow<'a, [u8]>, Error> {
+    fn text(&mut self) -> Result<Cow<'a, [u8]>, E> {
         if self.peek()? != b'"' {
-            return Err(Error::Json);
+            return Err(Error::Json.into());
         }
         let (length, has_escapes) = text_length(self.rest)?;
         let quoted = self.take(length);
-        if has_escapes { unescaped(quoted) } else { Ok(quoted[1..length - 1].into()) }
+        if has_escapes { Ok(unescaped(quoted)?) } else { Ok(quoted[1..length - 1].into()) }
     }
 
     /// A number, or one of the three words.
-    fn word(&mut self) -> Result<&'a [u8], Error> {
+    fn word(&mut self) -> Result<&'a [u8], E> {
         match self.rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count() {
-            0 => Err(Error::Json),
+            0 => Err(Error::Json.into()),
             length => Ok(self.take(length)),
         }
     }
 
     #[inline]
-    fn expect(&mut self, byte: u8) -> Result<(), Error> {
+    fn expect(&mut self, byte: u8) -> Result<(), E> {
         if self.peek()? != byte {
-            return Err(Error::Json);
+            return Err(Error::Json.into());
         }
         self.take(1);
         Ok(())
@@ -125,7 +134,7 @@ impl<'a> Skim<'a> {
 
     /// The next byte that is no white space, which is passed over.
     #[inline]
-    fn peek(&mut self) -> Result<u8, Error> {
+    fn peek(&mut self) -> Result<u8, E> {
         loop {
             match *self.rest.first().ok_or(Error::Json)? {
                 ..=b' ' => self.take(1),
@@ -224,8 +233,8 @@ mod tests {
     #[test]
     fn it_reads_what_a_decoder_reads_and_skips_as_much() {
         for text in samples() {
-            assert_eq!(read(&mut Skim::new(text.as_bytes())).ok(), serde_json::from_str(&text).ok(), "{text}");
-            assert_eq!(Skim::new(format!(" {text},1").as_bytes()).skip(), Ok(text.as_bytes()));
+            assert_eq!(read(&mut <Skim>::new(text.as_bytes())).ok(), serde_json::from_str(&text).ok(), "{text}");
+            assert_eq!(<Skim>::new(format!(" {text},1").as_bytes()).skip(), Ok(text.as_bytes()));
         }
     }
 
@@ -233,9 +242,12 @@ mod tests {
     fn what_is_cut_off_or_too_deep_is_an_error() {
         for text in samples() {
             for cut in (0..text.len()).map(|length| &text.as_bytes()[..length]) {
-                assert_eq!((read(&mut Skim::new(cut)), Skim::new(cut).skip()), (Err(Error::Json), Err(Error::Json)));
+                assert_eq!(
+                    (read(&mut <Skim>::new(cut)), <Skim>::new(cut).skip()),
+                    (Err(Error::Json), Err(Error::Json))
+                );
             }
         }
-        assert_eq!(read(&mut Skim::new(&[b'['; 100_000])), Err(Error::Depth));
+        assert_eq!(read(&mut <Skim>::new(&[b'['; 100_000])), Err(Error::Depth));
     }
 }

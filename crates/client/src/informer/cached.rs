@@ -1,0 +1,181 @@
+//! Holds an informer's objects as compressed JSON, and decoded only while they are in use.
+
+use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use kube::Resource;
+use packed::Packed;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// This many of the last received objects stay decoded, because controllers are about to read them.
+const RECEIVED: usize = 256;
+/// An object that was read stays decoded for one to two such periods.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// Further objects are decoded for every read. Evicting older ones instead would make repeated scans miss every time.
+const MAX_READ: usize = 12_000;
+
+/// One version of an object in an informer. Handles are equal if they have the same namespace and name.
+pub struct Cached<K>(Form<K>);
+
+enum Form<K> {
+    Decoded(Arc<K>),
+    Packed(Arc<Slot<K>>),
+}
+
+struct Slot<K> {
+    namespace: Box<str>,
+    name: Box<str>,
+    version: Option<Box<str>>,
+    json: Packed,
+    state: Mutex<State<K>>,
+    decoder: Arc<Decoder<K>>,
+}
+
+/// A slot starts as `Received`. Any read makes it `Read`, and each sweep moves it one step toward `Released`.
+enum State<K> {
+    Received(Arc<K>),
+    Read(Arc<K>),
+    Unread(Arc<K>),
+    Released,
+}
+
+type Decode<K> = Box<dyn Fn(&[u8]) -> K + Send + Sync>;
+
+/// Decodes the packed objects of one informer, and releases the results.
+pub(super) struct Decoder<K> {
+    decode: Decode<K>,
+    received: Mutex<VecDeque<Weak<Slot<K>>>>,
+    /// Every slot that is `Read` or `Unread`, once.
+    read: Mutex<Vec<Weak<Slot<K>>>>,
+    has_read: Notify,
+}
+
+impl<K> Decoder<K> {
+    pub fn new(decode: Decode<K>) -> Self {
+        Self { decode, received: Mutex::default(), read: Mutex::default(), has_read: Notify::new() }
+    }
+
+    /// Releases unused objects until the future is dropped. No timer runs while nothing is read.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            self.has_read.notified().await;
+            while !self.read.lock().is_empty() {
+                tokio::time::sleep(PERIOD).await;
+                let mut slots = std::mem::take(&mut *self.read.lock());
+                slots.retain(|slot| slot.upgrade().is_some_and(|slot| slot.sweep()));
+                self.read.lock().append(&mut slots);
+            }
+        }
+    }
+}
+
+impl<K> Slot<K> {
+    fn object(&self, state: &State<K>) -> Arc<K> {
+        match state {
+            State::Received(object) | State::Read(object) | State::Unread(object) => object.clone(),
+            State::Released => Arc::new((self.decoder.decode)(&self.json.unpack())),
+        }
+    }
+
+    /// Returns whether the object is still decoded.
+    fn sweep(&self) -> bool {
+        let mut state = self.state.lock();
+        let State::Read(object) = std::mem::replace(&mut *state, State::Released) else { return false };
+        *state = State::Unread(object);
+        true
+    }
+}
+
+impl<K: Resource> Cached<K> {
+    pub(super) fn packed(object: Arc<K>, json: Packed, decoder: &Arc<Decoder<K>>) -> Self {
+        let [namespace, name] = names(&*object).map(Box::from);
+        let version = object.meta().resource_version.as_deref().map(Box::from);
+        let state = Mutex::new(State::Received(object));
+        let slot = Arc::new(Slot { namespace, name, version, json, state, decoder: decoder.clone() });
+        let mut received = decoder.received.lock();
+        received.push_back(Arc::downgrade(&slot));
+        if received.len() > RECEIVED
+            && let Some(oldest) = received.pop_front().and_then(|oldest| oldest.upgrade())
+            && let state @ State::Received(_) = &mut *oldest.state.lock()
+        {
+            *state = State::Released;
+        }
+        Self(Form::Packed(slot))
+    }
+
+    /// Returns the object. If it has to be decoded, the result is kept for a few seconds.
+    pub fn get(&self) -> Arc<K> {
+        let Form::Packed(slot) = &self.0 else { return self.peek() };
+        let mut state = slot.state.lock();
+        let object = slot.object(&state);
+        if let State::Received(_) | State::Released = *state {
+            let mut read = slot.decoder.read.lock();
+            if read.len() >= MAX_READ {
+                return object;
+            }
+            read.push(Arc::downgrade(slot));
+            slot.decoder.has_read.notify_one();
+        }
+        *state = State::Read(object.clone());
+        object
+    }
+
+    /// Returns the object without keeping it decoded.
+    pub(super) fn peek(&self) -> Arc<K> {
+        match &self.0 {
+            Form::Decoded(object) => object.clone(),
+            Form::Packed(slot) => slot.object(&slot.state.lock()),
+        }
+    }
+
+    pub(super) fn resource_version(&self) -> Option<&str> {
+        match &self.0 {
+            Form::Decoded(object) => object.meta().resource_version.as_deref(),
+            Form::Packed(slot) => slot.version.as_deref(),
+        }
+    }
+
+    fn names(&self) -> [&str; 2] {
+        match &self.0 {
+            Form::Decoded(object) => names(&**object),
+            Form::Packed(slot) => [&slot.namespace, &slot.name],
+        }
+    }
+}
+
+pub(super) fn names<K: Resource>(object: &K) -> [&str; 2] {
+    [&object.meta().namespace, &object.meta().name].map(|name| name.as_deref().unwrap_or_default())
+}
+
+impl<K> From<Arc<K>> for Cached<K> {
+    fn from(object: Arc<K>) -> Self {
+        Self(Form::Decoded(object))
+    }
+}
+
+impl<K> Clone for Cached<K> {
+    fn clone(&self) -> Self {
+        Self(match &self.0 {
+            Form::Decoded(object) => Form::Decoded(object.clone()),
+            Form::Packed(slot) => Form::Packed(slot.clone()),
+        })
+    }
+}
+
+impl<K: Resource> PartialEq for Cached<K> {
+    fn eq(&self, other: &Self) -> bool {
+        self.names() == other.names()
+    }
+}
+
+impl<K: Resource> Eq for Cached<K> {}
+
+impl<K: Resource> Hash for Cached<K> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.names().hash(hasher);
+    }
+}
