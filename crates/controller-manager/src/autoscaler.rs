@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::quantity::Quantity;
-use api::selector::Selector;
+use api::selector::{Operator, Selector};
 use client::kube;
 use client::queue::Outcome;
 use client::{Change, Key};
@@ -24,6 +24,7 @@ use serde_json::Value;
 
 use crate::executor::Executor;
 use crate::informers::{Caches, Informers};
+use crate::label_index::LabelIndex;
 use crate::request::{self, words};
 use crate::samples::Samples;
 use crate::scale;
@@ -36,6 +37,7 @@ const EXTERNAL_METRICS: &str = "/apis/external.metrics.k8s.io/v1beta1";
 pub struct Autoscalers {
     pub executor: Executor,
     pub caches: Caches,
+    pub labels: LabelIndex,
     pub period: Duration,
     pub tolerance: f64,
     pub warm_up: WarmUp,
@@ -133,7 +135,11 @@ impl Autoscalers {
         let selector =
             Selector::parse(selector).ok().filter(|_| !selector.is_empty()).unwrap_or_else(Selector::nothing);
         let selects = |selector: &Selector, pod: &Pod| selector.matches_opt(pod.meta().labels.as_ref());
-        let mut pods = self.caches.pods.list_in(&key.namespace);
+        let required = selector.requirements().iter().filter_map(|term| match (term.operator, &term.values[..]) {
+            (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some((&term.key, value)),
+            _ => None,
+        });
+        let mut pods = self.labels.candidates(&key.namespace, required);
         pods.retain(|pod| selects(&selector, pod));
         let mut all = self.known.lock();
         let memory = all.remove(key).map_or_else(|| Memory::new(self.down_window), |known| known.memory);
@@ -306,6 +312,7 @@ mod tests {
     async fn no_other_metrics_are_read_than_the_named_of_its_own_namespace() {
         let (executor, asked) = crate::testing::executor(200, json!({"items": [{"value": 1}]}));
         let autoscalers = Autoscalers {
+            labels: LabelIndex::follow(&mut Informers::default()),
             executor,
             caches: Informers::default().caches(),
             period: Duration::ZERO,

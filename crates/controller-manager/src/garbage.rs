@@ -7,21 +7,22 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::kube::api::DynamicObject;
-use client::kube::core::PartialObjectMeta;
+use client::Change;
 use client::kube::runtime::watcher;
 use client::queue::Outcome;
 use controllers::garbage::{Graph, Node, OwnerState, Uid};
 use controllers::plan::{Kind, Target};
 use daemon::CancellationToken;
 use futures::StreamExt;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 use crate::discovery::Discovered;
 use crate::executor::Executor;
+use crate::informers::{Feed, Informers, Object};
 use crate::namespace::Wake;
+use crate::ownership::Ownership;
 use crate::request;
 use crate::work::Work;
 
@@ -38,6 +39,8 @@ pub struct Collector {
     graph: Mutex<Graph>,
     discovered: RwLock<Discovered>,
     watched: Mutex<HashMap<String, Watched>>,
+    /// Kinds that the controllers' informers report, which need no watch here.
+    shared: Mutex<Vec<Kind>>,
     /// Rung when kinds may have come or gone.
     rediscover: Arc<Notify>,
     namespaces: Option<Wake>,
@@ -58,9 +61,35 @@ impl Collector {
             graph: Mutex::default(),
             discovered: RwLock::default(),
             watched: Mutex::default(),
+            shared: Mutex::default(),
             rediscover,
             namespaces,
         })
+    }
+
+    /// Takes the busiest kinds from the controllers' informers. These must be unfiltered, and synced before work starts.
+    pub fn share_informers(self: &Arc<Self>, informers: &mut Informers) {
+        self.share(&mut informers.pods);
+        self.share(&mut informers.nodes);
+        self.share(&mut informers.services);
+        self.share(&mut informers.endpoints);
+        self.share(&mut informers.endpoint_slices);
+        self.share(&mut informers.deployments);
+        self.share(&mut informers.replica_sets);
+        self.share(&mut informers.jobs);
+    }
+
+    fn share<K: Object>(self: &Arc<Self>, feed: &mut Feed<K>) {
+        let (this, cache, kind) = (self.clone(), feed.cache.clone(), Kind::of::<K>());
+        self.shared.lock().push(kind.clone());
+        feed.on_change(move |change| match change {
+            Change::Deleted(old) => {
+                // An owner that is only missing from a list is looked up before its dependents are deleted.
+                let how = if cache.is_listing() { Graph::remove } else { Graph::bury };
+                this.remove(old.metadata().uid.as_deref().unwrap_or_default(), how);
+            }
+            Change::Added(new) | Change::Updated { new, .. } => drop(this.observe(&kind, new.metadata())),
+        });
     }
 
     /// Watches kinds that are new in discovery, and no longer those that are gone from it.
@@ -69,6 +98,13 @@ impl Collector {
             .kinds
             .iter()
             .filter(|(name, served)| served.can(&["list", "watch", "delete"]) && !IGNORED.contains(&name.as_str()))
+            .filter(|(_, served)| {
+                !self
+                    .shared
+                    .lock()
+                    .iter()
+                    .any(|kind| (&kind.group, &kind.plural) == (&served.kind.group, &served.kind.plural))
+            })
             .collect();
         let mut watched = self.watched.lock();
         watched.retain(|name, _| collectable.iter().any(|(served, _)| *served == name));
@@ -136,7 +172,7 @@ impl Collector {
         }
     }
 
-    fn step(&self, kind: &Kind, event: watcher::Event<PartialObjectMeta<DynamicObject>>, seen: &mut Seen) -> bool {
+    fn step(&self, kind: &Kind, event: watcher::Event<Ownership>, seen: &mut Seen) -> bool {
         if matches!(&*kind.kind, "CustomResourceDefinition" | "APIService") {
             // Kinds come and go with these, and with their conditions.
             self.rediscover.notify_one();
@@ -144,12 +180,12 @@ impl Collector {
         match event {
             watcher::Event::Init => seen.fresh.clear(),
             watcher::Event::InitApply(object) => {
-                let uid = self.observe(kind, &object);
+                let uid = self.observe(kind, &object.metadata);
                 seen.fresh.insert(uid.clone());
                 seen.all.insert(uid);
             }
             watcher::Event::Apply(object) => {
-                let uid = self.observe(kind, &object);
+                let uid = self.observe(kind, &object.metadata);
                 seen.all.insert(uid);
             }
             watcher::Event::Delete(object) => {
@@ -168,8 +204,8 @@ impl Collector {
         false
     }
 
-    fn observe(&self, kind: &Kind, object: &PartialObjectMeta<DynamicObject>) -> Uid {
-        let node = Node::new(kind, &object.metadata);
+    fn observe(&self, kind: &Kind, metadata: &ObjectMeta) -> Uid {
+        let node = Node::new(kind, metadata);
         let uid = node.uid.clone();
         let woken = self.graph.lock().observe(node);
         self.wake(woken);
@@ -187,7 +223,7 @@ impl Collector {
 
     fn wake(&self, uids: Vec<Uid>) {
         let graph = self.graph.lock();
-        for node in uids.iter().filter_map(|uid| graph.node(uid)) {
+        for node in uids.iter().filter_map(|uid| graph.node(uid)).filter(|node| !is_settled(&graph, node)) {
             self.work.add(client::Key::new(node.target.namespace.as_deref().unwrap_or_default(), &node.uid));
         }
     }
@@ -264,6 +300,13 @@ impl Collector {
             && finalizers.into_iter().any(|finalizer| finalizer == controllers::garbage::FOREGROUND);
         Ok(if waits { OwnerState::Waiting } else { OwnerState::Present })
     }
+}
+
+/// Returns whether an object needs no work until it or one of its owners changes.
+fn is_settled(graph: &Graph, node: &Node) -> bool {
+    let is_present = |owner| graph.owner_state(node, owner) == OwnerState::Present;
+    // A cluster-scoped object may need an Event about a namespaced owner.
+    !node.deleting && node.target.namespace.is_some() && node.owners.iter().all(is_present)
 }
 
 /// Uids of one kind, to find out after a re-list what went meanwhile.

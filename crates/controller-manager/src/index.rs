@@ -2,10 +2,11 @@
 //!
 //! Each is kept by a handler that runs before the controllers' own, so whoever is woken by a change finds it here.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Change, Key};
+use client::Change;
+use client::informer::Cached;
 use controllers::meta::Meta;
 use controllers::{in_use, pods};
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
@@ -13,9 +14,10 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::RwLock;
 
-use crate::informers::{Feed, Informers, Object};
+use crate::informers::{Cache, Feed, Informers, Object};
+use crate::label_index::LabelIndex;
 
-type Bucket<K> = HashMap<Key, Arc<K>>;
+type Bucket<K> = HashSet<Cached<K>>;
 
 /// Objects in buckets by names derived from each.
 pub struct Index<K> {
@@ -35,13 +37,12 @@ impl<K: Object> Index<K> {
         bucket: impl Fn(&K) -> I + Send + Sync + 'static,
     ) -> Self {
         let index = Self { buckets: Arc::default() };
-        let kept = index.clone();
-        feed.on_change(move |change| kept.apply(change, &|object| Vec::from_iter(bucket(object))));
+        let (kept, cache) = (index.clone(), feed.cache.clone());
+        feed.on_change(move |change| kept.apply(change, &cache, &|object| Vec::from_iter(bucket(object))));
         index
     }
 
-    fn apply(&self, change: &Change<K>, bucket: &dyn Fn(&K) -> Vec<String>) {
-        let mut buckets = self.buckets.write();
+    fn apply(&self, change: &Change<K>, cache: &Cache<K>, bucket: &dyn Fn(&K) -> Vec<String>) {
         let (old, new) = match change {
             Change::Added(new) => (None, Some(new)),
             Change::Updated { old, new } => (Some(old), Some(new)),
@@ -49,23 +50,33 @@ impl<K: Object> Index<K> {
         };
         let [from, to] =
             [old, new].map(|object| BTreeSet::from_iter(object.into_iter().flat_map(|object| bucket(object))));
-        let key = || Key::of(change.object().as_ref());
+        if from.is_empty() && to.is_empty() {
+            return;
+        }
+        let cached = cache.cached(change.object());
+        let mut buckets = self.buckets.write();
         for left in from.difference(&to) {
-            if buckets.get_mut(left).is_some_and(|objects| objects.remove(&key()).is_some() && objects.is_empty()) {
+            if buckets.get_mut(left).is_some_and(|objects| objects.remove(&cached) && objects.is_empty()) {
                 buckets.remove(left);
             }
         }
         for name in to {
-            buckets.entry(name).or_default().insert(key(), change.object().clone());
+            buckets.entry(name).or_default().replace(cached.clone());
         }
     }
 
     pub fn count(&self, bucket: &str) -> usize {
-        self.buckets.read().get(bucket).map_or(0, HashMap::len)
+        self.buckets.read().get(bucket).map_or(0, HashSet::len)
     }
 
     pub fn get(&self, bucket: &str) -> Vec<Arc<K>> {
-        self.buckets.read().get(bucket).map(|objects| objects.values().cloned().collect()).unwrap_or_default()
+        let all = Vec::from_iter(self.buckets.read().get(bucket).into_iter().flatten().cloned());
+        all.iter().map(Cached::get).collect()
+    }
+
+    /// Returns the names of the buckets that are not empty.
+    pub fn names(&self) -> Vec<String> {
+        self.buckets.read().keys().cloned().collect()
     }
 }
 
@@ -104,6 +115,7 @@ impl<K: Object> Owned<K> {
 pub struct Indexes {
     pub pods: Owned<Pod>,
     pub pods_by_node: Index<Pod>,
+    pub labels: LabelIndex,
     /// By `namespace/name` of their claims for volumes.
     pub pods_by_claim: Index<Pod>,
     pub replica_sets: Owned<ReplicaSet>,
@@ -117,6 +129,7 @@ impl Indexes {
         Self {
             pods: Owned::follow(&mut informers.pods),
             pods_by_node: Index::follow(&mut informers.pods, node),
+            labels: LabelIndex::follow(informers),
             pods_by_claim: Index::follow(&mut informers.pods, |pod| {
                 Vec::from_iter(in_use::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
             }),
@@ -143,14 +156,15 @@ mod tests {
     fn an_object_moves_between_buckets() {
         let index = Index::<Pod> { buckets: Arc::default() };
         let bucket = |pod: &Pod| Vec::from_iter(pod.spec.as_ref().and_then(|spec| spec.node_name.clone()));
+        let cache = Informers::default().pods.cache;
         let check = |a: usize, b: usize| assert_eq!((index.get("a").len(), index.get("b").len()), (a, b));
-        index.apply(&Change::Added(pod(None)), &bucket);
+        index.apply(&Change::Added(pod(None)), &cache, &bucket);
         check(0, 0);
-        index.apply(&Change::Updated { old: pod(None), new: pod(Some("a")) }, &bucket);
+        index.apply(&Change::Updated { old: pod(None), new: pod(Some("a")) }, &cache, &bucket);
         check(1, 0);
-        index.apply(&Change::Updated { old: pod(Some("a")), new: pod(Some("b")) }, &bucket);
+        index.apply(&Change::Updated { old: pod(Some("a")), new: pod(Some("b")) }, &cache, &bucket);
         check(0, 1);
-        index.apply(&Change::Deleted(pod(Some("b"))), &bucket);
+        index.apply(&Change::Deleted(pod(Some("b"))), &cache, &bucket);
         check(0, 0);
     }
 }

@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use client::informer::Handler;
+use client::informer::{Cached, Fields, Handler};
 use client::kube::api::Api;
 use client::kube::runtime::watcher;
 use client::kube::{Client, Resource};
@@ -39,6 +39,29 @@ use crate::expectations::{Seen, Written};
 
 /// Other Leases are elections and change all the time.
 pub const NODE_LEASES: &str = "kube-node-lease";
+
+const METADATA: (&str, Fields) = ("metadata", Fields::Except(&[("managedFields", Fields::None)]));
+
+/// Skips the decoding of the largest fields that [`controllers::pods::trim`] removes.
+const POD_FIELDS: Fields = {
+    use Fields::{Except, None};
+    const CONTAINER: Fields = Except(&[
+        ("args", None),
+        ("command", None),
+        ("env", None),
+        ("livenessProbe", None),
+        ("readinessProbe", None),
+        ("startupProbe", None),
+        ("volumeMounts", None),
+    ]);
+    const VOLUME: Fields = Except(&[("configMap", None), ("projected", None), ("secret", None)]);
+    const STATUS: Fields = Except(&[("volumeMounts", None)]);
+    Except(&[
+        METADATA,
+        ("spec", Except(&[("containers", CONTAINER), ("initContainers", CONTAINER), ("volumes", VOLUME)])),
+        ("status", Except(&[("containerStatuses", STATUS), ("initContainerStatuses", STATUS)])),
+    ])
+};
 
 /// What every kind here is.
 pub trait Object:
@@ -95,6 +118,11 @@ impl<K: Object> Cache<K> {
         self.inner.informer.get()?.get(key)
     }
 
+    /// Returns a handle for an index. Call it from a handler, with the new object of the change.
+    pub fn cached(&self, object: &Arc<K>) -> Cached<K> {
+        self.inner.informer.get().and_then(|informer| informer.cached(object)).unwrap_or_else(|| object.clone().into())
+    }
+
     pub fn list(&self) -> Vec<Arc<K>> {
         self.inner.informer.get().map(Informer::list).unwrap_or_default()
     }
@@ -105,6 +133,10 @@ impl<K: Object> Cache<K> {
 
     pub fn count(&self) -> usize {
         self.inner.informer.get().map_or(0, Informer::len)
+    }
+
+    pub fn is_listing(&self) -> bool {
+        self.inner.informer.get().is_some_and(Informer::is_listing)
     }
 
     pub fn is_served(&self) -> bool {
@@ -130,6 +162,8 @@ pub struct Feed<K> {
     config: watcher::Config,
     /// Takes away what no controller reads.
     trim: fn(&mut K),
+    fields: Fields,
+    is_packed: bool,
 }
 
 impl<K: Object> Feed<K> {
@@ -140,7 +174,14 @@ impl<K: Object> Feed<K> {
             api: |client| Api::all(client.clone()),
             config: watcher::Config::default(),
             trim: |_| {},
+            fields: Fields::Except(&[METADATA]),
+            is_packed: false,
         }
+    }
+
+    /// For numerous, large objects. Listing them decodes them, so controllers should use an index instead.
+    fn packed() -> Self {
+        Self { is_packed: true, ..Self::new() }
     }
 
     /// Only objects of this name, in every namespace.
@@ -174,13 +215,14 @@ impl<K: Object> Startable for Feed<K> {
     }
 
     fn start(self: Box<Self>, client: &Client, token: &CancellationToken) {
-        let Self { cache, handlers, api, config, trim } = *self;
-        let builder = Informer::builder(api(client), config).trim(move |object: &mut K| {
+        let Self { cache, handlers, api, config, trim, fields, is_packed } = *self;
+        let builder = Informer::builder(api(client), config).fields(fields).trim(move |object: &mut K| {
             let managers = &mut <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields;
             let of_service = managers.take().filter(|_| <K as k8s_openapi::Resource>::KIND == "Service");
             *managers = of_service.and_then(controllers::balancer::external::ingress_manager);
             trim(object);
         });
+        let builder = if is_packed { builder.packed() } else { builder };
         let told = cache.clone();
         let tell = move |change: &Change<K>| {
             // Handlers read the cache, which gets its informer a moment after that has started.
@@ -254,14 +296,14 @@ macro_rules! informers {
 }
 
 informers! {
-    pods: Pod = Feed { trim: controllers::pods::trim, ..Feed::new() },
+    pods: Pod = Feed { trim: controllers::pods::trim, fields: POD_FIELDS, ..Feed::packed() },
     nodes: Node = Feed::new(),
     namespaces: Namespace = Feed::new(),
-    services: Service = Feed::new(),
-    endpoints: Endpoints = Feed::new(),
+    services: Service = Feed { fields: Fields::All, ..Feed::new() },
+    endpoints: Endpoints = Feed::packed(),
     endpoint_slices: EndpointSlice = Feed::new(),
-    deployments: Deployment = Feed::new(),
-    replica_sets: ReplicaSet = Feed::new(),
+    deployments: Deployment = Feed::packed(),
+    replica_sets: ReplicaSet = Feed::packed(),
     replication_controllers: ReplicationController = Feed::new(),
     daemon_sets: DaemonSet = Feed::new(),
     stateful_sets: StatefulSet = Feed::new(),

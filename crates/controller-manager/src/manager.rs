@@ -132,10 +132,14 @@ impl Manager {
             term,
             watching: watching.clone(),
         };
-        standby.add_table(&mut informers, &counted);
-        standby.add_autoscalers(&mut informers);
+        let indexes = Indexes::follow(&mut informers);
+        standby.add_table(&mut informers, &indexes, &counted);
+        standby.add_autoscalers(&mut informers, &indexes);
         let emptied = standby.add_namespaces(&mut informers);
         let collector = standby.add_collector(&rediscover, emptied);
+        if let Some(collector) = &collector {
+            collector.share_informers(&mut informers);
+        }
         let (pending, samples) = (informers.into_pending(), self.samples.clone());
         token
             .run_until_cancelled(
@@ -211,9 +215,9 @@ impl Standby<'_> {
         })
     }
 
-    fn add_table(&mut self, informers: &mut Informers, counted: &Arc<Counted>) {
+    fn add_table(&mut self, informers: &mut Informers, indexes: &Indexes, counted: &Arc<Counted>) {
         let Manager { flags, metrics, samples, .. } = self.manager;
-        let (indexes, caches) = (Indexes::follow(informers), self.caches.clone());
+        let (indexes, caches) = (indexes.clone(), self.caches.clone());
         let mut setup = Setup { informers, caches, indexes, flags, metrics, samples, counted };
         for row in TABLE.iter().filter(|row| flags.enables(row.name, row.alias)) {
             self.add_row(row, (row.build)(&mut setup));
@@ -249,7 +253,7 @@ impl Standby<'_> {
         })
     }
 
-    fn add_autoscalers(&mut self, informers: &mut Informers) {
+    fn add_autoscalers(&mut self, informers: &mut Informers, indexes: &Indexes) {
         let Manager { flags, metrics, samples, clock, .. } = self.manager;
         if !flags.enables(AUTOSCALER.0, AUTOSCALER.1) {
             return;
@@ -259,6 +263,7 @@ impl Standby<'_> {
         let autoscalers = Autoscalers {
             executor: self.executor("horizontal-pod-autoscaler", "horizontal-pod-autoscaler"),
             caches: self.caches.clone(),
+            labels: indexes.labels.clone(),
             period: flags.horizontal_pod_autoscaler_sync_period,
             tolerance: flags.horizontal_pod_autoscaler_tolerance,
             warm_up: WarmUp {

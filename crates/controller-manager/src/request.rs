@@ -1,8 +1,7 @@
 //! Operations of a plan as HTTP requests.
 
-use client::kube::Client;
-use client::kube::api::{Api, ApiResource, DynamicObject};
-use client::kube::core::PartialObjectMeta;
+use client::kube::api::{Api, ApiResource};
+use client::kube::{Client, Resource};
 use controllers::Kind;
 use controllers::plan::{PatchType, Target, Verb};
 use http::{Method, Request};
@@ -102,7 +101,7 @@ pub fn is_gone(status: &client::kube::core::Status) -> bool {
 }
 
 /// Of all objects of a kind.
-pub fn metadata(client: &Client, kind: &Kind) -> Api<PartialObjectMeta<DynamicObject>> {
+pub fn metadata<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &Kind) -> Api<K> {
     let resource = ApiResource {
         group: kind.group.to_string(),
         version: kind.version.to_string(),

@@ -73,7 +73,8 @@ pub enum OwnerState {
 
 #[derive(Debug, Default)]
 pub struct Graph {
-    nodes: HashMap<Uid, Node>,
+    /// Boxed, because up to half of a large table is empty.
+    nodes: HashMap<Uid, Box<Node>>,
     dependents: HashMap<Uid, BTreeSet<Uid>>,
     /// Owners that were seen being deleted, while they have dependents; whether each had a namespace. They cannot be looked for
     /// once their kind has gone, too.
@@ -82,7 +83,7 @@ pub struct Graph {
 
 impl Graph {
     pub fn node(&self, uid: &str) -> Option<&Node> {
-        self.nodes.get(uid)
+        self.nodes.get(uid).map(Box::as_ref)
     }
 
     pub fn len(&self) -> usize {
@@ -94,13 +95,13 @@ impl Graph {
     }
 
     fn dependents(&self, uid: &str) -> impl Iterator<Item = &Node> {
-        self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.nodes.get(uid))
+        self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.node(uid))
     }
 
     /// Takes in an object's present form; names the objects that deserve a look.
     pub fn observe(&mut self, node: Node) -> Vec<Uid> {
         let uid = node.uid.clone();
-        let old = self.nodes.get(&uid);
+        let old = self.node(&uid);
         let worthwhile = !node.owners.is_empty() || node.waits() || node.orphans();
         let new_owners: HashSet<&str> = node.owners.iter().map(|owner| owner.uid.as_str()).collect();
         let dropped: Vec<Uid> = old
@@ -118,8 +119,8 @@ impl Graph {
         for owner in &node.owners {
             self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
         }
-        self.nodes.insert(uid.clone(), node);
-        affected.retain(|owner| self.nodes.get(owner).is_some_and(Node::waits));
+        self.nodes.insert(uid.clone(), Box::new(node));
+        affected.retain(|owner| self.node(owner).is_some_and(Node::waits));
         if worthwhile {
             affected.push(uid);
         }
@@ -128,7 +129,7 @@ impl Graph {
 
     /// As [`Graph::remove`], of an object whose deletion was seen.
     pub fn bury(&mut self, uid: &str) -> Vec<Uid> {
-        if let Some(node) = self.nodes.get(uid).filter(|_| self.dependents.contains_key(uid)) {
+        if let Some(node) = self.node(uid).filter(|_| self.dependents.contains_key(uid)) {
             self.deleted.insert(uid.to_owned(), node.target.namespace.is_some());
         }
         self.remove(uid)
@@ -145,7 +146,7 @@ impl Graph {
     }
 
     fn waiting_owners(&self, owners: &[OwnerReference]) -> Vec<Uid> {
-        let waits = |owner: &&OwnerReference| self.nodes.get(&owner.uid).is_some_and(Node::waits);
+        let waits = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(Node::waits);
         owners.iter().filter(waits).map(|owner| owner.uid.clone()).collect()
     }
 
@@ -161,7 +162,7 @@ impl Graph {
 
     /// The state of an owner by what the graph knows. A namespaced owner must be in the dependent's namespace.
     pub fn owner_state(&self, dependent: &Node, owner: &OwnerReference) -> OwnerState {
-        let Some(found) = self.nodes.get(&owner.uid) else {
+        let Some(found) = self.node(&owner.uid) else {
             let is_resolved = |&had_namespace: &bool| !had_namespace || dependent.target.namespace.is_some();
             let is_gone = self.deleted.get(&owner.uid).is_some_and(is_resolved);
             return if is_gone { OwnerState::Absent } else { OwnerState::Unknown };
@@ -185,7 +186,7 @@ impl Graph {
     /// Dependents named in the second place deserve a look, too.
     pub fn plan(&self, uid: &str, state: &dyn Fn(&OwnerReference) -> OwnerState) -> (Plan, Vec<Uid>) {
         let mut plan = Plan::default();
-        let Some(node) = self.nodes.get(uid) else { return (plan, Vec::new()) };
+        let Some(node) = self.node(uid) else { return (plan, Vec::new()) };
         if node.orphans() {
             self.release_dependents(node, &mut plan);
             return (plan, Vec::new());
@@ -226,8 +227,7 @@ impl Graph {
     fn judge(&self, node: &Node, state: &dyn Fn(&OwnerReference) -> OwnerState, plan: &mut Plan) {
         let states: Vec<(&OwnerReference, OwnerState)> =
             node.owners.iter().map(|owner| (owner, state(owner))).collect();
-        let misplaced =
-            |owner: &&OwnerReference| self.nodes.get(&owner.uid).is_some_and(|found| !is_in_reach(found, node));
+        let misplaced = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(|found| !is_in_reach(found, node));
         plan.events.extend(node.owners.iter().filter(misplaced).map(|owner| invalid_namespace(node, owner)));
         let has = |wanted| states.iter().any(|(_, state)| *state == wanted);
         if has(OwnerState::Unknown) {

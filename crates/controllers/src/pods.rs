@@ -15,7 +15,7 @@ use crate::plan::{Op, PatchType, Plan, Target};
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// Takes away the large parts of a pod that no controller reads, before it is cached. So a plan may patch a pod, but never write
-/// it back whole; and one that is to read more must have it kept here.
+/// it back whole; and one that is to read more must have it kept here and in the controller manager's `POD_FIELDS`.
 pub fn trim(pod: &mut Pod) {
     let Some(spec) = &mut pod.spec else { return };
     if let Some(volumes) = &mut spec.volumes {

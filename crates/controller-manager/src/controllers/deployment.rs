@@ -58,15 +58,19 @@ fn waiting_for(caches: &Caches, pod: &Pod) -> Option<Key> {
     let set = caches.replica_sets.get(&owner_key::<ReplicaSet, Pod>(pod)?)?;
     let key = owner_key::<Deployment, ReplicaSet>(&set)?;
     let deployment = caches.deployments.get(&key)?;
-    let strategy = deployment.spec.as_ref()?.strategy.as_ref()?.type_.as_deref()?;
-    (strategy == "Recreate").then_some(key)
+    recreates(&deployment).then_some(key)
+}
+
+/// Only this strategy looks at pods.
+fn recreates(deployment: &Deployment) -> bool {
+    deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref()) == Some("Recreate")
 }
 
 impl Controller for Shell {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(deployment) = self.caches.deployments.get(key) else { return Plan::default() };
         let sets = self.indexes.replica_sets.candidates(deployment.uid(), &key.namespace);
-        let owned = sets.iter().filter(|set| set.controlled_by(deployment.uid()));
+        let owned = sets.iter().filter(|set| recreates(&deployment) && set.controlled_by(deployment.uid()));
         let pods: Vec<Arc<Pod>> = owned.flat_map(|set| self.indexes.pods.of(set.uid())).collect();
         let name_taken = |name: &str| self.caches.replica_sets.get(&Key::new(&key.namespace, name)).is_some();
         let observed = Observed { deployment: &deployment, sets: &sets, pods: &pods, name_taken: &name_taken, failure };

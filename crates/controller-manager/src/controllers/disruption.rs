@@ -17,11 +17,13 @@ use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
 use crate::informers::Caches;
+use crate::label_index::LabelIndex;
 use crate::scale;
 use crate::work::Controller;
 
 struct Shell {
     caches: Caches,
+    labels: LabelIndex,
     /// For the next plan of a budget: the sizes of owners of other kinds, by their uids.
     looked_up: Mutex<HashMap<Key, HashMap<String, disruption::Scale>>>,
 }
@@ -63,7 +65,11 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::new(new.namespace(), &format!("{POD}{}", new.name())));
         }
     });
-    built(work, 2, Shell { caches: setup.caches.clone(), looked_up: Mutex::default() })
+    built(
+        work,
+        2,
+        Shell { caches: setup.caches.clone(), labels: setup.indexes.labels.clone(), looked_up: Mutex::default() },
+    )
 }
 
 fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
@@ -74,7 +80,7 @@ fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
 impl Controller for Shell {
     fn look_up<'a>(&'a self, key: &'a Key, client: &'a Client) -> Option<BoxFuture<'a, ()>> {
         let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_sizes(budget))?;
-        let pods = self.caches.pods.list_in(&key.namespace);
+        let pods = self.candidates(&budget);
         let owners =
             pods.iter().filter(|pod| covers(&budget, pod)).filter_map(|pod| self.owner(pod.controller()?, key));
         let owners: BTreeMap<_, _> = owners.filter(|of| !is_cached(of)).map(|of| (of.uid.clone(), of)).collect();
@@ -100,7 +106,7 @@ impl Controller for Shell {
         }
         let looked_up = self.looked_up.lock().remove(key).unwrap_or_default();
         let Some(budget) = self.caches.budgets.get(key) else { return Plan::default() };
-        let pods = self.caches.pods.list_in(&key.namespace);
+        let pods = self.candidates(&budget);
         let scale = |owner: &OwnerReference| {
             let owner = self.owner(owner, key)?;
             if is_cached(&owner) {
@@ -114,6 +120,11 @@ impl Controller for Shell {
 }
 
 impl Shell {
+    fn candidates(&self, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
+        let required = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.as_ref());
+        self.labels.candidates(budget.namespace(), required.into_iter().flatten())
+    }
+
     /// Whose size counts for a pod's controller: a ReplicaSet of a Deployment counts as the Deployment.
     fn owner(&self, controller: &OwnerReference, budget: &Key) -> Option<OwnerReference> {
         if !(is_cached(controller) && controller.kind == "ReplicaSet") {

@@ -1,26 +1,30 @@
 //! Woken by Services, the pods behind them, the nodes of those, and changes of their slices.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::endpoint_slice::{self, CONTROLLER, MANAGED_BY, Observed, SERVICE_NAME};
 use controllers::meta::Meta;
 use controllers::metrics::{SLICE_SYNCS, Sample};
-use controllers::{Failure, Plan, service_pods, topology};
+use controllers::{Failure, Plan, topology};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::Mutex;
 
-use super::endpoints::{is_only_annotated, on_pods, selected};
+use super::endpoints::{is_only_annotated, on_pods};
 use super::{Built, Setup, built};
+use crate::index::Index;
 use crate::informers::Caches;
+use crate::label_index::LabelIndex;
 use crate::work::{Controller, Work};
 
 struct Shell {
     caches: Caches,
+    labels: LabelIndex,
+    /// The slices of this controller, by `namespace/name` of their Service.
+    slices: Index<EndpointSlice>,
     max_endpoints: usize,
     /// Services that had `topology-mode: Auto` at their last plan.
     auto: Mutex<HashSet<Key>>,
@@ -28,6 +32,9 @@ struct Shell {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice");
+    let slices = Index::follow(&mut setup.informers.endpoint_slices, |slice| {
+        slice.label(SERVICE_NAME).filter(|_| is_ours(slice)).map(|name| format!("{}/{name}", slice.namespace()))
+    });
     work.on_self(&mut setup.informers.services);
     let batch_period = setup.flags.endpointslice_updates_batch_period;
     on_slices(setup, &work, CONTROLLER, batch_period);
@@ -37,8 +44,7 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.nodes.on_change(move |change| {
         if !matches!(change, Change::Updated { .. }) {
             for pod in indexes.pods_by_node.get(change.object().name()) {
-                let near = services.list_in(pod.namespace());
-                near.iter().filter(|s| service_pods::selects(s, &pod)).for_each(|s| waker.add(Key::of(s.as_ref())));
+                waker.add_each(&indexes.labels.services_of(&pod));
             }
         }
         let weight = |node: &Node| topology::weight(node);
@@ -48,7 +54,13 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let max_endpoints = setup.flags.max_endpoints_per_slice.into();
-    let shell = Shell { caches: setup.caches.clone(), max_endpoints, auto: Mutex::default() };
+    let shell = Shell {
+        caches: setup.caches.clone(),
+        labels: setup.indexes.labels.clone(),
+        slices,
+        max_endpoints,
+        auto: Mutex::default(),
+    };
     built(work, setup.flags.concurrent_service_endpoint_syncs, shell)
 }
 
@@ -82,14 +94,12 @@ impl Controller for Shell {
         let was_auto = self.auto.lock().remove(key);
         let Some(service) = self.caches.services.get(key) else { return Plan::default() };
         self.auto.lock().extend(topology::is_auto(&service).then(|| key.clone()));
-        let of_service = |slice: &&Arc<EndpointSlice>| is_ours(slice) && slice.label(SERVICE_NAME) == Some(&key.name);
-        let mut slices: Vec<Arc<EndpointSlice>> =
-            self.caches.endpoint_slices.list_in(&key.namespace).iter().filter(of_service).cloned().collect();
+        let mut slices = self.slices.get(&key.to_string());
         slices.sort_by(|a, b| a.name().cmp(b.name()));
         let observed = Observed {
             service: &service,
             slices: &slices,
-            pods: &selected(&self.caches.pods, &service),
+            pods: &self.labels.pods_of(&service),
             node: &|name| self.caches.nodes.get(&Key::new("", name)),
             nodes: &|| self.caches.nodes.list(),
             max_endpoints: self.max_endpoints,
@@ -110,6 +120,8 @@ impl Controller for Shell {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     #[test]

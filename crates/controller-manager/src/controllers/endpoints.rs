@@ -14,18 +14,20 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
-use crate::informers::{Cache, Caches};
+use crate::informers::Caches;
+use crate::label_index::LabelIndex;
 use crate::work::{Controller, Work};
 
 struct Shell {
     caches: Caches,
+    labels: LabelIndex,
     /// Services whose hand-written Endpoints have not been seen to go with them.
     deleted: Arc<Mutex<HashMap<Key, Arc<Service>>>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint");
-    let shell = Shell { caches: setup.caches.clone(), deleted: Arc::default() };
+    let shell = Shell { caches: setup.caches.clone(), labels: setup.indexes.labels.clone(), deleted: Arc::default() };
     let (all, deleted) = (setup.caches.endpoints.clone(), shell.deleted.clone());
     setup.informers.services.on_change(move |change| {
         let Change::Deleted(service) = change else { return };
@@ -56,16 +58,15 @@ pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K
 
 /// Pods wake the Services that select them, before or after the change.
 pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
-    let (services, waker) = (setup.caches.services.clone(), work.clone());
+    let (labels, waker) = (setup.indexes.labels.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         if !matters(change) {
             return;
         }
         let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
         let new = change.object();
-        let selecting = services.list_in(new.namespace()).into_iter().filter(|service| {
-            service_pods::selects(service, new) || old.is_some_and(|old| service_pods::selects(service, old))
-        });
+        let relabelled = old.filter(|old| old.meta().labels != new.meta().labels);
+        let selecting = relabelled.into_iter().chain([new]).flat_map(|pod| labels.services_of(pod));
         selecting.for_each(|service| waker.add_after(Key::of(service.as_ref()), batch_period));
     });
 }
@@ -78,13 +79,6 @@ fn matters(change: &Change<Pod>) -> bool {
         (addresses, pods::is_ready(pod), pods::is_terminal(pod), pod.deleting(), pods::node_name(pod).to_owned())
     };
     old.meta().labels != new.meta().labels || facts(old) != facts(new)
-}
-
-pub fn selected(pods: &Cache<Pod>, service: &Service) -> Vec<Arc<Pod>> {
-    let all = pods.list_in(service.namespace());
-    let mut selected: Vec<Arc<Pod>> = all.into_iter().filter(|pod| service_pods::selects(service, pod)).collect();
-    selected.sort_by(|a, b| a.name().cmp(b.name()));
-    selected
 }
 
 impl Shell {
@@ -102,7 +96,7 @@ impl Controller for Shell {
         if let Some(op) = self.delete_left(key).filter(|_| service.is_none()) {
             return Plan { ops: vec![op], ..Plan::default() };
         }
-        let pods = service.as_ref().map(|service| selected(&self.caches.pods, service)).unwrap_or_default();
+        let pods = service.as_ref().map(|service| self.labels.pods_of(service)).unwrap_or_default();
         let endpoints = self.caches.endpoints.get(key);
         endpoints::plan(&Observed { service: service.as_deref(), endpoints: endpoints.as_deref(), pods: &pods })
     }

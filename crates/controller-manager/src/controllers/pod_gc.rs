@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
+use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::Controller;
 
@@ -21,6 +22,9 @@ const GATHER: Duration = Duration::from_secs(5);
 
 struct Shell {
     caches: Caches,
+    by_node: Index<Pod>,
+    /// Pods that have finished or are being deleted, in one bucket.
+    ending: Index<Pod>,
     threshold: i32,
     /// Nodes that pods name and nobody knows, since when.
     missing: Mutex<HashMap<String, Timestamp>>,
@@ -28,6 +32,8 @@ struct Shell {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("podgc");
+    let ending =
+        Index::follow(&mut setup.informers.pods, |pod| (pod.deleting() || pods::is_terminal(pod)).then(String::new));
     let (waker, nodes) = (work.clone(), setup.caches.nodes.clone());
     setup.informers.pods.on_change(move |change| {
         let pod = change.object();
@@ -46,12 +52,16 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let (caches, threshold) = (setup.caches.clone(), setup.flags.terminated_pod_gc_threshold);
-    built(work, 1, Shell { caches, threshold, missing: Mutex::default() })
+    built(
+        work,
+        1,
+        Shell { caches, by_node: setup.indexes.pods_by_node.clone(), ending, threshold, missing: Mutex::default() },
+    )
 }
 
 impl Controller for Shell {
     fn plan(&self, _key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let all = self.caches.pods.list();
+        let all = self.candidates();
         let missing = self.track_missing(&all, now);
         let observed = Observed {
             pods: &all,
@@ -74,6 +84,17 @@ fn quarantine() -> jiff::SignedDuration {
 }
 
 impl Shell {
+    /// Returns the pods that a plan could delete: those that are ending, and those on unknown nodes.
+    fn candidates(&self) -> Vec<Arc<Pod>> {
+        let unknown =
+            self.by_node.names().into_iter().filter(|node| self.caches.nodes.get(&Key::new("", node)).is_none());
+        let mut all = self.ending.get("");
+        all.extend(unknown.flat_map(|node| self.by_node.get(&node)));
+        all.sort_by(|a, b| a.uid().cmp(b.uid()));
+        all.dedup_by(|a, b| a.uid() == b.uid());
+        all
+    }
+
     fn track_missing(&self, all: &[Arc<Pod>], now: Timestamp) -> HashMap<String, Timestamp> {
         let mut missing = self.missing.lock();
         let known = |name: &str| name.is_empty() || self.caches.nodes.get(&Key::new("", name)).is_some();

@@ -6,7 +6,7 @@ use client::Key;
 use controllers::meta::Meta;
 use controllers::metrics::{Metric, REPLICA_SET_SKIPS};
 use controllers::replica_set::{self, Observed};
-use controllers::{Failure, Plan, selector};
+use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -25,12 +25,9 @@ pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("replicaset");
     work.on_self(&mut setup.informers.replica_sets);
     work.on_owned::<ReplicaSet, Pod>(&mut setup.informers.pods);
-    let sets = setup.caches.replica_sets.clone();
+    let labels = setup.indexes.labels.clone();
     work.on_orphan(&mut setup.informers.pods, move |pod| {
-        let selects = |set: &&Arc<ReplicaSet>| {
-            set.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, pod.meta().labels.as_ref()))
-        };
-        sets.list_in(pod.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
+        labels.replica_sets_of(pod).iter().map(|set| Key::of(set.as_ref())).collect()
     });
     let shell = Shell { sets: setup.caches.replica_sets.clone(), indexes: setup.indexes.clone() };
     built(work, setup.flags.concurrent_replicaset_syncs, shell)

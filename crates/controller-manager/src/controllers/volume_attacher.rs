@@ -27,6 +27,7 @@ const VOLUMES: &str = "volumes";
 #[derive(Clone)]
 struct Known {
     caches: Caches,
+    /// Only pods with PVCs.
     pods_by_node: Index<Pod>,
     pods_by_claim: Index<Pod>,
     by_node: Index<VolumeAttachment>,
@@ -46,7 +47,12 @@ pub fn build(setup: &mut Setup) -> Built {
     let (work, feeds) = (setup.work("attachdetach"), &mut *setup.informers);
     let known = Known {
         caches: setup.caches.clone(),
-        pods_by_node: setup.indexes.pods_by_node.clone(),
+        pods_by_node: Index::follow(&mut feeds.pods, |pod| {
+            controllers::in_use::claims(pod)
+                .next()
+                .map(|_| pods::node_name(pod).to_owned())
+                .filter(|node| !node.is_empty())
+        }),
         pods_by_claim: setup.indexes.pods_by_claim.clone(),
         by_node: Index::follow(&mut feeds.attachments, |of| Some(of.spec.node_name.clone())),
         by_volume: Index::follow(&mut feeds.attachments, |of| of.spec.source.persistent_volume_name.clone()),
