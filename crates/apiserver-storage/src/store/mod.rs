@@ -8,6 +8,7 @@ mod connection;
 mod encryption;
 mod history;
 mod lease;
+mod quota_pressure;
 mod retry;
 mod tunneled;
 mod undecryptable;
@@ -40,6 +41,8 @@ pub use self::watch::{Change, Changes, WatchEnd};
 const MAX_MESSAGE: usize = 512 << 20;
 /// Keys fetched per range request when a whole prefix is read.
 const PAGE: i64 = 2000;
+/// The same while very many keys remain; upstream's largest page.
+const MAX_PAGE: i64 = 10_000;
 /// Of the question whether the store answers; upstream's.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -163,6 +166,7 @@ pub struct Store {
     foreign: Arc<UpstreamDecoder>,
     encryption: Arc<Encryption>,
     undecryptable: Arc<Undecryptable>,
+    pressure: Arc<quota_pressure::QuotaPressure>,
 }
 
 impl Store {
@@ -193,6 +197,7 @@ impl Store {
             foreign,
             encryption,
             undecryptable: Arc::default(),
+            pressure: Arc::default(),
         })
     }
 
@@ -292,6 +297,7 @@ impl Store {
     pub async fn open_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
         for change in changes {
             if let Change::Put(stored) = change {
+                self.pressure.record_write(stored.revision, stored.key.len() + stored.value.len());
                 self.open_listed(stored).await?;
             }
         }
@@ -319,9 +325,11 @@ impl Store {
 
     /// Hands everything under the prefix to `each`, as of one revision, which is returned.
     pub async fn scan(&self, prefix: &str, mut each: impl FnMut(Stored)) -> Result<u64, Error> {
-        let (mut start, mut revision) = (prefix.to_owned(), 0);
+        let (mut start, mut revision, mut limit) = (prefix.to_owned(), 0, PAGE);
         loop {
-            let page = self.page(prefix, &start, revision, PAGE).await?;
+            let page = self.page(prefix, &start, revision, limit).await?;
+            // The store counts all remaining keys for every page.
+            limit = signed(page.count / 25).clamp(PAGE, MAX_PAGE);
             revision = page.revision;
             let last = page.items.last().map(|s| s.key.clone());
             page.items.into_iter().for_each(&mut each);
