@@ -16,6 +16,8 @@ impl<S: Strategy> Strategy for Ratchet<S> {
 
     const FRACTIONS: bool = S::FRACTIONS;
     const STATUS_APART: bool = S::STATUS_APART;
+    const PREPARES_WITHOUT_SPEC: bool = S::PREPARES_WITHOUT_SPEC;
+    const STATUS_NEEDS_SPEC: bool = S::STATUS_NEEDS_SPEC;
 
     fn validate_update(&self, new: &S::Object, old: &S::Object, ctx: &Context) -> ErrorList {
         if self.0.validate_update(new, old, ctx).is_empty() {

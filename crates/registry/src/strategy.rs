@@ -35,6 +35,12 @@ pub trait Strategy: Send + Sync + 'static {
     /// and `validate_update` only the old one, which stays (docs/design/api-server.md).
     const STATUS_APART: bool = false;
 
+    /// Whether `prepare_update` of the main resource neither reads nor changes a spec, so that none is decoded for it.
+    const PREPARES_WITHOUT_SPEC: bool = false;
+
+    /// Whether `validate_update` of the status reads the old spec. Only [`Self::STATUS_APART`] kinds may turn this off.
+    const STATUS_NEEDS_SPEC: bool = true;
+
     /// Fills in what upstream's defaulting fills in. Must be idempotent.
     fn default(&self, object: &mut Self::Object);
 
@@ -133,8 +139,14 @@ impl<S: Strategy> Erased for S {
         if S::STATUS_APART && ctx.status {
             let sent = new.as_object_mut().and_then(|new| new.remove("spec"));
             spec = sent.filter(|sent| *sent == old["spec"]).or_else(|| old.get("spec").cloned());
+        } else if S::PREPARES_WITHOUT_SPEC && !ctx.status && new["spec"] == old["spec"] {
+            spec = new.as_object_mut().and_then(|new| new.remove("spec"));
         }
-        let old = writable::<S>(old, ctx)?;
+        let old = if S::PREPARES_WITHOUT_SPEC && !ctx.status {
+            crate::decode::without_spec(old)?
+        } else {
+            writable::<S>(old, ctx)?
+        };
         edit::<S>(new, |typed| Strategy::prepare_update(self, typed, &old, ctx))?;
         if let Some(spec) = spec {
             new["spec"] = spec;
@@ -166,7 +178,10 @@ impl<S: Strategy> Erased for S {
     ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
         let new = writable::<S>(new, ctx)?;
         let errors = match old {
-            Some(old) => Strategy::validate_update(self, &new, &typed::<S>(old)?, ctx),
+            Some(old) => {
+                let old = if S::STATUS_NEEDS_SPEC { typed::<S>(old)? } else { writable::<S>(old, ctx)? };
+                Strategy::validate_update(self, &new, &old, ctx)
+            }
             None => Strategy::validate_create(self, &new, ctx),
         };
         let warn = if ctx.status { Strategy::status_warnings } else { Strategy::warnings };

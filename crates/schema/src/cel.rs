@@ -33,7 +33,7 @@ pub(crate) mod url;
 pub(crate) mod values;
 
 use std::cell::Cell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use kube_cel::KubeCelExt as _;
@@ -198,7 +198,7 @@ fn functions() -> &'static Context<'static> {
 /// What the names in an expression stand for. All that is evaluated with them shares one budget.
 #[derive(Default)]
 pub struct Variables {
-    names: HashMap<String, Value>,
+    names: BTreeMap<String, Value>,
     pub(crate) shapes: Shapes,
     lazy: Lazy,
     /// Maps in which a missing key stands for an empty map.

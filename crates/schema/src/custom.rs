@@ -4,6 +4,7 @@
 //! A schema is structural (`structural` says what that takes), so that each place of an object has one place in it.
 
 mod checks;
+mod current;
 mod defaults;
 mod embedded;
 pub(crate) mod formats;
@@ -140,6 +141,11 @@ impl Custom {
         self.default(&mut object).map_or_else(|_| pruned(), |()| object)
     }
 
+    /// Returns true only if [`Self::refreshed`] would change nothing. It does not copy the object.
+    pub fn is_current(&self, stored: &Value) -> bool {
+        current::is_current(stored, &self.root)
+    }
+
     /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.
     pub fn prune(&self, object: &mut Value) {
         prune::prune(object, &self.root);
@@ -188,7 +194,9 @@ impl Custom {
 
     /// Of an object's metadata rules see the names only.
     fn seen_by_rules(&self, object: &Value) -> Value {
-        let (mut seen, meta) = (object.clone(), &object["metadata"]);
+        let others = object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata");
+        let (mut seen, meta) =
+            (Value::from_iter(others.map(|(name, value)| (name, value.clone()))), &object["metadata"]);
         let names = ["name", "generateName"].into_iter().filter(|name| !meta[name].is_null());
         seen["metadata"] = names.map(|name| (name.to_owned(), meta[name].clone())).collect();
         seen["apiVersion"] = self.gvk.api_version().into();

@@ -103,7 +103,7 @@ impl Erased for CustomStrategy {
     fn validate_create(&self, object: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
         let mut object = Cow::Borrowed(object);
         if self.has_status && object.get("status").is_some() {
-            meta::copy(object.to_mut(), &Value::Null, "status");
+            object = Cow::Owned(crate::object::unowned_parts(&object, |part| part != "status"));
         }
         Ok(self.and_scale(apart(|| self.custom.validate(&object, None)), &object, &Value::Null))
     }

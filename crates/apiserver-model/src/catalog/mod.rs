@@ -145,6 +145,9 @@ impl Kind {
         if !same_version && self.converter.is_some() {
             return None;
         }
+        if same_version && stored["kind"] == *self.row.kind && custom.is_current(stored) {
+            return None;
+        }
         let own = stored["apiVersion"].as_str().filter(|_| !same_version);
         let own = own.and_then(|own| self.sibling(own)?.custom.clone());
         let mut object = own.as_ref().unwrap_or(custom).refreshed(stored);

@@ -396,8 +396,12 @@ pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptio
 fn applied(call: &Call<'_>, config: &Value, live: Option<&Value>, options: &WriteOptions) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
     let writer = Writer::of(request, options.dry_run);
-    let object = managed_fields::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
-    Ok(kind.form().decode_applied(&object)?)
+    let mut object = managed_fields::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
+    // The server wrote these itself, so they need no decoding.
+    let owners = meta::metadata_mut(&mut object).remove_entry("managedFields");
+    let mut decoded = kind.form().decode_applied(&object)?;
+    meta::metadata_mut(&mut decoded).extend(owners);
+    Ok(decoded)
 }
 
 #[cfg(test)]

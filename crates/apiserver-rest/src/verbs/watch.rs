@@ -154,6 +154,19 @@ fn first_few(entries: &mut Entries) -> Vec<Arc<Entry>> {
     batch
 }
 
+/// Appends waiting frames up to the size of one HTTP/2 frame. A copy costs less than sending each by itself.
+fn joined(first: Bytes, waiting: &mut std::collections::VecDeque<Bytes>) -> Bytes {
+    const MAX_BYTES: usize = 16 << 10;
+    let sizes = waiting.iter().scan(first.len(), |bytes, frame| {
+        *bytes += frame.len();
+        Some(*bytes)
+    });
+    match sizes.take_while(|bytes| *bytes <= MAX_BYTES).count() {
+        0 => first,
+        count => Vec::from_iter(std::iter::once(first).chain(waiting.drain(..count))).concat().into(),
+    }
+}
+
 /// One watch in progress.
 struct Session {
     api: Arc<dyn Storage>,
@@ -213,6 +226,9 @@ impl Session {
         futures::stream::unfold((self, None), move |(mut session, last): (Self, Option<PendingFrame>)| async move {
             drop(last);
             let mut frame = session.frame().await?;
+            if !whole {
+                frame = joined(frame, &mut session.ready);
+            }
             if !whole && let Some(rest) = stall::cut(&mut frame) {
                 session.ready.push_front(rest);
             }
@@ -304,5 +320,18 @@ impl Session {
         let bookmark = self.bookmark();
         self.ready.extend(bookmark);
         self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_frames_are_joined_in_order() {
+        let large = Bytes::from(vec![0; 16 << 10]);
+        let mut waiting = ["b".into(), "c".into(), large.clone(), "d".into()].into();
+        assert_eq!(joined("a".into(), &mut waiting), "abc");
+        assert_eq!(waiting, [large, "d".into()]);
     }
 }

@@ -197,20 +197,22 @@ pub fn applied(
         .ok_or_else(|| ApiError::internal(format!("{} has no schema", row.kind)))?;
     let empty = json!({});
     let live = live.unwrap_or(&empty);
-    let managed = Managed::of(live)
-        .map_err(|error| ApiError::new(500, "", format!("failed to decode managed fields: {error}")))?;
     let request = writing.request();
-    let managed = if managed.0.is_empty() && !meta::uid(live).is_empty() {
-        apply::update(&empty, live, managed, apply::Request { manager: BEFORE, subresource: "", ..request })
-    } else {
-        managed
+    let attempt = |force: bool| {
+        let mut managed = Managed::of(live)
+            .map_err(|error| ApiError::new(500, "", format!("failed to decode managed fields: {error}")))?;
+        if managed.0.is_empty() && !meta::uid(live).is_empty() {
+            managed =
+                apply::update(&empty, live, managed, apply::Request { manager: BEFORE, subresource: "", ..request });
+        }
+        Ok::<_, ApiError>(apply::apply_unowned(live, config, managed, request, force))
     };
-    let mut outcome = apply::apply(live, config, managed.clone(), request, force);
+    let mut outcome = attempt(force)?;
     // What is applied to a scale is no manifest of its object.
     let migrates = &*writing.manager == "kubectl" && subresource != Sub::Scale.name();
     if let (Err(apply::ApplyError::Conflicts(conflicts)), true) = (&outcome, migrates) {
         outcome = match unsettled(live, conflicts, request) {
-            Some(conflicts) if conflicts.is_empty() => apply::apply(live, config, managed, request, true),
+            Some(conflicts) if conflicts.is_empty() => attempt(true)?,
             Some(conflicts) => Err(apply::ApplyError::Conflicts(conflicts)),
             None => outcome,
         };

@@ -15,6 +15,10 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Deployment;
 
+    const STATUS_APART: bool = true;
+    const PREPARES_WITHOUT_SPEC: bool = true;
+    const STATUS_NEEDS_SPEC: bool = false;
+
     fn default(&self, object: &mut Deployment) {
         let spec = object.spec.get_or_insert_with(DeploymentSpec::default);
         fill(&mut spec.replicas, 1);
@@ -56,8 +60,9 @@ impl Strategy for Rules {
             return errs;
         }
         rollback(new, &mut errs);
-        let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
-        validate(&new, &mut errs);
+        let empty = DeploymentSpec::default();
+        let [new, old] = [new, old].map(|object| object.spec.as_ref().unwrap_or(&empty));
+        validate(new, &mut errs);
         check::same_selector(&new.selector, &old.selector, &mut errs);
         errs
     }

@@ -17,6 +17,7 @@ impl Strategy for Rules {
     type Object = Pod;
 
     const STATUS_APART: bool = true;
+    const PREPARES_WITHOUT_SPEC: bool = true;
 
     fn default(&self, object: &mut Pod) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);

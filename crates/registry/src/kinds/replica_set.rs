@@ -13,6 +13,10 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ReplicaSet;
 
+    const STATUS_APART: bool = true;
+    const PREPARES_WITHOUT_SPEC: bool = true;
+    const STATUS_NEEDS_SPEC: bool = false;
+
     fn default(&self, object: &mut ReplicaSet) {
         let spec = object.spec.get_or_insert_with(ReplicaSetSpec::default);
         fill(&mut spec.replicas, 1);
@@ -49,8 +53,9 @@ impl Strategy for Rules {
             maybe_non_negative(s.terminating_replicas, &status().child("terminatingReplicas"), &mut errs);
             return errs;
         }
-        let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
-        validate(&new, &mut errs);
+        let empty = ReplicaSetSpec::default();
+        let [new, old] = [new, old].map(|object| object.spec.as_ref().unwrap_or(&empty));
+        validate(new, &mut errs);
         check::same_selector(&new.selector, &old.selector, &mut errs);
         errs
     }

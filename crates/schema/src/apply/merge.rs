@@ -8,6 +8,23 @@ use super::path::Element;
 use super::typed::{Form, Type};
 use crate::node::Node;
 
+pub(super) const MANAGED_FIELDS: &str = "managedFields";
+
+/// Like [`merge`], but avoids copying `managedFields`.
+pub(super) fn merge_unowned(live: &Value, config: &Value, node: &Node) -> Value {
+    let root = Type::of(node).form([Some(live), Some(config)]);
+    let metadata = root.member_or_any("metadata").form([live.get("metadata"), config.get("metadata")]);
+    let parts = [live, config, &live["metadata"], &config["metadata"]].map(Value::as_object);
+    let (Form::Fields(_), Form::Fields(_), [Some(old), Some(new), Some(old_metadata), Some(new_metadata)]) =
+        (&root, &metadata, parts)
+    else {
+        return merge(live, config, node);
+    };
+    let mut object = maps(old, new, &root, Some("metadata"));
+    object.insert("metadata".to_owned(), maps(old_metadata, new_metadata, &metadata, Some(MANAGED_FIELDS)).into());
+    object.into()
+}
+
 pub(super) fn merge(live: &Value, config: &Value, node: &Node) -> Value {
     merged(Some(live), Some(config), Type::of(node)).unwrap_or(Value::Null)
 }
@@ -22,7 +39,7 @@ fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<
         (Form::Fields(_) | Form::Map(_), Value::Object(old), Value::Object(new))
             if !old.is_empty() || !new.is_empty() =>
         {
-            Some(Value::Object(maps(old, new, &form)))
+            Some(Value::Object(maps(old, new, &form, None)))
         }
         // A null says nothing of what a list or a map is made of.
         (Form::Keyed(..) | Form::Set, Value::Array(items), Value::Null) if !items.is_empty() => Some(old.clone()),
@@ -33,8 +50,16 @@ fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<
     }
 }
 
-fn maps(old: &Map<String, Value>, new: &Map<String, Value>, form: &Form<'_>) -> Map<String, Value> {
-    let names = old.keys().chain(new.keys().filter(|name| !old.contains_key(*name)));
+fn maps(
+    old: &Map<String, Value>,
+    new: &Map<String, Value>,
+    form: &Form<'_>,
+    except: Option<&str>,
+) -> Map<String, Value> {
+    let names = old
+        .keys()
+        .chain(new.keys().filter(|name| !old.contains_key(*name)))
+        .filter(|name| Some(name.as_str()) != except);
     let members =
         names.filter_map(|name| Some((name.clone(), merged(old.get(name), new.get(name), form.member_or_any(name))?)));
     members.collect()

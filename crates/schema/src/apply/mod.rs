@@ -17,7 +17,7 @@ mod typed;
 pub use managed::{Entry, Managed, ManagedError, Operation};
 pub use overlay::overlay;
 pub use path::{Element, show};
-pub use reconcile::{ApplyError, Conflict, Elsewhere, Request, apply, unchanged, update};
+pub use reconcile::{ApplyError, Conflict, Elsewhere, Request, apply, apply_unowned, unchanged, update};
 pub use set::FieldSet;
 pub use typed::Misfit;
 

@@ -21,7 +21,13 @@ impl Element {
         pairs.sort_by_key(|(name, _)| *name);
         let mut text = String::with_capacity(48) + "k:{";
         for (at, (name, value)) in pairs.into_iter().enumerate() {
-            let _ = write!(text, "{}{}:{}", if at > 0 { "," } else { "" }, Value::from(name), Scalar(value));
+            text.push_str(if at > 0 { "," } else { "" });
+            match value {
+                Value::String(value) if is_plain(name) && is_plain(value) => {
+                    text.extend(["\"", name, "\":\"", value, "\""])
+                }
+                _ => _ = write!(text, "{}:{}", Value::from(name), Scalar(value)),
+            }
         }
         Self(text + "}")
     }
@@ -39,6 +45,7 @@ impl Element {
         let (sort, rest) = encoded.split_at_checked(FIELD.len())?;
         match sort {
             FIELD => Some(Self::canonical(encoded)),
+            "k:" if is_plain_key(rest) => Some(Self::canonical(encoded)),
             "k:" => {
                 let keys: Map<String, Value> = serde_json::from_str(rest).ok()?;
                 Some(Self::key(keys.iter().map(|(k, v)| (k.as_str(), v))))
@@ -66,6 +73,17 @@ impl Element {
     pub(super) fn field_name(&self) -> Option<&str> {
         self.0.strip_prefix(FIELD)
     }
+}
+
+/// Returns whether JSON writes this text without escapes.
+fn is_plain(text: &str) -> bool {
+    text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
+}
+
+/// Recognizes the most common canonical key, `{"name":"text"}`.
+fn is_plain_key(key: &str) -> bool {
+    let pair = key.strip_prefix("{\"").and_then(|rest| rest.strip_suffix("\"}")?.split_once('"'));
+    pair.is_some_and(|(name, rest)| is_plain(name) && rest.strip_prefix(":\"").is_some_and(is_plain))
 }
 
 /// Numbers that are equal read equal: `1.0` is `1`.

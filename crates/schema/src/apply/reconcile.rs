@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::compare::Comparison;
 use super::managed::{Entry, Managed, Operation};
+use super::merge::MANAGED_FIELDS;
 use super::path::{Element, show};
 use super::set::FieldSet;
 use super::typed::{Misfit, Type, Walk};
@@ -38,6 +39,8 @@ static NEVER_OWNED: LazyLock<FieldSet> = LazyLock::new(|| {
     metadata.iter().for_each(|field| set.insert(&[Element::field("metadata"), Element::field(field)]));
     set
 });
+
+static OWNERS: LazyLock<FieldSet> = LazyLock::new(|| FieldSet::from_iter(["metadata.managedFields"]));
 
 /// An object of any version of its kind in the one that is named, and the model of that version; `None` where nobody can tell.
 pub type Elsewhere<'a> = &'a (dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync);
@@ -154,6 +157,22 @@ pub enum ApplyError {
 pub fn apply(
     live: &Value,
     config: &Value,
+    managed: Managed,
+    request: Request<'_>,
+    force: bool,
+) -> Result<(Value, Managed), ApplyError> {
+    let (mut object, managed) = apply_unowned(live, config, managed, request, force)?;
+    let owners = [config, live].into_iter().find_map(|source| source["metadata"].get(MANAGED_FIELDS));
+    if let (Some(owners), Some(Value::Object(metadata))) = (owners, object.get_mut("metadata")) {
+        metadata.insert(MANAGED_FIELDS.to_owned(), owners.clone());
+    }
+    Ok((object, managed))
+}
+
+/// Like [`apply`], without copying the old `managedFields` into the result. [`Managed::write`] adds the new ones.
+pub fn apply_unowned(
+    live: &Value,
+    config: &Value,
     mut managed: Managed,
     request: Request<'_>,
     force: bool,
@@ -166,10 +185,10 @@ pub fn apply(
     let mut fields = walk.set;
     fields.remove_below(request.reset);
     let mut own = request.entry(Operation::Apply, fields);
-    let last = managed.find(&own).cloned();
+    let last = managed.0.iter().position(|entry| entry.is_same_manager(&own)).map(|at| managed.0.remove(at));
     managed.0.retain(|entry| !entry.is_same_manager(&own));
 
-    let merged = merge::merge(live, config, request.node);
+    let merged = merge::merge_unowned(live, config, request.node);
     let object = match &last {
         // A custom resource keeps the `{}` or `null` that is applied in place of what goes.
         Some(last) if request.node.definition().is_none() && last.fields != own.fields => {
@@ -178,9 +197,15 @@ pub fn apply(
         Some(last) => take_back(merged, last, &own, &managed, request),
         None => merged,
     };
-    let compared = request.compare(live, &object);
+    let compared = request.compare(live, &object).without(&OWNERS);
     let is_same = compared.is_same();
-    let changes = request.changes(&managed, live, &object, &Rc::new(Changes::from(compared)));
+    // Passing the same object twice saves a call to a conversion webhook.
+    let changes = request.changes(
+        &managed,
+        live,
+        if is_same && is_equal(live, &object) { live } else { &object },
+        &Rc::new(Changes::from(compared)),
+    );
     if !force {
         refuse_conflicts(&managed, &changes)?;
     }
@@ -193,6 +218,13 @@ pub fn apply(
     managed.0.push(own);
     managed.drop_empty();
     Ok((object, managed))
+}
+
+/// Compares everything except the metadata.
+fn is_equal(one: &Value, other: &Value) -> bool {
+    let [one, other] =
+        [one, other].map(|object| object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata"));
+    one.eq(other)
 }
 
 impl Managed {
@@ -239,7 +271,7 @@ pub fn unchanged(said: &Value, live: &Value, node: &Node) -> Option<FieldSet> {
 
 /// Takes away what the manager applied last and no longer does, unless somebody else owns it.
 fn take_back(merged: Value, last: &Entry, now: &Entry, others: &Managed, request: Request<'_>) -> Value {
-    if last.api_version == now.api_version && last.fields.clone().difference(&now.fields).is_empty() {
+    if last.api_version == now.api_version && last.fields.is_subset(&now.fields) {
         return merged;
     }
     let said_by = |object: &Value, node: &Node| prune::with_named_fields(&Walk::over(object, node).set, node);

@@ -69,6 +69,12 @@ impl<'a> Paths<'a> {
         steps.filter_map(|(step, below)| Some((step.as_str(), Self(below.as_object()?))))
     }
 
+    fn is_subset(self, other: Self) -> bool {
+        self.steps().all(|(step, ours)| {
+            other.at(step).is_some_and(|theirs| (!ours.is_member() || theirs.is_member()) && ours.is_subset(theirs))
+        })
+    }
+
     fn intersection(self, other: Self) -> FieldSet {
         let mut common = FieldSet::default();
         for (step, ours) in self.steps() {
@@ -203,6 +209,10 @@ impl FieldSet {
     pub fn difference(mut self, other: &Self) -> Self {
         self.remove(other);
         self
+    }
+
+    pub(super) fn is_subset(&self, other: &Self) -> bool {
+        self.root().is_subset(other.root())
     }
 
     pub fn intersection(&self, other: &Self) -> Self {

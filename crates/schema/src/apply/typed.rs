@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::path::{Element, show};
-use super::set::{FieldSet, Paths};
+use super::set::{Branch, FieldSet, Paths};
 use crate::node::{ListType, Merge, Node, Object, Shape};
 
 /// Each repeats its path, whose keys may be most of a request.
@@ -183,23 +183,23 @@ pub(super) struct Walk {
 impl Walk {
     pub fn over(value: &Value, node: &Node) -> Self {
         let mut walk = Self { set: FieldSet::default(), misfits: Vec::new(), path: Vec::new() };
-        walk.visit(value, Type::of(node));
+        walk.set = walk.visit(value, Type::of(node)).below;
         walk
     }
 
-    fn visit(&mut self, value: &Value, of: Type<'_>) {
-        let form = of.form([Some(value), None]);
+    fn visit(&mut self, value: &Value, of: Type<'_>) -> Branch {
+        let (form, mut branch) = (of.form([Some(value), None]), Branch::default());
         match (&form, value) {
-            (Form::Keyed(..) | Form::Set, Value::Array(items)) => self.items(items, &form),
+            (Form::Keyed(..) | Form::Set, Value::Array(items)) => branch.below = self.items(items, &form),
             (Form::Fields(_) | Form::Map(_), Value::Object(members)) => {
                 for (name, member) in members {
                     self.path.push(Element::field(name));
-                    self.member(name, member, &form);
-                    self.path.pop();
+                    let found = self.member(name, member, &form);
+                    branch.below.put(self.path.pop().expect("pushed above"), found);
                 }
             }
             (Form::Leaf, _) => {
-                self.set.insert(&self.path);
+                branch.member = true;
                 if let Some(node) = of.node {
                     self.check_atomic(value, node);
                 }
@@ -208,42 +208,42 @@ impl Walk {
             (Form::Keyed(..) | Form::Set, _) => self.refuse(format!("expected list, got {}", sort(value))),
             _ => self.refuse(format!("expected map, got {}", sort(value))),
         }
+        branch
     }
 
-    fn member(&mut self, name: &str, member: &Value, form: &Form<'_>) {
+    fn member(&mut self, name: &str, member: &Value, form: &Form<'_>) -> Branch {
+        let mut branch = Branch::default();
         match form.member(name) {
-            Some(of) => self.visit(member, of),
+            Some(of) => branch = self.visit(member, of),
             None => self.refuse(UNDECLARED.to_owned()),
         }
         let empty = member.is_null() || member.as_object().is_some_and(serde_json::Map::is_empty);
-        let is_field = matches!(form, Form::Fields(object) if object.field(name).is_some());
-        if empty || !is_field {
-            self.set.insert(&self.path);
-        }
+        let is_field = || matches!(form, Form::Fields(object) if object.field(name).is_some());
+        Branch { member: branch.member || empty || !is_field(), ..branch }
     }
 
-    fn items(&mut self, items: &[Value], form: &Form<'_>) {
-        let mut elements: BTreeMap<Element, usize> = BTreeMap::new();
-        for (at, item) in items.iter().enumerate() {
-            match form.item(item) {
-                Ok(element) => *elements.entry(element).or_default() += 1,
-                Err(why) => self.refuse(format!("element {at}: {why}")),
+    fn items(&mut self, items: &[Value], form: &Form<'_>) -> FieldSet {
+        let (mut counts, mut set) = (BTreeMap::<&Element, usize>::new(), FieldSet::default());
+        let elements = Vec::from_iter(items.iter().map(|item| form.item(item).ok()));
+        for (at, element) in elements.iter().enumerate() {
+            if let Some(element) = element {
+                *counts.entry(element).or_default() += 1;
+            } else if let Err(why) = form.item(&items[at]) {
+                self.refuse(format!("element {at}: {why}"));
             }
         }
-        for item in items {
-            let Ok(element) = form.item(item) else { continue };
-            let single = elements.get(&element) == Some(&1);
-            if !single && elements.insert(element.clone(), 0) != Some(0) {
+        for (item, element) in items.iter().zip(&elements) {
+            let Some(element) = element else { continue };
+            let single = counts.get(element) == Some(&1);
+            if !single && counts.insert(element, 0) != Some(0) {
                 self.refuse(format!("duplicate entries for key {element}"));
             }
-            self.path.push(element);
+            self.path.push(element.clone());
             // Of items that are there twice nobody can own a part.
-            if single {
-                self.visit(item, form.items());
-            }
-            self.set.insert(&self.path);
-            self.path.pop();
+            let below = if single { self.visit(item, form.items()).below } else { FieldSet::default() };
+            set.put(self.path.pop().expect("pushed above"), Branch { member: true, below });
         }
+        set
     }
 
     /// What is owned as a whole may not have unknown fields either: they would be dropped without a word.

@@ -52,6 +52,7 @@ impl Budget {
     }
 
     /// Adds a cost in upstream's units. After a failure, both meters keep failing.
+    #[inline]
     pub fn charge(&mut self, cost: usize) -> Paid {
         self.cost = self.cost.saturating_add(cost);
         self.spend(0, 0)
@@ -62,15 +63,16 @@ impl Budget {
     }
 
     /// Once it has failed it always does, so `||` cannot swallow that error.
+    #[inline]
     pub fn spend(&mut self, count: usize, price: usize) -> Paid {
         self.spent = self.spent.saturating_add(count.saturating_mul(price));
-        if self.cost > self.cost_limit {
-            return Err(fault(if self.cost_limit < COST_LIMIT { EXHAUSTED } else { EXCEEDED }));
-        }
-        if self.spent <= self.limit {
-            return Ok(());
-        }
-        Err(fault(if self.limit < LIMIT { EXHAUSTED } else { EXCEEDED }))
+        if self.cost <= self.cost_limit && self.spent <= self.limit { Ok(()) } else { Err(self.exceeded()) }
+    }
+
+    #[cold]
+    fn exceeded(&self) -> ExecutionError {
+        let is_shared = if self.cost > self.cost_limit { self.cost_limit < COST_LIMIT } else { self.limit < LIMIT };
+        fault(if is_shared { EXHAUSTED } else { EXCEEDED })
     }
 
     /// Pays for all levels of a value: one that is doubled again and again looks small on top.

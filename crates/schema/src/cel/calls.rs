@@ -75,8 +75,17 @@ fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget)
     let own = quantity::call(name, operands).or_else(|| sum(name, operands));
     let own = own.or_else(|| conversions::call(name, operands)).or_else(|| out_of_range(name, operands));
     let own = own.or_else(|| lists::call(name, operands).map(Ok)).or_else(|| macros::call(name, operands));
+    let own = own.or_else(|| contains(name, is_method, operands));
     let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
     budget.weigh(&result).map(|()| result)
+}
+
+/// Avoids the library's costly dispatch for a common call.
+fn contains(name: &str, is_method: bool, operands: &[Value]) -> Option<ResolveResult> {
+    let ("contains", true, [Value::String(text), Value::String(part)]) = (name, is_method, operands) else {
+        return None;
+    };
+    Some(Ok(Value::Bool(text.contains(&**part))))
 }
 
 /// As `+` adds: what overflows is an error.

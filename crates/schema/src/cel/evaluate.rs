@@ -9,7 +9,7 @@ use kube_cel::cel::common::ast::operators::{
     ADD, CONDITIONAL, IN, INDEX, LOGICAL_AND, LOGICAL_OR, NOT_STRICTLY_FALSE, OPT_INDEX, OPT_SELECT,
 };
 use kube_cel::cel::common::ast::{
-    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, MapExpr, SelectExpr,
+    CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, LiteralValue, MapExpr, SelectExpr,
 };
 use kube_cel::cel::objects::Key;
 use kube_cel::cel::{ResolveResult, Value};
@@ -62,7 +62,12 @@ impl<'a> Walk<'a> {
         self.budget.spend(1, STEP)?;
         match &node.expr {
             Expr::Literal(literal) => {
-                let value = Value::try_from(literal.to_val().as_ref())?;
+                let value = match literal {
+                    LiteralValue::Boolean(value) => Value::Bool(**value),
+                    LiteralValue::Int(value) => Value::Int(**value),
+                    LiteralValue::String(text) => Value::from(&**text),
+                    _ => Value::try_from(literal.to_val().as_ref())?,
+                };
                 self.budget.spend(operators::bytes(&value), 1).map(|()| value)
             }
             Expr::Ident(name) => self.named(name),

@@ -89,7 +89,7 @@ fn object(members: &Map<String, Value>, old: Option<&Value>, place: &Place, path
 
 pub(super) fn join(path: &str, step: &str) -> String {
     let step = api::field::shortened(step);
-    if path.is_empty() { step.to_owned() } else { format!("{path}.{step}") }
+    if path.is_empty() { step.to_owned() } else { [path, ".", step].concat() }
 }
 
 fn field(path: &str) -> Path {

@@ -12,7 +12,7 @@ pub(super) fn check(value: &Value, place: &Place, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     match value {
         Value::Object(members) => {
-            for (name, member) in members {
+            for (name, member) in members.iter().filter(|(_, member)| member.is_object() || member.is_array()) {
                 if let Some(of) = place.member(name) {
                     errors.extend(check(member, of, &place.path_of(name, path)));
                 }

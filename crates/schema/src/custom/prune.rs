@@ -28,6 +28,10 @@ fn walk(value: &mut Value, place: Option<&Place>, spared: bool, path: &str, take
     let preserves = spared || place.is_some_and(|place| place.preserves);
     match value {
         Value::Object(members) => members.retain(|name, member| {
+            let is_scalar = !member.is_object() && !member.is_array();
+            if is_scalar && name != "metadata" && place.is_some_and(|place| place.member(name).is_some()) {
+                return true;
+            }
             let path = checks::join(path, name);
             let kept = keep(name, member, place, preserves, &path, taken);
             if !kept && taken.unknown.len() < MAX_TOLD {

@@ -5,6 +5,7 @@ use api::field::{Error, Kind, Path};
 use api::jsonpath::JsonPath;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 use kube_cel::cel::Value as Cel;
+use kube_cel::cel::objects::KeyRef;
 use serde_json::Value;
 
 use super::place::Place;
@@ -40,7 +41,7 @@ pub(super) struct Verdict {
 
 pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
     let mut walk = Walk::default();
-    walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false });
+    walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false }, None);
     Verdict { errors: walk.errors, excused: walk.excused }
 }
 
@@ -63,32 +64,42 @@ struct Walk {
 }
 
 impl Walk {
-    fn visit(&mut self, subject: Subject<'_>) {
+    /// `converted` is the value in CEL's form, if a rule further up has needed it.
+    fn visit(&mut self, subject: Subject<'_>, mut converted: Option<Cel>) {
         let Subject { value, old, place, path, unchanged } = subject;
         if value.is_null() || self.out_of_budget {
             return;
         }
         let unchanged = unchanged || past::is_unchanged(value, old, place);
         if !place.rules.is_empty() {
-            self.judge(Subject { unchanged, ..subject });
+            let now = converted.get_or_insert_with(|| {
+                self.names.shapes = Shapes::default();
+                typed::value(value, Some(place), &mut self.names.shapes)
+            });
+            self.judge(Subject { unchanged, ..subject }, now.clone());
         }
         for (name, value) in value.as_object().into_iter().flatten() {
-            if let Some(of) = place.member(name) {
+            if let Some(of) =
+                place.member(name).filter(|of| !of.rules.is_empty() || value.is_object() || value.is_array())
+            {
                 let old = old.and_then(|old| old.get(name));
-                self.visit(Subject { value, old, place: of, path: &place.path_of(name, path), unchanged });
+                let member =
+                    if let Some(Cel::Map(all)) = &converted { all.get(&KeyRef::String(name)).cloned() } else { None };
+                self.visit(Subject { value, old, place: of, path: &place.path_of(name, path), unchanged }, member);
             }
         }
         if let (Value::Array(items), Some(of)) = (value, &place.items) {
             for (at, (value, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
-                self.visit(Subject { value, old, place: of, path: &path.index(at), unchanged });
+                let item = if let Some(Cel::List(all)) = &converted { all.get(at).cloned() } else { None };
+                self.visit(Subject { value, old, place: of, path: &path.index(at), unchanged }, item);
             }
         }
     }
 
-    fn judge(&mut self, subject: Subject<'_>) {
-        self.names.shapes = Shapes::default();
-        let mut typed = |value| typed::value(value, Some(subject.place), &mut self.names.shapes);
-        let (now, old) = (typed(subject.value), subject.old.filter(|old| !old.is_null()).map(typed));
+    fn judge(&mut self, subject: Subject<'_>, now: Cel) {
+        let reads_old = subject.place.rules.iter().any(|rule| rule.transition || rule.message.is_some());
+        let old = subject.old.filter(|old| reads_old && !old.is_null());
+        let old = old.map(|old| typed::value(old, Some(subject.place), &mut self.names.shapes));
         self.names.bind_value("self", now);
         for rule in &subject.place.rules {
             match rule.holds(old.clone(), &mut self.names) {
