@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::core::{Request, request};
 use scheduling::PodInfo;
 use scheduling::schedule::Nomination;
 use serde_json::{Value, json};
@@ -59,6 +60,16 @@ impl Writer {
 
     pub(crate) fn pods(&self, pod: &PodInfo) -> Api<core::Pod> {
         Api::namespaced(self.client.clone(), &pod.namespace)
+    }
+
+    /// Sends a request about a pod without decoding the response.
+    async fn send(
+        &self,
+        pod: &PodInfo,
+        build: impl FnOnce(Request) -> Result<http::Request<Vec<u8>>, request::Error>,
+    ) -> kube::Result<()> {
+        let request = build(Request::new(self.pods(pod).resource_url())).map_err(kube::Error::BuildRequest)?;
+        self.client.request_text(request).await.map(drop)
     }
 
     pub(crate) async fn turn(&self) {
@@ -220,7 +231,7 @@ impl Writer {
         self.turn().await;
         let preconditions = Preconditions { uid: Some(victim.uid.to_string()), resource_version: None };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        match self.pods(victim).delete(&victim.name, &params).await {
+        match self.send(victim, |pods| pods.delete(&victim.name, &params)).await {
             Ok(_) => {
                 let note = format!("Preempted by pod {} on node {node}", preemptor.uid);
                 self.event(preemptor, victim, Type::Normal, "Preempted", note);
@@ -239,7 +250,11 @@ impl Writer {
     async fn patch_status(&self, pod: &PodInfo, status: Value) -> bool {
         self.turn().await;
         let patch = json!({"metadata": {"uid": &*pod.uid}, "status": status});
-        let result = self.pods(pod).patch_status(&pod.name, &PatchParams::default(), &Patch::Strategic(patch)).await;
+        let result = self
+            .send(pod, |pods| {
+                pods.patch_subresource("status", &pod.name, &PatchParams::default(), &Patch::Strategic(patch))
+            })
+            .await;
         match result {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => {}

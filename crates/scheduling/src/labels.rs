@@ -6,6 +6,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use serde::{Deserialize, Serialize};
 
+/// Sets of up to this many labels are searched linearly.
+const SCANNED: usize = 32;
+
 /// Only extenders read annotations: here it is enough to know when they change.
 pub fn digest(annotations: Option<&BTreeMap<String, String>>) -> u64 {
     annotations.map_or(0, |all| BuildHasherDefault::<DefaultHasher>::new().hash_one(all))
@@ -17,6 +20,10 @@ pub struct Labels(Box<[(Box<str>, Box<str>)]>);
 
 impl Labels {
     pub fn get(&self, key: &str) -> Option<&str> {
+        // A scan compares lengths first, and so reads fewer keys from memory than a binary search.
+        if self.0.len() <= SCANNED {
+            return self.iter().find(|(name, _)| *name == key).map(|(_, value)| value);
+        }
         self.0.binary_search_by(|(k, _)| (**k).cmp(key)).ok().map(|i| &*self.0[i].1)
     }
 

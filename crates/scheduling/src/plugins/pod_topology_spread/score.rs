@@ -88,7 +88,9 @@ impl<'a> Spread<'a> {
         let (scored, ignored): (Vec<&NodeInfo>, Vec<&NodeInfo>) = feasible.iter().partition(|n| members.qualifies(n));
         let weight = |constraint: &SpreadConstraint| {
             let values = scored.iter().map(|n| n.labels.get(&constraint.topology_key).unwrap_or_default());
-            let domains = || values.collect::<BTreeSet<_>>().len();
+            // `collect` would first sort the values of all nodes.
+            let mut seen = BTreeSet::new();
+            let domains = || values.filter(|value| seen.insert(*value)).count();
             let size = if is_hostname(constraint) { scored.len() } else { domains() };
             ((size + 2) as f64).ln()
         };
