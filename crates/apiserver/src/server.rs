@@ -73,6 +73,7 @@ impl Server {
 
     /// Like [`Self::build`], with the given options instead of the defaults.
     pub async fn build_with(mut config: Config, options: Options, leaving: CancellationToken) -> anyhow::Result<Self> {
+        apiserver_auth::authn::jwt_provider::install();
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);

@@ -7,6 +7,7 @@ mod flags;
 pub mod impersonation;
 mod issuer;
 mod jwks_metrics;
+pub mod jwt_provider;
 pub mod legacy_token;
 mod mapping;
 pub mod request_header;
