@@ -209,6 +209,11 @@ pub struct Variables {
 }
 
 impl Variables {
+    /// Variables whose evaluations run out of budget after a little work.
+    pub(crate) fn quick() -> Self {
+        Self { spent: Cell::new(budget::ALL_BUT_QUICK), ..Self::default() }
+    }
+
     /// Gives the following evaluations a new shared cost budget, of at most [`COST_BUDGET`].
     pub fn with_cost_budget(&self, budget: usize) -> &Self {
         self.cost.set(COST_BUDGET.saturating_sub(budget));

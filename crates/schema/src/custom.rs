@@ -13,6 +13,7 @@ pub(crate) mod model;
 mod past;
 mod place;
 mod prune;
+mod quick;
 mod rules;
 pub mod structural;
 mod typed;
@@ -24,6 +25,7 @@ use api::field::{Error, Kind, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 use serde_json::Value;
 
+use crate::cel::Variables;
 use crate::decode::{self, DecodeError, FieldValidation};
 use crate::node::{Gvk, Node};
 pub use defaults::TooManyDefaults;
@@ -39,6 +41,7 @@ pub struct Custom {
     node: Node,
     root: Place,
     has_rules: bool,
+    is_simple: bool,
     has_excused: AtomicBool,
 }
 
@@ -57,7 +60,15 @@ impl Custom {
         let schema = schema.unwrap_or(&nothing);
         let root = Place::root(schema)?;
         let (has_rules, has_excused) = (root.has_rules(), AtomicBool::new(false));
-        Ok(Self { gvk, envelope: model::envelope(), node: model::node(schema), has_rules, has_excused, root })
+        Ok(Self {
+            gvk,
+            envelope: model::envelope(),
+            node: model::node(schema),
+            has_rules,
+            is_simple: quick::is_simple(&root),
+            has_excused,
+            root,
+        })
     }
 
     /// The model by which ownership sees the objects.
@@ -154,14 +165,24 @@ impl Custom {
 
     /// `old`: what the object was before, if it was there.
     pub fn validate(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        self.with_lists_and_rules(checks::check(object, old, &self.root, ""), object, old)
+        self.with_lists_and_rules(checks::check(object, old, &self.root, ""), object, old, Variables::default())
     }
 
     /// Of a write to `/status`, which could not mend what the rest of the object lacks.
     pub fn validate_status(&self, object: &Value, old: &Value) -> ErrorList {
         let status = object.get("status").zip(self.root.member("status"));
         let errors = status.map(|(status, place)| checks::check(status, old.get("status"), place, "status"));
-        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old))
+        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), Variables::default())
+    }
+
+    /// Validates within a small budget. If this returns false, the object is invalid or needs more time.
+    pub fn is_quickly_valid(&self, object: &Value, old: Option<&Value>) -> bool {
+        self.is_simple
+            && quick::is_small(object)
+            && old.is_none_or(quick::is_small)
+            && self
+                .with_lists_and_rules(checks::check(object, old, &self.root, ""), object, old, Variables::quick())
+                .is_empty()
     }
 
     /// The rules that an update may go on breaking, because it leaves their values as they were.
@@ -174,7 +195,13 @@ impl Custom {
         self.has_excused.load(Ordering::Relaxed)
     }
 
-    fn with_lists_and_rules(&self, mut errors: ErrorList, object: &Value, old: Option<&Value>) -> ErrorList {
+    fn with_lists_and_rules(
+        &self,
+        mut errors: ErrorList,
+        object: &Value,
+        old: Option<&Value>,
+        names: Variables,
+    ) -> ErrorList {
         let repeats = |object| lists::check(object, &self.root, &Path::default());
         let repeated = repeats(object);
         // As upstream: an object that had an item twice may have any twice.
@@ -185,7 +212,7 @@ impl Custom {
             errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
         } else if self.has_rules {
             let old = old.map(|old| self.seen_by_rules(old));
-            let verdict = rules::check(&self.seen_by_rules(object), old.as_ref(), &self.root);
+            let verdict = rules::check_with(names, &self.seen_by_rules(object), old.as_ref(), &self.root);
             self.has_excused.fetch_or(!verdict.excused.is_empty(), Ordering::Relaxed);
             errors.extend(verdict.errors);
         }

@@ -36,6 +36,11 @@ impl Pattern {
         Self::remembered(pattern).0
     }
 
+    /// Whether the compiled pattern is in the smallest size class.
+    pub(crate) fn is_small(&self) -> bool {
+        self.size_bytes < SIZES_BYTES[1]
+    }
+
     /// Without the work of compiling it.
     pub(crate) fn is_well_formed(written: &str) -> bool {
         let built =

@@ -36,6 +36,11 @@ impl CustomStrategy {
         self.closing.load(Ordering::Acquire)
     }
 
+    /// Leaving the async worker costs about as much as validating a small object.
+    fn validate(&self, new: &Value, old: Option<&Value>) -> ErrorList {
+        if self.custom.is_quickly_valid(new, old) { ErrorList::new() } else { apart(|| self.custom.validate(new, old)) }
+    }
+
     /// With the faults of what `scale` reads, as far as that has changed: a Scale has to hold it.
     fn and_scale(&self, mut errors: ErrorList, new: &Value, old: &Value) -> ErrorList {
         let Some(paths) = &self.scale else { return errors };
@@ -105,13 +110,13 @@ impl Erased for CustomStrategy {
         if self.has_status && object.get("status").is_some() {
             object = Cow::Owned(crate::object::unowned_parts(&object, |part| part != "status"));
         }
-        Ok(self.and_scale(apart(|| self.custom.validate(&object, None)), &object, &Value::Null))
+        Ok(self.and_scale(self.validate(&object, None), &object, &Value::Null))
     }
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
-        let validate =
-            || if ctx.status { self.custom.validate_status(new, old) } else { self.custom.validate(new, Some(old)) };
-        Ok(self.and_scale(apart(validate), new, old))
+        let errors =
+            if ctx.status { apart(|| self.custom.validate_status(new, old)) } else { self.validate(new, Some(old)) };
+        Ok(self.and_scale(errors, new, old))
     }
 
     fn warnings(&self, _object: &Value) -> Result<Vec<String>, Error> {

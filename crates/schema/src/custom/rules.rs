@@ -40,7 +40,11 @@ pub(super) struct Verdict {
 }
 
 pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
-    let mut walk = Walk::default();
+    check_with(Variables::default(), value, old, place)
+}
+
+pub(super) fn check_with(names: Variables, value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
+    let mut walk = Walk { names, ..Walk::default() };
     walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false }, None);
     Verdict { errors: walk.errors, excused: walk.excused }
 }

@@ -291,3 +291,28 @@ fn a_long_property_name_is_cut_in_the_paths_below_it() {
     let error = Place::root(&schema(root)).expect_err("the pattern is invalid");
     assert_eq!(error.path, format!("{}.a", api::field::shortened(&name)));
 }
+
+#[test]
+fn quick_validation_passes_only_small_cheap_and_valid_objects() {
+    let with = |spec: Value| custom(json!({"type": "object", "properties": {"spec": spec}}));
+    let rules = json!([{"rule": "self.all(a, self.all(b, a + b >= 0)) || self[0] == 1"}]);
+    let pairs =
+        with(json!({"type": "array", "items": {"type": "integer", "maximum": 9}, "x-kubernetes-validations": rules}));
+    let text = with(json!({"type": "string"}));
+    let branching = with(json!({"type": "string", "allOf": vec![json!({"minLength": 1}); 300]}));
+    for (schema, spec, expected) in [
+        (&pairs, json!([1, 2]), (true, true)),
+        (&pairs, json!([-1]), (false, false)),
+        (&pairs, json!([10]), (false, false)),
+        (&pairs, json!(vec![1; 150]), (false, true)),
+        (&text, json!("x".repeat(10_000)), (false, true)),
+        (&branching, json!("x"), (false, true)),
+    ] {
+        let object = object(spec);
+        assert_eq!(
+            (schema.is_quickly_valid(&object, None), schema.validate(&object, None).is_empty()),
+            expected,
+            "{object}"
+        );
+    }
+}
