@@ -161,24 +161,51 @@ pub async fn swap(
     over: Precondition<'_>,
     dry_run: bool,
 ) -> Result<Swapped, ApiError> {
-    let converted = in_stored_version(api, kind, object).await?;
-    let object = converted.as_ref().unwrap_or(object);
-    if !fits(object, MAX_DEPTH) {
-        return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
+    Encoded::new(api, kind, object).await?.swap(api, kind, over, dry_run).await
+}
+
+/// An object in its stored form, which takes a fraction of the memory of the decoded one.
+pub struct Encoded {
+    key: String,
+    bytes: Vec<u8>,
+}
+
+impl Encoded {
+    /// Converts an object to its storage version and checks its size and depth.
+    pub async fn new(api: &dyn Storage, kind: &Kind, object: &Value) -> Result<Self, ApiError> {
+        let converted = in_stored_version(api, kind, object).await?;
+        let object = converted.as_ref().unwrap_or(object);
+        if !fits(object, MAX_DEPTH) {
+            return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
+        }
+        Ok(Self { key: store_key(api, kind, meta::namespace(object), meta::name(object)), bytes: encoded(object)? })
     }
-    let encoded = encoded(object)?;
-    if dry_run {
-        // What would be made has no resourceVersion.
-        return Ok(Swapped::Done(if over.at == 0 { encoded.into() } else { object::with_revision(&encoded, over.at) }));
-    }
-    let key = store_key(api, kind, meta::namespace(object), meta::name(object));
-    match put(api, kind, &key, &encoded, over).await? {
-        Written::At(revision) => Ok(Swapped::Done(object::with_revision(&encoded, revision))),
-        Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
+
+    /// Writes the object and returns it as it is served.
+    pub async fn swap(
+        &self,
+        api: &dyn Storage,
+        kind: &Kind,
+        over: Precondition<'_>,
+        dry_run: bool,
+    ) -> Result<Swapped, ApiError> {
+        let Self { key, bytes } = self;
+        if dry_run {
+            // A new object has no resourceVersion.
+            return Ok(Swapped::Done(if over.at == 0 {
+                bytes.clone().into()
+            } else {
+                object::with_revision(bytes, over.at)
+            }));
+        }
+        match put(api, kind, key, bytes, over).await? {
+            Written::At(revision) => Ok(Swapped::Done(object::with_revision(bytes, revision))),
+            Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
+        }
     }
 }
 
-/// The same of what is encoded already.
+/// Writes encoded bytes under a key.
 pub async fn put(
     api: &dyn Storage,
     kind: &Kind,

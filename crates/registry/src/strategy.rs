@@ -112,6 +112,16 @@ pub trait Erased: Send + Sync {
         false
     }
 
+    /// Runs [`Self::prepare_create`] and [`Self::check`], decoding the object only once if possible.
+    fn prepare_and_check_create(
+        &self,
+        object: &mut Value,
+        ctx: &Context,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        self.prepare_create(object, ctx)?;
+        self.check(object, None, ctx)
+    }
+
     /// The faults of a new or a changed object, and its warnings.
     fn check(
         &self,
@@ -127,11 +137,27 @@ pub trait Erased: Send + Sync {
 impl<S: Strategy> Erased for S {
     fn default(&self, object: &mut Value) -> Result<(), serde_json::Error> {
         check_size(object)?;
-        edit::<S>(object, |typed| Strategy::default(self, typed))
+        edit::<S>(object, &mut |typed| Strategy::default(self, typed))
     }
 
     fn prepare_create(&self, object: &mut Value, ctx: &Context) -> Result<(), serde_json::Error> {
-        edit::<S>(object, |typed| Strategy::prepare_create(self, typed, ctx))
+        edit::<S>(object, &mut |typed| Strategy::prepare_create(self, typed, ctx))
+    }
+
+    fn prepare_and_check_create(
+        &self,
+        object: &mut Value,
+        ctx: &Context,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        let (mut errors, mut warnings) = (ErrorList::new(), Vec::new());
+        edit::<S>(object, &mut |typed| {
+            Strategy::prepare_create(self, typed, ctx);
+            errors = Strategy::validate_create(self, typed, ctx);
+            if errors.is_empty() {
+                warnings = Strategy::warnings(self, typed);
+            }
+        })?;
+        Ok((errors, warnings))
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), serde_json::Error> {
@@ -147,7 +173,7 @@ impl<S: Strategy> Erased for S {
         } else {
             writable::<S>(old, ctx)?
         };
-        edit::<S>(new, |typed| Strategy::prepare_update(self, typed, &old, ctx))?;
+        edit::<S>(new, &mut |typed| Strategy::prepare_update(self, typed, &old, ctx))?;
         if let Some(spec) = spec {
             new["spec"] = spec;
         }
@@ -236,7 +262,7 @@ fn writable<S: Strategy>(value: &Value, ctx: &Context) -> Result<S::Object, serd
     if S::STATUS_APART && ctx.status { crate::decode::without_spec(value) } else { typed::<S>(value) }
 }
 
-fn edit<S: Strategy>(value: &mut Value, f: impl FnOnce(&mut S::Object)) -> Result<(), serde_json::Error> {
+fn edit<S: Strategy>(value: &mut Value, f: &mut dyn FnMut(&mut S::Object)) -> Result<(), serde_json::Error> {
     let mut object = typed::<S>(value)?;
     f(&mut object);
     write_back(value, S::FRACTIONS, &|value| crate::overwrite::overwrite(value, &object))

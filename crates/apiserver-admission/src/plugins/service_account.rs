@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::{ApiError, meta, names};
 use serde_json::{Value, json};
 
-use super::mountable_secrets;
+use super::{items, mountable_secrets};
 use crate::config::PluginId;
 use crate::operation::Operation;
 use crate::plugin::{AdmissionPlugin, Attributes};
@@ -95,18 +95,22 @@ fn mount(pod: &mut Value, seed: u64) {
     for list in ["initContainers", "containers"] {
         let containers = pod["spec"].get_mut(list).and_then(Value::as_array_mut);
         for container in containers.into_iter().flatten().filter(|c| c.is_object()) {
-            let mounts = container.get("volumeMounts").and_then(Value::as_array).cloned().unwrap_or_default();
-            if mounts.iter().any(|m| m["mountPath"] == MOUNT_PATH) {
+            if items(&container["volumeMounts"]).any(|m| m["mountPath"] == MOUNT_PATH) {
                 continue;
             }
-            let own = json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH});
-            container["volumeMounts"] = mounts.into_iter().chain([own]).collect();
+            push(&mut container["volumeMounts"], json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH}));
             used = true;
         }
     }
     if used && existing_volume(pod).is_none() {
-        let volumes = pod["spec"].get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-        pod["spec"]["volumes"] = volumes.into_iter().chain([token_volume(&volume)]).collect();
+        push(&mut pod["spec"]["volumes"], token_volume(&volume));
+    }
+}
+
+fn push(list: &mut Value, item: Value) {
+    match list {
+        Value::Array(items) => items.push(item),
+        absent => *absent = Value::Array(vec![item]),
     }
 }
 

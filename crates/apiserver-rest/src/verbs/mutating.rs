@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::read;
 use crate::call::Call;
+use crate::write::pending::Retryable;
 use crate::write::update::{Owns, Rules, Target, check_name, check_uid, update_served};
 use crate::write::{create, delete};
 use crate::{decode, response};
@@ -52,13 +53,14 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         conditional: names_version(&object),
         owns: Owns::Changes,
     };
+    let object = Retryable::new(object)?;
     let mut may_make = !status && kind.strategy.allow_create_on_update();
     loop {
-        match update_served(api, &writer, &target, &|_| Ok(object.clone())).await {
+        match update_served(api, &writer, &target, &|_| object.take()).await {
             Err(error) if error.code() == 404 && may_make => {}
             updated => return response::object(call, StatusCode::OK, updated?.bytes),
         }
-        match Box::pin(make(call, &writer, object.clone())).await {
+        match Box::pin(make(call, &writer, object.take()?)).await {
             // Somebody was faster, so there is something to replace now.
             Err(error) if error.reason() == "AlreadyExists" => may_make = false,
             made => return made,

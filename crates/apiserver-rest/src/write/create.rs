@@ -9,14 +9,15 @@ use apiserver_model::catalog::Kind;
 use apiserver_model::validation;
 use apiserver_request::request::Writer;
 use apiserver_storage::conversion;
-use apiserver_storage::objects::{self, Swapped};
+use apiserver_storage::objects::{self, Encoded, Swapped};
 use apiserver_storage::store::Precondition;
 use bytes::Bytes;
 use registry::Context;
 use serde_json::Value;
 
+use super::pending::{Retryable, keep_identity};
 use super::update::Rules;
-use super::{WriteContext, managed_fields};
+use super::{Findings, WriteContext, managed_fields};
 
 /// Names are made again this often when `generateName` hits one that is taken.
 const MAX_NAMES: usize = 8;
@@ -43,7 +44,8 @@ pub async fn owned_object(
 ) -> Result<Bytes, ApiError> {
     let Some(kept) = kind.ruled_by() else { return write_path(api, kind, writer, object).await };
     let ctx = super::context(&object, writer, Rules::Main, "");
-    super::validate(kind, with_generated_name(&object).as_ref().unwrap_or(&object), None, &ctx)?;
+    let generated = name_prefix(&object).map(|prefix| named(object.clone(), prefix));
+    super::validate(kind, generated.as_ref().unwrap_or(&object), None, &ctx)?;
     let mut object = conversion::to_kept(api, kind, object).await?;
     kept.strategy.default(&mut object).map_err(|e| validation::misfit(&kept.row, &e))?;
     write_path(api, kept, writer, object).await
@@ -60,29 +62,43 @@ async fn write_path(
     check_new(kind, &mut object)?;
     admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
     api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
+    let Some(prefix) = name_prefix(&object).map(str::to_owned) else {
+        return attempt(api, kind, writer, object, has_version).await?;
+    };
+    let unnamed = Retryable::new(object)?;
     for _ in 0..MAX_NAMES {
-        let mut generated = with_generated_name(&object);
-        let new = generated.as_mut().unwrap_or(&mut object);
-        let ctx = prepare(api, kind, writer, new)?;
-        let allocated = api.services().allocate(api, kind, None, new, writer.dry_run).await?;
-        let written = async {
-            super::validate(kind, new, None, &ctx)?.into_iter().for_each(|warning| writer.warn(warning));
-            admission::validate(api, kind, writer, Operation::Create, "", None, new).await?;
-            // Upstream checks this in storage, so validation and admission errors come first.
-            if has_version && !writer.dry_run {
-                return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
-            }
-            charge_and_store(api, kind, writer, new).await
-        }
-        .await;
-        // Releases the allocations if the object was not written.
-        allocated.settle(api, new, written.as_ref().map(Result::is_ok)).await;
-        match written? {
-            Err(_name_taken) if generated.is_some() => {}
-            outcome => return outcome,
+        if let Ok(created) = attempt(api, kind, writer, named(unnamed.take()?, &prefix), has_version).await? {
+            return Ok(created);
         }
     }
-    Err(ApiError::already_exists(kind.row.group_resource(), meta::text(&object, "generateName")))
+    Err(ApiError::already_exists(kind.row.group_resource(), &prefix))
+}
+
+/// The rest of the write path, for one name. The inner error means that the name is taken.
+async fn attempt(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    mut new: Value,
+    has_version: bool,
+) -> Result<Result<Bytes, ApiError>, ApiError> {
+    let (ctx, findings) = prepare(api, kind, writer, &mut new)?;
+    let allocated = api.services().allocate(api, kind, None, &mut new, writer.dry_run).await?;
+    let written = async {
+        super::finish_validation(kind, &new, None, &ctx, findings)?
+            .into_iter()
+            .for_each(|warning| writer.warn(warning));
+        admission::validate(api, kind, writer, Operation::Create, "", None, &new).await?;
+        // Upstream checks this in storage, so validation and admission errors come first.
+        if has_version && !writer.dry_run {
+            return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
+        }
+        charge_and_store(api, kind, writer, &mut new).await
+    }
+    .await;
+    // Releases the allocations if the object was not written.
+    allocated.settle(api, &new, written.as_ref().map(Result::is_ok)).await;
+    written
 }
 
 /// Rejects an object that cannot be created, and clears the metadata that the server sets.
@@ -97,31 +113,45 @@ fn check_new(kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// `None` for an object that does not ask for one.
-fn with_generated_name(object: &Value) -> Option<Value> {
-    let prefix = meta::text(object, "generateName");
-    let mut named = (meta::name(object).is_empty() && !prefix.is_empty()).then(|| object.clone())?;
-    meta::set_text(&mut named, "name", &names::generate(prefix, rand::random()));
-    Some(named)
+/// Returns `generateName` if the object needs a name.
+fn name_prefix(object: &Value) -> Option<&str> {
+    Some(meta::text(object, "generateName")).filter(|prefix| meta::name(object).is_empty() && !prefix.is_empty())
+}
+
+fn named(mut object: Value, prefix: &str) -> Value {
+    meta::set_text(&mut object, "name", &names::generate(prefix, rand::random()));
+    object
 }
 
 /// Sets the fields that the server and the kind's strategy control.
-fn prepare(api: &dyn WriteContext, kind: &Kind, writer: &Writer<'_>, object: &mut Value) -> Result<Context, ApiError> {
+fn prepare(
+    api: &dyn WriteContext,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: &mut Value,
+) -> Result<(Context, Option<Findings>), ApiError> {
     stamp(object, writer, kind);
     let ctx = super::context(object, writer, Rules::Main, "");
-    kind.strategy.prepare_create(object, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
     super::drop_gated(api.generic_workload(), kind, object, None);
+    // Nothing changes a pod between here and its validation, so both steps share one typed object.
+    let prepared = if kind.is("", "pods") {
+        let _panics = apiserver_model::metrics::validation::PanicGuard;
+        kind.strategy.prepare_and_check_create(object, &ctx).map(Some)
+    } else {
+        kind.strategy.prepare_create(object, &ctx).map(|()| None)
+    };
+    let findings = prepared.map_err(|e| validation::misfit(&kind.row, &e))?;
     meta::set_type(object, &kind.row);
     type_checking::settle(&api.catalog(), kind, object);
-    Ok(ctx)
+    Ok((ctx, findings))
 }
 
-/// Charges quota and stores the object. The inner error means that the name is taken.
+/// Charges quota and stores the object, leaving only its identity. The inner error means that the name is taken.
 async fn charge_and_store(
     api: &dyn WriteContext,
     kind: &Kind,
     writer: &Writer<'_>,
-    object: &Value,
+    object: &mut Value,
 ) -> Result<Result<Bytes, ApiError>, ApiError> {
     let (gr, name) = (kind.row.group_resource(), meta::name(object));
     if writer.dry_run
@@ -134,7 +164,7 @@ async fn charge_and_store(
     if stored.is_err() {
         charge.give_back(api).await;
     }
-    Ok(stored.map_err(|holder| taken(gr, name, &holder)))
+    Ok(stored.map_err(|holder| taken(gr, meta::name(object), &holder)))
 }
 
 /// Only into the namespace as it was seen: one that is deleted meanwhile, say while a webhook is asked, may have been emptied
@@ -143,16 +173,18 @@ async fn store(
     api: &dyn WriteContext,
     kind: &Kind,
     writer: &Writer<'_>,
-    object: &Value,
+    object: &mut Value,
 ) -> Result<Result<Bytes, Value>, ApiError> {
     let key = objects::store_key(api, &api.cached("namespaces").kind, "", meta::namespace(object));
     let beside = admission::open_namespace(api, kind, writer, object).await?.map(|revision| (&*key, revision));
-    let mut swapped = objects::swap(api, kind, object, Precondition { at: 0, beside }, writer.dry_run).await?;
+    let encoded = Encoded::new(api, kind, object).await?;
+    keep_identity(object);
+    let mut swapped = encoded.swap(api, kind, Precondition { at: 0, beside }, writer.dry_run).await?;
     if matches!(swapped, Swapped::Clash(None)) {
         // One that is open just now will do: it may be changed faster than anything can be written.
         Box::pin(api.caches().fresh()).await?;
         admission::open_namespace(api, kind, writer, object).await?;
-        swapped = Box::pin(objects::swap(api, kind, object, 0.into(), writer.dry_run)).await?;
+        swapped = Box::pin(encoded.swap(api, kind, 0.into(), writer.dry_run)).await?;
     }
     Ok(match swapped {
         Swapped::Done(bytes) => Ok(bytes),
@@ -182,7 +214,7 @@ fn unstamp(object: &mut Value) {
 fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
     unstamp(object);
     let metadata = meta::metadata_mut(object);
-    metadata.insert("uid".to_owned(), uuid::Uuid::new_v4().to_string().into());
+    metadata.insert("uid".to_owned(), uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string().into());
     metadata.insert("creationTimestamp".to_owned(), meta::format_time(writer.now).into());
     if kind.strategy.has_generation() {
         metadata.insert("generation".to_owned(), 1.into());

@@ -7,12 +7,13 @@ use apiserver_model::catalog::Kind;
 use apiserver_model::options::{Deletion, Propagation};
 use apiserver_model::{object, validation};
 use apiserver_request::request::Writer;
-use apiserver_storage::objects::{self, Current, Swapped};
+use apiserver_storage::objects::{self, Current, Encoded, Swapped};
 use apiserver_storage::store::Written;
 use bytes::Bytes;
 use jiff::SignedDuration;
 use serde_json::Value;
 
+use super::pending::keep_identity;
 use super::{WriteContext, crd};
 
 /// A hundred years: no clock counts to every time that a client can name.
@@ -42,8 +43,8 @@ pub async fn one(
     let mut turn = if options.resource_version.is_some() { None } else { Some(api.write_locks().begin(&key).await) };
     let mut current = objects::first(api, kind, namespace, name, writer.dry_run).await?;
     loop {
-        let Some(old) = current else { return Err(ApiError::not_found(gr, name)) };
-        match attempt(api, kind, writer, &old, options).await {
+        let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
+        match attempt(api, kind, writer, &mut old, options).await {
             Ok((Swapped::Done(bytes), gone)) => {
                 return Ok(Deleted { bytes, uid: meta::uid(&old.value).to_owned(), gone });
             }
@@ -60,7 +61,7 @@ async fn attempt(
     api: &dyn WriteContext,
     kind: &Kind,
     writer: &Writer<'_>,
-    old: &Current,
+    old: &mut Current,
     options: &Deletion,
 ) -> Result<(Swapped, bool), ApiError> {
     check_preconditions(kind, &old.value, options)?;
@@ -87,7 +88,10 @@ async fn attempt(
     if marked == old.value {
         return Ok((objects::leave(api, kind, old).await?, false));
     }
-    Ok((objects::swap(api, kind, &marked, old.revision.into(), writer.dry_run).await?, false))
+    let encoded = Encoded::new(api, kind, &marked).await?;
+    drop(marked);
+    keep_identity(&mut old.value);
+    Ok((encoded.swap(api, kind, old.revision.into(), writer.dry_run).await?, false))
 }
 
 /// Watchers of a kind with grace periods see the mark, also when there is no time to it.

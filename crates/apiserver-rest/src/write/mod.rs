@@ -7,6 +7,7 @@ pub mod create;
 pub mod delete;
 pub mod loopback;
 pub mod managed_fields;
+pub(crate) mod pending;
 pub mod update;
 
 use std::ops::Deref;
@@ -87,6 +88,20 @@ const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io",
 
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
+    finish_validation(kind, new, old, ctx, None)
+}
+
+/// The errors and warnings of a strategy.
+type Findings = (ErrorList, Vec<String>);
+
+/// Like [`validate`], but skips the strategy if its findings are known.
+fn finish_validation(
+    kind: &Kind,
+    new: &Value,
+    old: Option<&Value>,
+    ctx: &Context,
+    known: Option<Findings>,
+) -> Result<Vec<String>, ApiError> {
     let _panics = apiserver_model::metrics::validation::PanicGuard;
     let (row, own, path) = (&kind.row, metadata(kind, new)?, Path::new("metadata"));
     let mut errors = match old {
@@ -95,7 +110,7 @@ pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) ->
     };
     errors.extend(managed_fields::validate(new, old));
     errors.extend(known_finalizers(kind, &own));
-    let check = || kind.strategy.check(new, old, ctx);
+    let check = || known.map_or_else(|| kind.strategy.check(new, old, ctx), Ok);
     let checked = if WITH_EXPRESSIONS.contains(&&*row.group) { blocking::apart(check) } else { check() };
     let (faults, warnings) = checked.map_err(|e| validation::misfit(row, &e))?;
     errors.extend(faults);

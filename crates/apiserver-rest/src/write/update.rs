@@ -10,11 +10,12 @@ use apiserver_model::object::{self, names_version};
 use apiserver_model::validation;
 use apiserver_request::request::{Writer, conversions};
 use apiserver_storage::conversion;
-use apiserver_storage::objects::{self, Current, Swapped};
+use apiserver_storage::objects::{self, Current, Encoded, Swapped};
 use bytes::Bytes;
 use registry::Context;
 use serde_json::Value;
 
+use super::pending::keep_identity;
 use super::{WriteContext, managed_fields};
 
 /// How a change is checked.
@@ -165,8 +166,8 @@ async fn carry_through(
     let mut turn = if target.conditional { None } else { Some(api.write_locks().begin(&key).await) };
     let mut current = objects::first(api, kind, namespace, name, writer.dry_run).await?;
     loop {
-        let Some(old) = current else { return Err(ApiError::not_found(gr, name)) };
-        match write_path(api, writer, target, &old, change).await {
+        let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
+        match write_path(api, writer, target, &mut old, change).await {
             Ok(Swapped::Done(bytes)) => {
                 let deleted = false;
                 return Ok(Updated { bytes, deleted });
@@ -181,12 +182,12 @@ async fn carry_through(
     }
 }
 
-/// Runs the write path for one attempt to update an object, in order.
+/// Runs the write path for one attempt to update an object, in order. It may consume `old.value`.
 async fn write_path(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
     target: &Target<'_>,
-    old: &Current,
+    old: &mut Current,
     change: &Change<'_>,
 ) -> Result<Swapped, ApiError> {
     let Target { kind, subresource, rules, .. } = *target;
@@ -301,7 +302,7 @@ async fn charge_and_store(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
     target: &Target<'_>,
-    old: &Current,
+    old: &mut Current,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     let kind = target.kind;
@@ -332,8 +333,8 @@ async fn finish(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
     kind: &Kind,
-    old: &Current,
-    new: &Value,
+    old: &mut Current,
+    new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     if is_finally_deleted(kind, old, new) {
         let done = objects::swap_away(api, kind, new, old.revision, writer.dry_run).await?;
@@ -345,7 +346,10 @@ async fn finish(
     if !old.renewed && object::is_same(new, &old.value) {
         return objects::leave(api, kind, old).await;
     }
-    objects::swap(api, kind, new, old.revision.into(), writer.dry_run).await
+    let encoded = Encoded::new(api, kind, new).await?;
+    keep_identity(new);
+    old.value.take();
+    encoded.swap(api, kind, old.revision.into(), writer.dry_run).await
 }
 
 fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {

@@ -28,6 +28,10 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Between the one test that uses `/held` and its webhook.
 static HELD: LazyLock<Barrier> = LazyLock::new(|| Barrier::new(2));
 
+/// The first name that `/first-name` saw. It answers after the barrier.
+static FIRST_NAME: tokio::sync::SetOnce<Value> = tokio::sync::SetOnce::const_new();
+static NAME_TAKEN: LazyLock<Barrier> = LazyLock::new(|| Barrier::new(2));
+
 /// A webhook server whose answers depend on the path, and what it was asked.
 pub struct Hooks {
     port: u16,
@@ -62,6 +66,10 @@ async fn answer(path: &str, request: &Value) -> Value {
             // Once when it has been asked, and once when it may answer.
             HELD.wait().await;
             HELD.wait().await;
+            json!({"allowed": true})
+        }
+        "/first-name" if FIRST_NAME.set(request["object"]["metadata"]["name"].clone()).is_ok() => {
+            NAME_TAKEN.wait().await;
             json!({"allowed": true})
         }
         "/one" => patch(&json!([data("one")])),
@@ -519,4 +527,23 @@ async fn nothing_is_made_in_a_namespace_that_is_deleted_while_a_webhook_is_asked
         let ((code, answer), changed) = tokio::join!(c.post(&secrets, &secret), meanwhile);
         assert_eq!((changed, code), (200, expected), "{answer}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_generated_name_that_is_taken_is_replaced_and_the_object_stays_whole() {
+    let (h, hooks) = (Harness::start().await, Hooks::start().await);
+    let c = h.admin();
+    register(&c, MUTATING, "one", &[hooks.hook("one", "/one", json!(["configmaps"]))]).await;
+    register(&c, VALIDATING, "hold", &[hooks.hook("hold", "/first-name", json!(["configmaps"]))]).await;
+    let take_name = async {
+        let name = FIRST_NAME.wait().await;
+        assert_eq!(c.post(MAPS, &json!({"metadata": {"name": name}, "data": {"other": "b"}})).await.0, 201);
+        NAME_TAKEN.wait().await;
+        name
+    };
+    let sent = json!({"metadata": {"generateName": "a-", "labels": {"a": "b"}}, "data": {"own": "a"}});
+    let ((code, made), taken) = tokio::join!(c.post(MAPS, &sent), take_name);
+    assert_eq!((code, &made["data"]), (201, &json!({"own": "a", "one": "yes"})), "{made}");
+    assert_eq!(made["metadata"]["labels"], sent["metadata"]["labels"]);
+    assert_ne!(made["metadata"]["name"], *taken);
 }
