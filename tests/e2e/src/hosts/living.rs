@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::founding::{CONFIGURATION, DEPLOY, INIT, SERVES, UNITS, join, well};
+use super::inventory::Inventory;
 use super::machines::{Hosts, NAMES, address};
 use super::{load, walk};
 use crate::cluster::contains;
@@ -232,6 +233,7 @@ pub fn the_last_release_is_upgraded_and_back(h: &Hosts) -> anyhow::Result<()> {
         if host == "cp-1" { h.sh(host, INIT).map(drop) } else { join(h, host, "cp-1") }?;
     }
     h.sh("cp-1", DEPLOY)?;
+    let inventory = Inventory::create(h)?;
     NAMES.into_iter().try_for_each(|host| h.install(host, "1"))?;
     for (command, version) in [("kubeadm upgrade apply", "1"), ("kubeadm upgrade rollback", "0")] {
         let pods = || h.sh("cp-1", "kubectl get pods -l app=kept -o jsonpath={..containerID}");
@@ -240,6 +242,7 @@ pub fn the_last_release_is_upgraded_and_back(h: &Hosts) -> anyhow::Result<()> {
         load::unharmed(&h.kubeconfig("cp-1"), || NAMES.into_iter().try_for_each(|host| h.sh(host, command).map(drop)))?;
         ensure!(pods()? == before, "a container was restarted");
         runs(h, version)?;
+        inventory.verify(h)?;
         contains(&h.sh("cp-1", "kubectl -n kube-system get cm kubeadm-config -o yaml")?, &["podSubnet: 10.244."])?;
         h.refused("cp-1", "kubectl get clusterrole system:aggregated-metrics-reader")?;
     }

@@ -5,6 +5,7 @@ mod emulator;
 mod families;
 mod founding;
 mod habits;
+mod inventory;
 mod living;
 mod load;
 mod machine;
