@@ -113,12 +113,7 @@ def run(
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     while process.poll() is None and not should_stop():
         time.sleep(0.5)
-    # The second interrupt skips the specs' cleanup but still writes the report.
-    for number, seconds in [(signal.SIGINT, 5), (signal.SIGINT, REPORT_SECONDS), (signal.SIGKILL, 10)]:
-        with suppress(ProcessLookupError, subprocess.TimeoutExpired):
-            if process.poll() is None:
-                interrupt(process.pid, number)
-                process.wait(seconds)
+    stop(process, directory / "ginkgo.log")
     # Specs can leave kubectl running.
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
@@ -126,6 +121,16 @@ def run(
     if not reports:
         raise RuntimeError(f"Ginkgo wrote no report; see {directory}/ginkgo.log")
     return collect(reports, directory)
+
+
+def stop(process: subprocess.Popen[bytes], log: Path) -> None:
+    """Ends a run. The second interrupt skips the specs' cleanup. Any interrupt truncates a report that has begun."""
+    for number, seconds in [(signal.SIGINT, 5), (signal.SIGINT, REPORT_SECONDS), (signal.SIGKILL, 10)]:
+        with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+            if process.poll() is None:
+                if number == signal.SIGKILL or b"\n[ReportAfterSuite]" not in log.read_bytes():
+                    interrupt(process.pid, number)
+                process.wait(seconds)
 
 
 def interrupt(ginkgo: int, number: int) -> None:

@@ -2,6 +2,8 @@
 
 import random
 import re
+import signal
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -46,6 +48,15 @@ class RunnerTest(unittest.TestCase):
         names = [f"[sig-x] a.b (c|d) {number}" for number in range(300)]
         focus = re.compile("|".join(flag.removeprefix("--focus=") for flag in ginkgo.focus_flags(names[:150])))
         self.assertEqual([name for name in names if focus.search(f"Kubernetes e2e suite {name}")], names[:150])
+
+    def test_a_run_is_interrupted_unless_it_is_writing_its_report(self) -> None:
+        for text, seconds, status in [("\n[sig-x] spec", "60", -signal.SIGINT), ("\n[ReportAfterSuite] x", "0.5", 0)]:
+            (self.dir / "log").write_text(text)
+            # Background jobs of a shell inherit an ignored SIGINT.
+            self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
+            process = subprocess.Popen(["sleep", seconds])
+            ginkgo.stop(process, self.dir / "log")
+            self.assertEqual(process.returncode, status)
 
     def test_only_finished_specs_have_results(self) -> None:
         reports = [report("filtered", "skipped"), report("stopped", "interrupted", "by user")]
