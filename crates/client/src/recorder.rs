@@ -1,7 +1,9 @@
 //! Events about objects. The same event seen again raises the count of the first instead of making another; events
 //! that differ only in their words are combined when there have been many. Events
-//! are written in the background, in order. They wait for an API server that is away, and are dropped with a log line when
-//! that takes too long or too many wait.
+//! are written in the background, in order within a namespace. They wait for an API server that is away, and are dropped
+//! with a log line when that takes too long or too many wait.
+
+mod parked;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,10 +15,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::Error::BuildRequest;
 use kube::api::{Patch, PatchParams, PostParams, Request};
 use kube::{Client, Resource};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::parked::Parked;
 use crate::metrics::count_dropped_events;
 
 /// Events waiting to be written. In a rush they fall behind the work that they tell of, and are written after it.
@@ -26,6 +30,8 @@ const WARNING_RESERVE: usize = 4_096;
 /// How long an event waits for an API server, and the pause between its tries.
 const PATIENCE: Duration = Duration::from_secs(15 * 60);
 const RETRY: Duration = Duration::from_secs(5);
+/// After this time, a write no longer holds up other namespaces.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// Distinct events remembered for counting; the memory is emptied when it is full.
 const REMEMBERED: usize = 4096;
 /// So many messages of one reason about one object, none later than [`QUIET`] after the one before, and the rest is one event.
@@ -73,6 +79,12 @@ struct Wanted {
     given_up_at: Instant,
 }
 
+impl Wanted {
+    fn namespace(&self) -> &str {
+        self.about.namespace.as_deref().filter(|ns| !ns.is_empty()).unwrap_or("default")
+    }
+}
+
 /// Cheap to clone. Needs a runtime when built.
 #[derive(Clone, Debug)]
 pub struct Recorder {
@@ -90,7 +102,9 @@ impl Recorder {
     pub fn new(client: Client, component: &str, host: Option<&str>) -> Self {
         let (sender, receiver) = mpsc::channel(BACKLOG + WARNING_RESERVE);
         let source = EventSource { component: Some(component.to_owned()), host: host.map(ToOwned::to_owned) };
-        tokio::spawn(Writer { client, source, seen: HashMap::new(), similar: HashMap::new() }.run(receiver));
+        let writer =
+            Writer { client, source, seen: Mutex::default(), similar: Mutex::default(), parked: Mutex::default() };
+        tokio::spawn(Arc::new(writer).run(receiver));
         Self { sender }
     }
 
@@ -116,10 +130,14 @@ impl Recorder {
             Wanted { action, about: about.clone(), same, at: Timestamp::now(), given_up_at: Instant::now() + PATIENCE };
         let has_room = kind == Type::Warning || self.sender.capacity() > WARNING_RESERVE;
         if !has_room || self.sender.try_send(Arc::new(wanted)).is_err() {
-            count_dropped_events(kind.name(), 1);
-            tracing::warn!(reason, "dropped Event because the event queue is full");
+            note_full_queue(kind, reason);
         }
     }
+}
+
+fn note_full_queue(kind: Type, reason: &str) {
+    count_dropped_events(kind.name(), 1);
+    tracing::warn!(reason, "dropped Event because the event queue is full");
 }
 
 /// A reference to a typed object, for `Recorder::event`.
@@ -131,31 +149,58 @@ struct Writer {
     client: Client,
     source: EventSource,
     /// Its name, its count, and when it was last written.
-    seen: HashMap<Same, (String, i32, Timestamp)>,
+    seen: Mutex<HashMap<Same, (String, i32, Timestamp)>>,
     /// By all but the message: how many messages there were, and when the last.
-    similar: HashMap<Same, (usize, Timestamp)>,
+    similar: Mutex<HashMap<Same, (usize, Timestamp)>>,
+    parked: Mutex<Parked>,
 }
 
 impl Writer {
-    async fn run(mut self, mut receiver: mpsc::Receiver<Arc<Wanted>>) {
+    async fn run(self: Arc<Self>, mut receiver: mpsc::Receiver<Arc<Wanted>>) {
         while let Some(wanted) = receiver.recv().await {
-            if let Err(error) = self.write(&wanted).await {
-                count_dropped_events(wanted.same.kind.name(), 1);
-                tracing::debug!(%error, reason = wanted.same.reason, "failed to write Event");
+            let Some(wanted) = self.parked.lock().park(wanted) else { continue };
+            let mut write = Box::pin(self.clone().write_or_drop(wanted.clone()));
+            if tokio::time::timeout(BLOCKED_AFTER, &mut write).await.is_ok() {
+                continue;
+            }
+            if self.parked.lock().block(wanted.namespace()) {
+                tokio::spawn(self.clone().drain(write, wanted.namespace().to_owned()));
+            } else {
+                write.await;
             }
         }
     }
 
-    async fn write(&mut self, wanted: &Wanted) -> kube::Result<()> {
-        let namespace = wanted.about.namespace.as_deref().filter(|ns| !ns.is_empty()).unwrap_or("default");
+    /// Finishes a blocked write, then writes the Events that are parked behind it.
+    async fn drain(self: Arc<Self>, blocked: impl Future<Output = ()>, namespace: String) {
+        blocked.await;
+        let next = || self.parked.lock().next(&namespace);
+        while let Some(wanted) = next() {
+            self.clone().write_or_drop(wanted).await;
+        }
+    }
+
+    async fn write_or_drop(self: Arc<Self>, wanted: Arc<Wanted>) {
+        if let Err(error) = self.write(&wanted).await {
+            count_dropped_events(wanted.same.kind.name(), 1);
+            tracing::debug!(%error, reason = wanted.same.reason, "failed to write Event");
+        }
+    }
+
+    async fn write(&self, wanted: &Wanted) -> kube::Result<()> {
+        let namespace = wanted.namespace();
         let api = Request::new(Event::url_path(&(), Some(namespace)));
         let (same, message) = self.combined(wanted);
-        if let Some((name, count, written)) = self.seen.get_mut(&same) {
+        let mut repeated = None;
+        if let Some((name, count, written)) = self.seen.lock().get_mut(&same) {
             *count += 1;
             if *count > OFTEN && wanted.at.duration_since(*written) < RARELY {
                 return Ok(());
             }
             *written = wanted.at;
+            repeated = Some((name.clone(), *count));
+        }
+        if let Some((name, count)) = &repeated {
             let patch = match wanted.action {
                 Some(_) => json!({"series": {"count": *count, "lastObservedTime": MicroTime(wanted.at)}}),
                 None => json!({"count": *count, "lastTimestamp": Time(wanted.at), "message": message}),
@@ -163,7 +208,7 @@ impl Writer {
             let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
             match persist(&self.client, wanted, api.patch(name, &params, &patch).map_err(BuildRequest)?).await {
                 // Expired in the meantime: start anew below.
-                Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.remove(&same)),
+                Err(kube::Error::Api(status)) if status.code == 404 => drop(self.seen.lock().remove(&same)),
                 result => return result,
             }
         }
@@ -175,21 +220,23 @@ impl Writer {
             Err(kube::Error::Api(status)) if status.code == 409 => {}
             result => result?,
         }
-        if self.seen.len() >= REMEMBERED {
-            self.seen.clear();
+        let mut seen = self.seen.lock();
+        if seen.len() >= REMEMBERED {
+            seen.clear();
         }
-        self.seen.insert(same, (name, 1, wanted.at));
+        seen.insert(same, (name, 1, wanted.at));
         Ok(())
     }
 
     /// What it is counted with, and its words. Events with an action stay apart, as those of events.k8s.io do.
-    fn combined(&mut self, Wanted { same, at, action, .. }: &Wanted) -> (Same, String) {
-        if action.is_none() && !self.seen.contains_key(same) {
+    fn combined(&self, Wanted { same, at, action, .. }: &Wanted) -> (Same, String) {
+        if action.is_none() && !self.seen.lock().contains_key(same) {
             let alike = Same { message: String::new(), ..same.clone() };
-            if self.similar.len() >= REMEMBERED {
-                self.similar.clear();
+            let mut similar = self.similar.lock();
+            if similar.len() >= REMEMBERED {
+                similar.clear();
             }
-            let (count, last) = self.similar.entry(alike.clone()).or_insert((0, *at));
+            let (count, last) = similar.entry(alike.clone()).or_insert((0, *at));
             (*count, *last) = (if at.duration_since(*last) > QUIET { 1 } else { *count + 1 }, *at);
             if *count >= SIMILAR {
                 return (alike, format!("(combined from similar events): {}", same.message));
@@ -320,5 +367,35 @@ mod tests {
             writes += 1;
         }
         assert_eq!(writes, OFTEN);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_namespace_keeps_its_order_and_does_not_delay_others() {
+        let ((tell, mut told), start) = (mpsc::unbounded_channel(), Instant::now());
+        let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let tell = tell.clone();
+            async move {
+                if request.uri().path().contains("/slow/") {
+                    tokio::time::sleep(Duration::from_secs(10)).await;
+                }
+                let event: Event =
+                    serde_json::from_slice(&request.into_body().collect_bytes().await?).expect("an Event");
+                let _ = tell.send((event.reason.unwrap_or_default(), start.elapsed().as_secs()));
+                Ok::<_, kube::Error>(http::Response::new(kube::client::Body::empty()))
+            }
+        });
+        let recorder = Recorder::new(Client::new(service, "default"), "test", None);
+        let record = |namespace: &str, reason: &str| {
+            let about = ObjectReference { namespace: Some(namespace.into()), ..ObjectReference::default() };
+            recorder.event(&about, Type::Normal, reason, "message");
+        };
+        record("slow", "A");
+        record("slow", "B");
+        record("healthy", "C");
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        record("slow", "D");
+        for (reason, seconds) in [("C", 1), ("A", 10), ("B", 20), ("D", 40)] {
+            assert_eq!(told.recv().await, Some((reason.to_owned(), seconds)));
+        }
     }
 }
