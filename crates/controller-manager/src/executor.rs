@@ -34,7 +34,8 @@ use tokio::time::Instant;
 use crate::expectations::Written;
 use crate::request;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than the API server's default `--request-timeout`, all of which webhooks can use.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// Requests of one plan under way at a time.
 const PARALLEL: usize = 16;
 /// Of all plans of a controller. The queues of its default priority level hold 300 of one namespace, and refuse more.

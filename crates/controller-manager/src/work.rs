@@ -356,7 +356,9 @@ impl Runner {
             Error::Conflict { .. } | Error::OwnerGone { .. } | Error::OwnerBack { .. } | Error::NotPermitted { .. } => {
                 tracing::debug!(controller = self.name, %key, %error, "controller sync failed; will retry");
             }
-            _ => tracing::warn!(controller = self.name, %key, error = ?error, "controller sync failed"),
+            _ => {
+                tracing::warn!(controller = self.name, %key, error = error as &dyn std::error::Error, "controller sync failed")
+            }
         }
         if let Some(failure) = error.failure() {
             self.failures.lock().insert(key, failure);

@@ -231,3 +231,15 @@ async fn a_failure_ends_only_its_own_strand() {
     assert!(executor.execute(&plan).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/namespaces/ns/pods", "PUT /api/v1/pods"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_the_slowest_webhooks() {
+    let slow = tower::service_fn(|_: http::Request<Body>| async {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let pod = json!({"metadata": {"name": "p", "uid": "u", "resourceVersion": "7"}});
+        Ok::<_, Infallible>(Response::new(Body::from(pod.to_string().into_bytes())))
+    });
+    let executor = Executor { client: Client::new(slow, "default"), ..executor(0, 403).0 };
+    let done = executor.execute(&creates(1)).await;
+    assert_eq!(done.written.len(), 1, "{:?}", done.error);
+}
