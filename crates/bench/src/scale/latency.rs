@@ -117,7 +117,12 @@ impl Histograms {
                 "p99_at_most_ms": (*p99 != u32::MAX).then_some(p99), "limit_ms": limit, "ok": p99 <= limit}))
         });
         let lines: Vec<_> = lines.collect();
-        if lines.is_empty() { vec![json!({"bench": "server-latency", "count": 0, "ok": false})] } else { lines }
+        let error = "not measured: no two samples were taken outside the outages; raise --seconds";
+        if lines.is_empty() {
+            vec![json!({"bench": "server-latency", "count": 0, "error": error, "ok": false})]
+        } else {
+            lines
+        }
     }
 }
 

@@ -78,6 +78,10 @@ impl Record {
             samples.clone().map(Sample::total_mib).sum::<f64>() / samples.count() as f64
         });
         let growth = late / early - 1.0;
+        if growth.is_nan() {
+            let error = "not measured: --seconds must be at least six times --sample-seconds";
+            return json!({"bench": "memory-growth", "error": error, "ok": false});
+        }
         json!({"bench": "memory-growth", "early_mib": rounded(early), "late_mib": rounded(late),
             "growth": rounded(growth), "limit": MAX_MEMORY_GROWTH, "ok": growth <= MAX_MEMORY_GROWTH})
     }
@@ -132,6 +136,7 @@ mod tests {
         assert_eq!(ok(record([1536, 1, 1, 1, 1, 1])), [false, true, true]);
         assert_eq!(ok(record([2048, 1, 1, 1, 1, 1])), [false, true, false]);
         assert_eq!(ok(Record::default()), [false; 3]);
+        assert!(Record::default().memory_growth()["error"].as_str().is_some_and(|why| why.contains("--seconds")));
     }
 
     #[test]
