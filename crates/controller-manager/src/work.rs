@@ -357,7 +357,8 @@ impl Runner {
                 tracing::debug!(controller = self.name, %key, %error, "controller sync failed; will retry");
             }
             _ => {
-                tracing::warn!(controller = self.name, %key, error = error as &dyn std::error::Error, "controller sync failed")
+                let cause = std::error::Error::source(error).map(ToString::to_string);
+                tracing::warn!(controller = self.name, %key, error = error.to_string(), cause, "controller sync failed");
             }
         }
         if let Some(failure) = error.failure() {
