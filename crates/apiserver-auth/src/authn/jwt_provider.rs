@@ -1,5 +1,5 @@
-//! Signs ES256 and RS256 tokens and verifies ES256 tokens with ring, which is faster than jsonwebtoken's own provider.
-//! That provider handles all other algorithms, and the keys that ring does not support.
+//! Signs ES256 and RS256 tokens and verifies ES256 tokens with the `ring` crate, for speed.
+//! Other algorithms and unsupported keys fall back to the default provider of `jsonwebtoken`.
 
 use std::sync::LazyLock;
 

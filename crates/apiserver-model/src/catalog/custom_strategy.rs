@@ -36,7 +36,7 @@ impl CustomStrategy {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Leaving the async worker costs about as much as validating a small object.
+    /// Avoids the cost of `block_in_place` for small, valid objects.
     fn validate(&self, new: &Value, old: Option<&Value>) -> ErrorList {
         if self.custom.is_quickly_valid(new, old) { ErrorList::new() } else { apart(|| self.custom.validate(new, old)) }
     }

@@ -1,6 +1,6 @@
 //! Keeps writes small while they wait for the store.
 //!
-//! A decoded pod takes about twenty times its JSON size. Freed before the wait, that memory is still in the CPU cache
+//! A decoded pod takes many times its JSON size. Freed before the wait, that memory is still in the CPU cache
 //! when the next request reuses it.
 
 use api::ApiError;

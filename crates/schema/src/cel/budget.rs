@@ -18,7 +18,7 @@ pub const MATCH_CONDITIONS_COST_BUDGET: usize = 2_500_000;
 const LIMIT: usize = 4_000_000 * STEP;
 /// Of all evaluations with the same variables: those of one policy, or the rules of one object.
 const TOTAL_LIMIT: usize = 10 * LIMIT;
-/// Counted as spent in advance, this leaves evaluations about a millisecond.
+/// Counted as spent in advance, this leaves evaluations 20,000 steps.
 pub(super) const ALL_BUT_QUICK: usize = TOTAL_LIMIT - 20_000 * STEP;
 /// Of a node of the expression, or an item of a list or map.
 pub(super) const STEP: usize = 32;
