@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use api::table::Resource;
 
-use super::entry::ByKey;
 use super::selection::{self, Source};
+use super::slot::Slot;
 use super::{Entry, Selection};
 
 #[derive(Default)]
 pub(super) struct ByNode {
     /// `None` for a kind that cannot be selected so.
     source: Option<Source>,
-    objects: HashMap<Box<str>, BTreeSet<ByKey>>,
-    none: BTreeSet<ByKey>,
+    objects: HashMap<Box<str>, BTreeSet<Slot>>,
+    none: BTreeSet<Slot>,
 }
 
 impl ByNode {
@@ -28,7 +28,7 @@ impl ByNode {
 
     pub fn insert(&mut self, entry: &Arc<Entry>) {
         if let Some(node) = self.node(entry) {
-            self.objects.entry(node.into()).or_default().replace(ByKey(entry.clone()));
+            self.objects.entry(node.into()).or_default().replace(Slot::Decoded(entry.clone()));
         }
     }
 
@@ -40,7 +40,7 @@ impl ByNode {
     }
 
     /// All that a selection can take, if it names a node.
-    pub fn among(&self, selection: &Selection) -> Option<&BTreeSet<ByKey>> {
+    pub fn among(&self, selection: &Selection) -> Option<&BTreeSet<Slot>> {
         let node = selection.demands(self.source?).filter(|node| !node.is_empty())?;
         Some(self.objects.get(node).unwrap_or(&self.none))
     }

@@ -7,28 +7,31 @@ use std::sync::Arc;
 use api::ApiError;
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::EventType;
+use packed::Packer;
 
 use super::ring::Ring;
+use super::slot::Slot;
 use super::{Cache, Entry, Selection, State};
 use crate::store::{Error, Store, Stored};
 
 /// All of one resource, as it is read from the store.
 #[derive(Default)]
 pub struct Contents {
-    pub(super) entries: Vec<Arc<Entry>>,
+    pub(super) slots: Vec<Slot>,
     pub(super) corrupt: BTreeSet<String>,
+    packer: Packer,
 }
 
 impl From<Vec<Arc<Entry>>> for Contents {
     fn from(entries: Vec<Arc<Entry>>) -> Self {
-        Self { entries, corrupt: BTreeSet::new() }
+        Self { slots: entries.into_iter().map(Slot::Decoded).collect(), ..Self::default() }
     }
 }
 
 impl Contents {
     pub(super) fn add(&mut self, kind: &Kind, key: &str, stored: &Stored) {
         match Entry::decode(kind, EventType::Added, key, &stored.value, stored.revision) {
-            Ok((entry, _)) => self.entries.push(Arc::new(entry)),
+            Ok((entry, _)) => self.slots.push(Slot::new(kind, Arc::new(entry), &stored.value, &mut self.packer)),
             Err(error) => {
                 tracing::error!(key = stored.key, %error, "failed to decode object stored in etcd");
                 self.corrupt.insert(key.to_owned());

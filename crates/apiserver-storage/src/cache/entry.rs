@@ -1,7 +1,6 @@
 //! One cached object: its bytes and what selectors, authorizers and keys need of it, parsed once.
 
-use std::borrow::{Borrow, Cow};
-use std::cmp::Ordering;
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
@@ -239,34 +238,4 @@ pub fn message_frame(event_type: EventType, entry: &Entry, kind: &Kind, node: &N
     let row = &kind.row;
     let object = protobuf::wrap(&row.api_version(), &row.kind, &entry.message(node));
     protobuf::watch_frame(event_type.name(), &object).into()
-}
-
-/// Orders entries by key, so that a set of them can be searched by it.
-#[derive(Debug)]
-pub struct ByKey(pub Arc<Entry>);
-
-impl Borrow<str> for ByKey {
-    fn borrow(&self) -> &str {
-        &self.0.key
-    }
-}
-
-impl PartialEq for ByKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.key == other.0.key
-    }
-}
-
-impl Eq for ByKey {}
-
-impl PartialOrd for ByKey {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for ByKey {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.0.key.cmp(&other.0.key)
-    }
 }

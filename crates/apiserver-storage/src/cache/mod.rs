@@ -14,6 +14,7 @@ mod pages;
 mod reflector;
 mod ring;
 pub mod selection;
+mod slot;
 mod watch_notifier;
 mod watcher;
 
@@ -24,13 +25,14 @@ use std::time::Duration;
 
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::{self, EventType};
+use packed::Packer;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use self::by_node::ByNode;
 use self::corrupt_objects::Contents;
-use self::entry::ByKey;
 use self::ring::Ring;
+use self::slot::Slot;
 use self::watch_notifier::WatchNotifier;
 
 pub use self::caches::Caches;
@@ -58,7 +60,8 @@ pub struct Cache {
 
 #[derive(Default)]
 struct State {
-    objects: BTreeSet<ByKey>,
+    objects: BTreeSet<Slot>,
+    packer: Packer,
     by_node: ByNode,
     /// The keys of those that cannot be read.
     corrupt: BTreeSet<String>,
@@ -97,7 +100,7 @@ impl Cache {
 
     /// `key` is `namespace/name`, or the name alone.
     pub fn get(&self, key: &str) -> Option<Arc<Entry>> {
-        self.state.read().objects.get(key).map(|o| o.0.clone())
+        self.state.read().objects.get(key).map(|slot| slot.entry(&self.kind))
     }
 
     pub fn len(&self) -> usize {
@@ -132,7 +135,7 @@ impl Cache {
     }
 
     pub fn all(&self) -> Vec<Arc<Entry>> {
-        self.state.read().objects.iter().map(|o| o.0.clone()).collect()
+        self.state.read().objects.iter().map(|slot| slot.entry(&self.kind)).collect()
     }
 
     /// What was written or deleted after a revision; `None` when that is not known any more.
@@ -150,14 +153,14 @@ impl Cache {
     pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
         let state = self.state.read();
         let revision = state.revision;
-        pages::read(state, selection, after, limit, revision)
+        pages::read(&self.kind, state, selection, after, limit, revision)
     }
 
     /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
     pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
         let state = self.state.read();
         let is_kept = revision >= state.ring.floor();
-        is_kept.then(|| pages::read(state, selection, after, limit, revision))
+        is_kept.then(|| pages::read(&self.kind, state, selection, after, limit, revision))
     }
 
     /// Ends when the ring no longer reaches back to a revision, which is looked at once a period. Until then a list of that
@@ -179,10 +182,14 @@ impl Cache {
 
     /// Replaces the contents with a snapshot taken at `revision`. Open watches expire.
     pub fn install(&self, contents: impl Into<Contents>, revision: u64) {
-        let (Contents { entries, corrupt }, mut state) = (contents.into(), self.state.write());
+        let (Contents { slots, corrupt, .. }, mut state) = (contents.into(), self.state.write());
         state.by_node = ByNode::new(&self.kind.row);
-        entries.iter().for_each(|entry| state.by_node.insert(entry));
-        (state.objects, state.corrupt) = (entries.into_iter().map(ByKey).collect(), corrupt);
+        for slot in &slots {
+            if let Slot::Decoded(entry) = slot {
+                state.by_node.insert(entry);
+            }
+        }
+        (state.objects, state.corrupt) = (slots.into_iter().collect(), corrupt);
         state.loaded = revision;
         state.forget_history(revision);
         drop(state);
@@ -251,7 +258,7 @@ pub(crate) struct RawChange {
 
 impl State {
     fn remove(&mut self, key: &str) {
-        if let Some(ByKey(entry)) = self.objects.take(key) {
+        if let Some(Slot::Decoded(entry)) = self.objects.take(key) {
             self.by_node.remove(&entry);
         }
     }
@@ -263,7 +270,7 @@ impl State {
         if self.corrupt.remove(&change.key) {
             self.forget_history(change.revision);
         }
-        let previous = self.objects.get(change.key.as_str()).map(|o| o.0.clone());
+        let previous = self.objects.get(change.key.as_str()).map(|slot| slot.entry(kind));
         let Some(value) = change.value else {
             let previous = previous?;
             self.remove(&change.key);
@@ -286,7 +293,7 @@ impl State {
         let entry = Arc::new(entry);
         previous.iter().for_each(|previous| self.by_node.remove(previous));
         self.by_node.insert(&entry);
-        self.objects.replace(ByKey(entry.clone()));
+        self.objects.replace(Slot::new(kind, entry.clone(), &value, &mut self.packer));
         Some(Event::new(event_type, entry, previous, change.revision, frame))
     }
 }

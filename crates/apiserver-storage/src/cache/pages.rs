@@ -3,13 +3,16 @@
 //! The objects of revision 10 are those of today that were written by then, and those written by then that a later event has
 //! replaced or deleted. So the later pages of a list need not ask the store, however busy their resource is.
 
+use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use apiserver_model::blocking;
+use apiserver_model::catalog::Kind;
 use apiserver_model::object::EventType;
 use parking_lot::RwLockReadGuard;
 
+use super::slot::{self, FieldFilter, Slot};
 use super::{Entry, Selection, State};
 
 /// One page of a list.
@@ -24,67 +27,80 @@ pub struct Listed {
 
 type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);
 
-/// A page of the state. Long selectors are applied without its lock: while the feed waits for that, all caches stand still.
+/// Decoding more packed objects than this would delay the other requests of a runtime thread.
+const DECODED_INLINE: usize = 100;
+
+/// Returns the selected objects at a revision that is not below the ring's floor: in key order after `after`, and at most
+/// `limit` (0: all). Long selectors and decoding run without the lock, because a blocked writer stalls all caches.
 pub(super) fn read(
+    kind: &Kind,
     state: RwLockReadGuard<'_, State>,
     selection: &Selection,
     after: Option<&str>,
     limit: usize,
     revision: u64,
 ) -> Listed {
-    if !selection.is_long {
-        return state.page(selection, after, limit, revision);
+    // A slash ends the namespace in a key, and `0` is the character after it.
+    let (first, beyond) = (selection.key_prefix(), format!("{}0", selection.namespace));
+    let keys = match after.filter(|after| *after >= first.as_str()) {
+        None if first.is_empty() => (Bound::Unbounded, Bound::Unbounded),
+        Some(after) if first.is_empty() => (Bound::Excluded(after), Bound::Unbounded),
+        None => (Bound::Included(&*first), Bound::Excluded(&*beyond)),
+        Some(after) if after < beyond.as_str() => (Bound::Excluded(after), Bound::Excluded(&*beyond)),
+        Some(_) => (Bound::Included(&*beyond), Bound::Excluded(&*beyond)),
+    };
+    let only = selection.only_key().filter(|_| after.is_none());
+    let keys = only.as_deref().map_or(keys, |key| (Bound::Included(key), Bound::Included(key)));
+    let limit = if limit == 0 { usize::MAX } else { limit };
+    let remaining =
+        |has_more: bool| (has_more && selection.is_plain()).then(|| (state.count_at(keys, revision) - limit) as u64);
+    if !selection.is_long && !slot::is_packed(kind) {
+        let (items, next_after) = select(kind, state.objects_at(selection, keys, revision), selection, limit);
+        return Listed { items, revision, remaining: remaining(next_after.is_some()), next_after };
     }
-    let all = state.page(&Selection::within(&selection.namespace), after, 0, revision).items;
+    let filter = FieldFilter::new(selection);
+    let candidates: Vec<Slot> = state
+        .objects_at(selection, keys, revision)
+        .filter(|slot| filter.may_match(slot))
+        .take(if selection.is_plain() { limit.saturating_add(1) } else { usize::MAX })
+        .map(Cow::into_owned)
+        .collect();
+    let remaining = remaining(candidates.len() > limit);
     drop(state);
-    let (items, next_after) = blocking::apart(|| select(all.iter(), selection, limit));
-    Listed { items, revision, next_after, remaining: None }
+    let work = || select(kind, candidates.iter().map(Cow::Borrowed), selection, limit);
+    let is_slow = selection.is_long || candidates.len() > DECODED_INLINE;
+    let (items, next_after) = if is_slow { blocking::apart(work) } else { work() };
+    Listed { items, revision, next_after, remaining }
 }
 
 /// With the last key, if there are more.
 fn select<'a>(
-    all: impl Iterator<Item = &'a Arc<Entry>>,
+    kind: &Kind,
+    all: impl Iterator<Item = Cow<'a, Slot>>,
     selection: &Selection,
     limit: usize,
 ) -> (Vec<Arc<Entry>>, Option<String>) {
-    let mut found = all.filter(|entry| selection.matches(entry));
-    let items: Vec<_> = found.by_ref().take(if limit == 0 { usize::MAX } else { limit }).cloned().collect();
+    let mut found = all.filter_map(|slot| slot.entry_if(kind, |entry| selection.matches(entry)));
+    let items: Vec<_> = found.by_ref().take(limit).collect();
     let next_after = found.next().and(items.last()).map(|last| last.key.to_string());
     (items, next_after)
 }
 
 impl State {
-    /// What the selection took at a revision that is not below the ring's floor: in key order after `after`, at most `limit`
-    /// (0: all).
-    fn page(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Listed {
-        // A slash ends the namespace in a key, and `0` is the character after it.
-        let (first, beyond) = (selection.key_prefix(), format!("{}0", selection.namespace));
-        let keys = match after.filter(|after| *after >= first.as_str()) {
-            None if first.is_empty() => (Bound::Unbounded, Bound::Unbounded),
-            Some(after) if first.is_empty() => (Bound::Excluded(after), Bound::Unbounded),
-            None => (Bound::Included(&*first), Bound::Excluded(&*beyond)),
-            Some(after) if after < beyond.as_str() => (Bound::Excluded(after), Bound::Excluded(&*beyond)),
-            Some(_) => (Bound::Included(&*beyond), Bound::Excluded(&*beyond)),
-        };
-        let only = selection.only_key().filter(|_| after.is_none());
-        let keys = only.as_deref().map_or(keys, |key| (Bound::Included(key), Bound::Included(key)));
-        let (items, next_after) = select(self.objects_at(selection, keys, revision), selection, limit);
-        let counted = next_after.is_some() && selection.is_plain();
-        let remaining = counted.then(|| (self.count_at(keys, revision) - items.len()) as u64);
-        Listed { items, revision, next_after, remaining }
-    }
-
     /// At least those that the selection takes.
-    fn objects_at(&self, selection: &Selection, keys: Keys<'_>, revision: u64) -> impl Iterator<Item = &Arc<Entry>> {
+    fn objects_at(&self, selection: &Selection, keys: Keys<'_>, revision: u64) -> impl Iterator<Item = Cow<'_, Slot>> {
         let was_there = move |entry: &&Arc<Entry>| entry.revision <= revision;
         let replaced = self.ring.after(revision).filter_map(|event| event.previous.as_ref()).filter(was_there);
         let mut replaced: Vec<_> = replaced.filter(|entry| within(keys, entry)).collect();
         replaced.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         let mut replaced = replaced.into_iter().peekable();
         let today = self.by_node.among(selection).unwrap_or(&self.objects).range::<str, _>(keys);
-        let mut kept = today.map(|object| &object.0).filter(was_there).peekable();
+        let mut kept = today.filter(move |slot| slot.revision() <= revision).peekable();
         std::iter::from_fn(move || {
-            replaced.next_if(|old| kept.peek().is_none_or(|next| old.key < next.key)).or_else(|| kept.next())
+            match replaced.next_if(|old| kept.peek().is_none_or(|next| &*old.key < next.key())) {
+                Some(old) => Some(Cow::Owned(Slot::Decoded(old.clone()))),
+                None => kept.next().map(Cow::Borrowed),
+            }
         })
     }
 

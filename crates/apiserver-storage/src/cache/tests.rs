@@ -193,3 +193,77 @@ fn who_waits_for_one_object_sleeps_through_the_others() {
         assert!(waiting.now_or_never().is_some(), "{node:?}");
     }
 }
+
+fn events() -> Arc<Cache> {
+    Arc::new(Cache::new(Catalog::builtin().find("", "v1", "events").expect("built in").clone()))
+}
+
+fn event(about: &str, message_bytes: usize) -> Vec<u8> {
+    let message = "m".repeat(message_bytes);
+    object::encode(
+        &json!({"metadata": {"labels": {"about": about}}, "involvedObject": {"name": about}, "message": message}),
+    )
+}
+
+#[test]
+fn events_are_decoded_once_for_all_readers_and_released_afterwards() {
+    let (cache, mut contents) = (events(), Contents::default());
+    let stored = crate::store::Stored { key: String::new(), value: event("x", 500), revision: 1, is_stale: false };
+    contents.add(&cache.kind, "a/loaded", &stored);
+    cache.install(contents, 1);
+    cache.apply(vec![RawChange { key: "a/watched".to_owned(), revision: 2, value: Some(stored.value) }]);
+    let listed = cache.in_namespace("a");
+    assert_eq!(listed.len(), 2);
+    for entry in listed {
+        assert!(Arc::ptr_eq(&entry, &cache.get(&entry.key).expect("cached")));
+        assert_eq!(Arc::strong_count(&entry), 1, "{}", entry.key);
+    }
+}
+
+#[test]
+fn event_lists_and_watches_return_the_written_bytes() {
+    let (cache, mut model, mut lists) = (events(), std::collections::BTreeMap::new(), Vec::new());
+    let mut watcher = watch(&cache, Start::Now, "", "");
+    for (revision, n) in (1..).zip(0..200) {
+        let key = format!("{}/{}", ["a", "a-b", "a0"][n % 3], n * n % 11);
+        let about = [Some("x"), Some("y"), None, Some("x"), Some("z")][n % 5];
+        // The smallest are not packed.
+        let value = about.map(|about| event(about, n % 7 * 150));
+        let previous = match about.zip(value.as_ref()) {
+            Some((about, value)) => model.insert(key.clone(), (about, object::with_revision(value, revision))),
+            None => model.remove(&key),
+        };
+        cache.apply(vec![RawChange { key, revision, value }]);
+        let batch = watcher.next().now_or_never().transpose().expect("not lost").flatten();
+        let watched = batch.and_then(|batch| batch[0].previous.clone());
+        assert_eq!(watched.map(|entry| entry.body.clone()), previous.map(|(_, body)| body));
+        for (namespace, query, matching) in [
+            ("", "", "xyz"),
+            ("a", "", "xyz"),
+            ("", "fieldSelector=involvedObject.name=x,reason=", "x"),
+            ("a", "fieldSelector=involvedObject.name!=x", "yz"),
+            ("", "labelSelector=about=y", "y"),
+        ] {
+            let selection = Selection::parse(&cache.kind.row, namespace, &Query::parse(query)).expect("valid");
+            let selected = model.iter().filter(|(key, (about, _))| selection.may_take(key) && matching.contains(about));
+            let expected: Vec<_> = selected.map(|(_, (_, body))| body.clone()).collect();
+            let listed: Vec<_> = cache.list(&selection, None, 0).items.iter().map(|entry| entry.body.clone()).collect();
+            assert_eq!(listed, expected, "{query} at {revision}");
+            lists.push((revision, selection, expected));
+        }
+    }
+    for (revision, selection, expected) in lists {
+        let (mut bodies, mut after) = (Vec::new(), None);
+        loop {
+            let page = cache.list_at(&selection, after.as_deref(), 2, revision).expect("the ring has it");
+            bodies.extend(page.items.iter().map(|entry| entry.body.clone()));
+            let left = (expected.len() - bodies.len()) as u64;
+            assert_eq!(page.remaining, (left > 0 && selection.is_plain()).then_some(left));
+            after = page.next_after;
+            if after.is_none() {
+                break;
+            }
+        }
+        assert_eq!(bodies, expected, "at {revision}");
+    }
+}

@@ -58,7 +58,7 @@ impl Watcher {
             subscription.notify(cursor);
         }
         let (initial, seen) = match start {
-            Start::Now => (pages::read(state, selection, None, 0, revision).items, revision),
+            Start::Now => (pages::read(&cache.kind, state, selection, None, 0, revision).items, revision),
             Start::After(_) => (Vec::new(), 0),
         };
         Ok((Self { cache: cache.clone(), cursor, epoch, after, seen, subscription }, initial, revision))
