@@ -32,9 +32,7 @@ struct Shell {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice");
-    let slices = Index::follow(&mut setup.informers.endpoint_slices, |slice| {
-        slice.label(SERVICE_NAME).filter(|_| is_ours(slice)).map(|name| format!("{}/{name}", slice.namespace()))
-    });
+    let slices = index_by_service(setup, CONTROLLER);
     work.on_self(&mut setup.informers.services);
     let batch_period = setup.flags.endpointslice_updates_batch_period;
     on_slices(setup, &work, CONTROLLER, batch_period);
@@ -85,8 +83,12 @@ fn named(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
     keys
 }
 
-fn is_ours(slice: &EndpointSlice) -> bool {
-    slice.label(MANAGED_BY) == Some(CONTROLLER)
+/// Indexes one manager's slices by `namespace/name` of their Service.
+pub(super) fn index_by_service(setup: &mut Setup, manager: &'static str) -> Index<EndpointSlice> {
+    Index::follow(&mut setup.informers.endpoint_slices, move |slice| {
+        let service = slice.label(SERVICE_NAME).filter(|_| slice.label(MANAGED_BY) == Some(manager))?;
+        Some(format!("{}/{service}", slice.namespace()))
+    })
 }
 
 impl Controller for Shell {

@@ -1,9 +1,6 @@
 //! Woken by Endpoints, their Services, and changes of the mirrored slices.
 
-use std::sync::Arc;
-
 use client::Key;
-use controllers::endpoint_slice::{MANAGED_BY, SERVICE_NAME};
 use controllers::endpoint_slice_mirroring::{self, CONTROLLER, Observed};
 use controllers::meta::Meta;
 use controllers::metrics::{MIRROR_DURATION, Sample};
@@ -11,25 +8,25 @@ use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
-use super::endpoint_slice::on_slices;
+use super::endpoint_slice::{index_by_service, on_slices};
 use super::{Built, Setup, built};
+use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::Controller;
 
 struct Shell {
     caches: Caches,
+    /// The slices of this controller, by `namespace/name` of their Service.
+    slices: Index<EndpointSlice>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice_mirroring");
+    let slices = index_by_service(setup, CONTROLLER);
     work.on_self(&mut setup.informers.endpoints);
     work.on_self(&mut setup.informers.services);
     on_slices(setup, &work, CONTROLLER, setup.flags.mirroring_endpointslice_updates_batch_period);
-    built(work, setup.flags.mirroring_concurrent_service_endpoint_syncs, Shell { caches: setup.caches.clone() })
-}
-
-fn is_ours(slice: &EndpointSlice) -> bool {
-    slice.label(MANAGED_BY) == Some(CONTROLLER)
+    built(work, setup.flags.mirroring_concurrent_service_endpoint_syncs, Shell { caches: setup.caches.clone(), slices })
 }
 
 impl Controller for Shell {
@@ -38,9 +35,7 @@ impl Controller for Shell {
     }
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
-        let of_name = |slice: &Arc<EndpointSlice>| is_ours(slice) && slice.label(SERVICE_NAME) == Some(&key.name);
-        let mut slices = self.caches.endpoint_slices.list_in(&key.namespace);
-        slices.retain(of_name);
+        let mut slices = self.slices.get(&key.to_string());
         slices.sort_by(|a, b| a.name().cmp(b.name()));
         let (endpoints, service) = (self.caches.endpoints.get(key), self.caches.services.get(key));
         endpoint_slice_mirroring::plan(&Observed {
