@@ -163,8 +163,8 @@ build_cluster() {
     build_static
 }
 
-# build_only BIN...: those programs and kube-store, for packages and benchmarks. In the release profile, kube-store and
-# kube-apiserver get link-time optimization.
+# build_only BIN...: those programs and kube-store, for packages and benchmarks. In the release profile, the four
+# control-plane daemons get link-time optimization.
 build_only() {
     local others=() whole=(store) one
     if [ "${PROFILE:-release}" != release ]; then
@@ -172,7 +172,10 @@ build_only() {
         return
     fi
     for one in "$@"; do
-        if [ "$one" = kube-apiserver ]; then whole+=(apiserver); else others+=("$one"); fi
+        case "$one" in
+            kube-apiserver | kube-controller-manager | kube-scheduler) whole+=("${one#kube-}") ;;
+            *) others+=("$one") ;;
+        esac
     done
     build_programs "${others[@]}"
     build_whole "${whole[@]}"
@@ -208,8 +211,9 @@ build_static() {
 build_whole() {
     local crate built targets=()
     for crate in "$@"; do targets+=("--bin=kube-$crate"); done
-    # Both crates are always selected, so that the libraries they share are built once.
-    (cd "$root" && timed "building ${*/#/kube-} (profile whole)" cargo build --profile whole -p store -p apiserver "${targets[@]}")
+    # All four crates are always selected, so that the libraries they share are built once.
+    local selection=(-p store -p apiserver -p controller-manager -p scheduler)
+    (cd "$root" && timed "building ${*/#/kube-} (profile whole)" cargo build --profile whole "${selection[@]}" "${targets[@]}")
     for crate in "$@"; do
         built="$(PROFILE=whole bin)/kube-$crate"
         [ "$built" -ef "$(bin)/kube-$crate" ] || ln -f "$built" "$(bin)/kube-$crate"
