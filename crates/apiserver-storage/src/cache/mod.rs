@@ -177,7 +177,7 @@ impl Cache {
     /// Forgets the large events that are kept beyond the ring's bound.
     pub fn tighten(&self) {
         let state = &mut *self.state.write();
-        state.ring.tighten(state.objects.len());
+        state.ring.tighten(state.ring_scale(&self.kind));
     }
 
     /// Replaces the contents with a snapshot taken at `revision`. Open watches expire.
@@ -228,7 +228,7 @@ impl Cache {
             } else if let Some(event) = event.map(Arc::new) {
                 state.revision = event.revision;
                 events.push((state.ring.end(), event.clone()));
-                let objects = state.objects.len();
+                let objects = state.ring_scale(&self.kind);
                 state.ring.push(event, objects);
             }
         }
@@ -257,6 +257,12 @@ pub(crate) struct RawChange {
 }
 
 impl State {
+    /// Returns the number of objects that the ring is sized for. The ring holds decoded objects, so at its full size it
+    /// would take more memory than all objects of a packed kind.
+    fn ring_scale(&self, kind: &Kind) -> usize {
+        self.objects.len() / if slot::is_packed(kind) { 8 } else { 1 }
+    }
+
     fn remove(&mut self, key: &str) {
         if let Some(Slot::Decoded(entry)) = self.objects.take(key) {
             self.by_node.remove(&entry);

@@ -267,3 +267,13 @@ fn event_lists_and_watches_return_the_written_bytes() {
         assert_eq!(bodies, expected, "at {revision}");
     }
 }
+
+#[test]
+fn the_ring_grows_with_pods_but_more_slowly_with_events() {
+    let kept = [pods(), events()].map(|cache| {
+        (0..33_000).for_each(|n| write(&cache, &format!("a/{n}"), Some("x")));
+        cache.state.read().ring.after(0).count()
+    });
+    assert!(kept[0] > 8192);
+    assert_eq!(kept[1], 8192);
+}
