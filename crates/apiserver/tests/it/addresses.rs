@@ -170,3 +170,15 @@ async fn endpoints_go_with_their_service() {
         assert_eq!(c.get(&format!("{endpoints}/a")).await.0, then);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn startup_restores_a_missing_ip_address() {
+    let h = Harness::start().await;
+    let (c, path) = (h.admin(), format!("{ADDRESSES}/10.96.0.77"));
+    assert_eq!(c.post(SERVICES, &service("a", "10.96.0.77".into())).await.0, 201);
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
+    let second = h.beside(&[]).await;
+    second.wait_ready().await;
+    let (_, restored) = c.get(&path).await;
+    assert_eq!(restored["spec"]["parentRef"], json!({"resource": "services", "namespace": "default", "name": "a"}));
+}

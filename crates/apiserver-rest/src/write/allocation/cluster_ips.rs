@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 use api::{ApiError, meta};
 use apiserver_model::options::Deletion;
 use apiserver_model::user::User;
 use apiserver_request::request::Writer;
+use apiserver_storage::cache::Entry;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
@@ -173,16 +175,17 @@ async fn release_one(api: &dyn WriteContext, address: &str, uid: Option<String>)
 pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
         api.caches().fresh().await?;
-        let mut held: BTreeMap<IpAddr, Value> = BTreeMap::new();
+        // Objects are decoded one at a time, because a decoded one is many times its cached size.
+        let mut held: BTreeMap<IpAddr, Arc<Entry>> = BTreeMap::new();
         // One that cannot be read keeps its address.
         let Ok(services) = api.cached("services/specs").whole("") else { return Ok(()) };
-        for service in services.into_iter().map(|entry| entry.value()) {
-            held.extend(of(&service).into_iter().map(|address| (address, service.clone())));
+        for service in services {
+            held.extend(of(&service.value()).into_iter().map(|address| (address, service.clone())));
         }
-        let known: Vec<Value> = api.cached("ipaddresses").all().into_iter().map(|entry| entry.value()).collect();
-        let named: BTreeSet<IpAddr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
+        let known = api.cached("ipaddresses").all();
+        let named: BTreeSet<IpAddr> = known.iter().filter_map(|entry| entry.name().parse().ok()).collect();
         for (address, service) in held.iter().filter(|(address, _)| !named.contains(address)) {
-            if let Err(Error::Api(error)) = claim(api, *address, service).await {
+            if let Err(Error::Api(error)) = claim(api, *address, &service.value()).await {
                 return Err(error);
             }
         }
@@ -193,9 +196,13 @@ pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
         };
         let ours =
             |object: &Value| object.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == MANAGER);
-        let is_unused = |object: &Value| meta::name(object).parse().is_ok_and(|address| !held.contains_key(&address));
-        for object in &known {
-            if ours(object) && old(object) && is_unused(object) {
+        let is_unused = |entry: &Entry| entry.name().parse().is_ok_and(|address| !held.contains_key(&address));
+        for entry in &known {
+            if !is_unused(entry) {
+                continue;
+            }
+            let object = &entry.value();
+            if ours(object) && old(object) {
                 tracing::warn!(address = meta::name(object), "releasing leaked ClusterIP that no Service uses");
                 // Another server may have been faster, and have given it out again.
                 Box::pin(release_one(api, meta::name(object), Some(meta::uid(object).to_owned()))).await;
