@@ -9,7 +9,7 @@ use apiserver_model::options::Deletion;
 use apiserver_model::user::User;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use serde::Serialize;
@@ -19,27 +19,29 @@ use crate::write::update::{self, Owns, Rules, Target};
 use crate::write::{WriteContext, create, delete};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
+/// Concurrent writes share the store's disk syncs.
+const CONCURRENT_WRITES: usize = 16;
 
 pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
         let policy = bootstrap::policy();
-        for role in &policy.cluster_roles {
-            ensure(api, "clusterroles", role).await?;
-        }
-        for binding in &policy.cluster_role_bindings {
-            ensure(api, "clusterrolebindings", binding).await?;
-        }
-        for role in &policy.roles {
-            ensure(api, "roles", role).await?;
-        }
-        for binding in &policy.role_bindings {
-            ensure(api, "rolebindings", binding).await?;
-        }
+        ensure_all(api, "clusterroles", &policy.cluster_roles).await?;
+        ensure_all(api, "clusterrolebindings", &policy.cluster_role_bindings).await?;
+        ensure_all(api, "roles", &policy.roles).await?;
+        ensure_all(api, "rolebindings", &policy.role_bindings).await?;
         api.caches().fresh().await?;
         aggregate_all(api).await;
         api.caches().fresh().await?;
         Ok(())
     })
+}
+
+async fn ensure_all<T: Serialize>(api: &dyn WriteContext, plural: &str, wanted: &[T]) -> Result<(), ApiError> {
+    for batch in wanted.chunks(CONCURRENT_WRITES) {
+        let writes = join_all(batch.iter().map(|object| ensure(api, plural, object)));
+        writes.await.into_iter().collect::<Result<(), ApiError>>()?;
+    }
+    Ok(())
 }
 
 async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -> Result<(), ApiError> {
