@@ -118,12 +118,12 @@ impl Controller {
         let kind = self.api.kind(GROUP, "v1", PLURAL);
         // Readiness waits for the built-in APIServices, so a failure for a CRD must not block them.
         let mut outcome = Ok(());
-        for step in local::plan(&self.builtin, &custom, &there, self.at_start) {
-            let done = match step {
-                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted, &local::corrected).await,
-                Step::Remove(name) => loopback::remove(&*self.api, kind, "", &name).await,
-            };
-            outcome = outcome.and(done);
+        for batch in local::plan(&self.builtin, &custom, &there, self.at_start).chunks(loopback::CONCURRENT_WRITES) {
+            let writes = batch.iter().map(|step| match step {
+                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted.clone(), &local::corrected),
+                Step::Remove(name) => loopback::remove(&*self.api, kind, "", name),
+            });
+            outcome = outcome.and(futures::future::join_all(writes).await.into_iter().collect());
         }
         outcome?;
         for service in there.iter().filter(|service| local::is_mistold(service)) {

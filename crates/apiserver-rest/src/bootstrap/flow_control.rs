@@ -9,6 +9,7 @@ use apiserver_request::flow_control::mandatory::{GROUP, LEVELS, fixed_spec};
 use apiserver_request::flow_control::{Flow, defaults};
 use apiserver_storage::listers::Listers;
 use daemon::CancellationToken;
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
 use serde::de::DeserializeOwned;
@@ -23,11 +24,8 @@ const REPAIR_DELAY: Duration = Duration::from_secs(5);
 
 /// Makes what is missing of the built-in objects, and puts right those that are not as they must be.
 pub async fn bootstrap(api: &dyn WriteContext) -> Result<(), ApiError> {
-    for object in defaults::levels() {
-        ensure(api, LEVELS, object).await?;
-    }
-    for object in defaults::schemas() {
-        ensure(api, SCHEMAS, object).await?;
+    for (plural, objects) in [(LEVELS, defaults::levels()), (SCHEMAS, defaults::schemas())] {
+        loopback::in_batches(objects.into_iter().map(|object| ensure(api, plural, object).boxed()).collect()).await?;
     }
     Ok(())
 }

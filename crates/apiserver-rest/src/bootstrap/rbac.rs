@@ -9,18 +9,16 @@ use apiserver_model::options::Deletion;
 use apiserver_model::user::User;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, FutureExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::write::update::{self, Owns, Rules, Target};
-use crate::write::{WriteContext, create, delete};
+use crate::write::{WriteContext, create, delete, loopback};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// Concurrent writes share the store's disk syncs.
-const CONCURRENT_WRITES: usize = 16;
 
 pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
@@ -36,12 +34,8 @@ pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> 
     })
 }
 
-async fn ensure_all<T: Serialize>(api: &dyn WriteContext, plural: &str, wanted: &[T]) -> Result<(), ApiError> {
-    for batch in wanted.chunks(CONCURRENT_WRITES) {
-        let writes = join_all(batch.iter().map(|object| ensure(api, plural, object)));
-        writes.await.into_iter().collect::<Result<(), ApiError>>()?;
-    }
-    Ok(())
+async fn ensure_all<T: Serialize + Sync>(api: &dyn WriteContext, plural: &str, wanted: &[T]) -> Result<(), ApiError> {
+    loopback::in_batches(wanted.iter().map(|object| ensure(api, plural, object).boxed()).collect()).await
 }
 
 async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -> Result<(), ApiError> {

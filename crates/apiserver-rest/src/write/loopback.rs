@@ -9,12 +9,23 @@ use apiserver_model::user::User;
 use apiserver_model::validation;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::update::{self, Owns, Rules, Target};
 use super::{WriteContext, create, delete};
+
+/// The size of a batch of independent writes.
+pub const CONCURRENT_WRITES: usize = 16;
+
+/// Runs independent writes in batches, which share the store's disk syncs. Stops after the first batch with an error.
+pub async fn in_batches(mut writes: Vec<BoxFuture<'_, Result<(), ApiError>>>) -> Result<(), ApiError> {
+    for batch in writes.chunks_mut(CONCURRENT_WRITES) {
+        join_all(batch).await.into_iter().collect::<Result<(), ApiError>>()?;
+    }
+    Ok(())
+}
 
 /// Makes an object, or brings the one that is there up to date by `change(old, wanted)`.
 pub fn ensure<'a>(
