@@ -141,6 +141,10 @@ need_deny() {
         cargo install --debug --locked cargo-deny --version '^0.19' || die "failed to install cargo-deny"
 }
 
+# need_bolt: LLVM's post-link optimizer and its instrumentation library.
+bolt=/usr/lib/llvm-19/bin
+need_bolt() { packages "$bolt/llvm-bolt=bolt-19" "$bolt/../lib/libbolt_rt_instr.a=libbolt-19-dev"; }
+
 # build: every program, including benchmarks and test tools. With PROFILE=dev, also the tests.
 build() {
     if [ "${PROFILE:-release}" = dev ]; then
@@ -164,7 +168,7 @@ build_cluster() {
 }
 
 # build_only BIN...: those programs and kube-store, for packages and benchmarks. In the release profile, the four
-# control-plane daemons get link-time optimization.
+# control-plane daemons get link-time optimization and, if all of them are built, a profile-guided code layout.
 build_only() {
     local others=() whole=(store) one
     if [ "${PROFILE:-release}" != release ]; then
@@ -177,8 +181,14 @@ build_only() {
             *) others+=("$one") ;;
         esac
     done
-    build_programs "${others[@]}"
-    build_whole "${whole[@]}"
+    if [ "${#whole[@]}" = 4 ] && can_reorder; then
+        build_programs "${others[@]}" hollow cluster-bench
+        build_whole "${whole[@]}"
+        reorder_daemons
+    else
+        build_programs "${others[@]}"
+        build_whole "${whole[@]}"
+    fi
 }
 
 # build_programs BIN...: those programs and nothing else.
@@ -213,11 +223,32 @@ build_whole() {
     for crate in "$@"; do targets+=("--bin=kube-$crate"); done
     # All four crates are always selected, so that the libraries they share are built once.
     local selection=(-p store -p apiserver -p controller-manager -p scheduler)
+    # hack/layout needs symbols and relocations.
+    local -x CARGO_PROFILE_WHOLE_STRIP=false RUSTFLAGS="${RUSTFLAGS:-} -Clink-arg=-Wl,--emit-relocs"
     (cd "$root" && timed "building ${*/#/kube-} (profile whole)" cargo build --profile whole "${selection[@]}" "${targets[@]}")
     for crate in "$@"; do
         built="$(PROFILE=whole bin)/kube-$crate"
-        [ "$built" -ef "$(bin)/kube-$crate" ] || ln -f "$built" "$(bin)/kube-$crate"
+        rm -f "$(bin)/kube-$crate"
+        strip -o "$(bin)/kube-$crate" "$built"
     done
+}
+
+# can_reorder: whether hack/layout is wanted and can run on this host.
+can_reorder() {
+    [[ ${LAYOUT:-1} != 0 && $(uname -m) == x86_64 ]] || return 1
+    (need_bolt) || { say "continuing without BOLT: the control plane will use more memory and CPU" && return 1; }
+}
+
+# reorder_daemons: replaces the four daemons with the output of hack/layout, which is kept until its input changes.
+reorder_daemons() {
+    local from to daemon
+    from="$(PROFILE=whole bin)" to="$from/reordered"
+    mkdir -p "$to"
+    ln -srf "$(bin)"/{hollow,cluster-bench} "$to"
+    for daemon in kube-{store,apiserver,controller-manager,scheduler}; do
+        [[ $to/$daemon -nt $from/$daemon && $to/$daemon -nt $root/hack/layout ]] || "$root/hack/layout" "$from" "$to"
+    done
+    ln -f "$to"/kube-* "$(bin)"
 }
 
 # bin: where they are.
