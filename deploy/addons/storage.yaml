@@ -5,6 +5,7 @@ metadata:
   name: local
   annotations:
     storageclass.kubernetes.io/is-default-class: "true"
+    local.coxswain.io/volume-type: local
 provisioner: coxswain.io/local
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true

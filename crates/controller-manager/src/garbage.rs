@@ -1,7 +1,8 @@
 //! Collects garbage: watches the metadata of everything that can be deleted, and does what the ownership graph says.
 //!
 //! Work starts once every kind known at that time has been listed, so that an owner is not taken for absent because
-//! its list was late. An owner the graph does not know is looked up live, by uid.
+//! its list was late. An owner the graph does not know is looked up live, by uid. So is one that the graph has as
+//! deleted, because a restore can bring it back.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use controllers::garbage::{Graph, Node, OwnerState, Uid};
 use controllers::plan::{Kind, Target};
 use daemon::CancellationToken;
 use futures::StreamExt;
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
@@ -233,12 +235,14 @@ impl Collector {
         let (node, owners) = {
             let graph = self.graph.lock();
             let Some(node) = graph.node(&uid) else { return Outcome::Done };
-            (node.clone(), graph.unknown_owners(node))
+            (node.clone(), doubtful_owners(&graph, node))
         };
         let mut looked: HashMap<Uid, OwnerState> = HashMap::new();
-        for owner in owners {
+        for (owner, cached) in owners {
             match self.look(&node, &owner).await {
                 Ok(state) => drop(looked.insert(owner.uid.clone(), state)),
+                // The owner's deletion was observed, and its CRD has been deleted too.
+                Err(error) if cached != OwnerState::Unknown && error.is_unserved() => {}
                 Err(error) => {
                     tracing::debug!(
                         %error, owner = owner.name, kind = owner.kind,
@@ -251,8 +255,8 @@ impl Collector {
         let (plan, next) = {
             let graph = self.graph.lock();
             let state = |owner: &OwnerReference| match graph.owner_state(&node, owner) {
-                OwnerState::Unknown => looked.get(&owner.uid).copied().unwrap_or(OwnerState::Unknown),
-                known => known,
+                OwnerState::Present => OwnerState::Present,
+                cached => looked.get(&owner.uid).copied().unwrap_or(cached),
             };
             graph.plan(&uid, &state)
         };
@@ -270,7 +274,7 @@ impl Collector {
         }
     }
 
-    /// Whether an owner the graph does not know exists, with that very uid.
+    /// Asks the API server whether an owner exists with this UID.
     async fn look(&self, dependent: &Node, owner: &OwnerReference) -> Result<OwnerState, LookError> {
         let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
         let (kind, namespaced) = {
@@ -302,6 +306,18 @@ impl Collector {
     }
 }
 
+/// Returns the owners to look up before planning, each with its state in the graph.
+fn doubtful_owners(graph: &Graph, node: &Node) -> Vec<(OwnerReference, OwnerState)> {
+    // Pods are numerous, so an observed deletion of their owner is trusted, as upstream does for all kinds.
+    let is_pod = node.target.kind == Kind::of::<Pod>();
+    let doubt = |owner: &OwnerReference| match graph.owner_state(node, owner) {
+        OwnerState::Present => None,
+        OwnerState::Absent if is_pod => None,
+        state => Some((owner.clone(), state)),
+    };
+    node.owners.iter().filter(|_| !node.deleting).filter_map(doubt).collect()
+}
+
 /// Returns whether an object needs no work until it or one of its owners changes.
 fn is_settled(graph: &Graph, node: &Node) -> bool {
     let is_present = |owner| graph.owner_state(node, owner) == OwnerState::Present;
@@ -324,9 +340,16 @@ enum LookError {
     Read(#[from] client::kube::Error),
 }
 
+impl LookError {
+    fn is_unserved(&self) -> bool {
+        matches!(self, Self::UnknownKind(_))
+            || matches!(self, Self::Read(client::kube::Error::Api(status)) if status.code == 404)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::Pod;
+    use k8s_openapi::api::core::v1::PersistentVolumeClaim;
     use serde_json::json;
 
     use super::*;
@@ -342,5 +365,31 @@ mod tests {
         collector.follow(Discovered { kinds, ..Discovered::default() }, &CancellationToken::new());
         assert!(tokio::time::timeout(PATIENCE / 2, collector.clone().synced()).await.is_err());
         assert!(tokio::time::timeout(PATIENCE * 2, collector.synced()).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_pvc_stays_if_a_restore_has_undone_the_deletion_of_its_owner() {
+        let meta = |value| serde_json::from_value::<ObjectMeta>(value).expect("metadata");
+        let owner = meta(json!({"namespace": "n", "name": "p", "uid": "owner",
+            "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["foregroundDeletion"]}));
+        let claim = meta(json!({"namespace": "n", "name": "c", "uid": "claim",
+            "ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "owner"}]}));
+        for is_gone in [false, true] {
+            for (code, uid, is_deleted) in
+                [(200, "owner", false), (200, "new", true), (500, "", false), (404, "", true)]
+            {
+                let (executor, asked) = testing::executor(code, json!({"code": code, "metadata": {"uid": uid}}));
+                let collector = Collector::new(executor, testing::work(), Arc::default(), None);
+                let pods = Served { kind: Kind::of::<Pod>(), namespaced: true, verbs: Vec::new() };
+                collector.discovered.write().kinds.insert("pods.".to_owned(), pods);
+                collector.observe(&Kind::of::<Pod>(), &owner);
+                collector.observe(&Kind::of::<PersistentVolumeClaim>(), &claim);
+                if is_gone {
+                    collector.remove("owner", Graph::bury);
+                }
+                collector.sync(client::Key::new("n", "claim")).await;
+                assert_eq!(asked.try_iter().any(|it| it.starts_with("DELETE")), is_deleted, "{is_gone} {code} {uid}");
+            }
+        }
     }
 }

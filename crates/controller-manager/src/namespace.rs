@@ -52,6 +52,7 @@ struct Item {
 struct ItemMeta {
     #[serde(default)]
     name: String,
+    uid: Option<String>,
     #[serde(default)]
     finalizers: Vec<String>,
 }
@@ -91,18 +92,23 @@ impl Namespaces {
         let Some(namespace) = self.caches.namespaces.get(&key).filter(|namespace| needs_finalizing(namespace)) else {
             return Outcome::Done;
         };
-        // Its contents are deleted by its name, which may be a successor's by now.
-        match request::get(self.executor.client(), &Target::of(&*namespace)).await {
-            Ok(Some(live)) if api::meta::uid(&live) == namespace.uid() => {}
-            Ok(_) => return Outcome::Done,
+        match self.is_terminating(&namespace).await {
+            Ok(true) => {}
+            Ok(false) => return Outcome::Done,
             Err(_) => return Outcome::Retry,
         }
         let now = (self.clock)();
         let findings = match discover(self.executor.client()).await {
-            Ok(discovered) => self.empty(&key.name, &discovered).await,
+            Ok(discovered) => self.empty(&namespace, &discovered).await,
             Err(error) => Findings { discovery_error: Some(error.to_string()), ..Findings::default() },
         };
         self.conclude(&namespace, &findings, now).await
+    }
+
+    /// Asks the API server, because the name may have been reused, or a restore may have undone the deletion.
+    async fn is_terminating(&self, namespace: &Namespace) -> Result<bool, kube::Error> {
+        let live = request::get(self.executor.client(), &Target::of(namespace)).await?;
+        Ok(live.is_some_and(|live| api::meta::uid(&live) == namespace.uid() && api::meta::is_deleting(&live)))
     }
 
     async fn conclude(&self, namespace: &Namespace, findings: &Findings, now: Timestamp) -> Outcome {
@@ -120,7 +126,7 @@ impl Namespaces {
         if findings.is_empty() { Outcome::Done } else { Outcome::After(wait) }
     }
 
-    async fn empty(&self, namespace: &str, discovered: &Discovered) -> Findings {
+    async fn empty(&self, namespace: &Namespace, discovered: &Discovered) -> Findings {
         let mut findings = Findings { discovery_error: undiscovered(&discovered.errors), ..Findings::default() };
         let wanted = |served: &&Served| served.namespaced && served.can(&["list", "delete"]);
         let is_pod = |served: &Served| served.kind.group.is_empty() && served.kind.plural == "pods";
@@ -138,7 +144,7 @@ impl Namespaces {
     }
 
     /// What went wrong, kind by kind.
-    async fn empty_kinds(&self, namespace: &str, kinds: &[&Served], findings: &mut Findings) -> Vec<String> {
+    async fn empty_kinds(&self, namespace: &Namespace, kinds: &[&Served], findings: &mut Findings) -> Vec<String> {
         let mut failures = Vec::new();
         for served in kinds {
             if let Err(error) = self.empty_kind(namespace, served, findings).await {
@@ -149,15 +155,23 @@ impl Namespaces {
     }
 
     /// Looks first: most kinds have nothing here, and a list that finds nothing costs less than a deletion.
-    async fn empty_kind(&self, namespace: &str, served: &Served, findings: &mut Findings) -> Result<(), kube::Error> {
+    async fn empty_kind(
+        &self,
+        namespace: &Namespace,
+        served: &Served,
+        findings: &mut Findings,
+    ) -> Result<(), kube::Error> {
         let collection =
-            Target { kind: served.kind.clone(), namespace: Some(namespace.to_owned()), name: String::new() };
+            Target { kind: served.kind.clone(), namespace: Some(namespace.name().to_owned()), name: String::new() };
         let client = self.executor.client();
         let found = list(client, &collection).await?;
         if found.is_empty() {
             return Ok(());
         }
-        delete_found(client, &collection, found, served.can(&["deletecollection"])).await?;
+        // A pass over all kinds can outlast a restore, or this instance's leadership.
+        if self.is_terminating(namespace).await? {
+            delete_found(client, &collection, found, served.can(&["deletecollection"])).await?;
+        }
         let remaining = list(client, &collection).await?;
         if !remaining.is_empty() {
             findings.remaining.insert(discovery::name(&served.kind), remaining.len());
@@ -182,23 +196,23 @@ async fn delete_found(
     at_once: bool,
 ) -> Result<(), kube::Error> {
     if at_once {
-        match delete(client, collection).await {
+        match delete(client, collection, None).await {
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => {}
             answer => return answer,
         }
     }
     for item in found {
-        match delete(client, &Target { name: item.metadata.name, ..collection.clone() }).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => {}
+        match delete(client, &Target { name: item.metadata.name, ..collection.clone() }, item.metadata.uid).await {
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
             answer => answer?,
         }
     }
     Ok(())
 }
 
-async fn delete(client: &Client, target: &Target) -> Result<(), kube::Error> {
+async fn delete(client: &Client, target: &Target, uid: Option<String>) -> Result<(), kube::Error> {
     let propagation = Some(Propagation::Background);
-    let verb = Verb::Delete { uid: None, resource_version: None, propagation, grace_period_seconds: None };
+    let verb = Verb::Delete { uid, resource_version: None, propagation, grace_period_seconds: None };
     let request = request::build(target, &verb).map_err(kube::Error::HttpError)?;
     client.request::<serde_json::Value>(request).await.map(drop)
 }
@@ -227,6 +241,7 @@ fn wait(namespace: &Namespace, now: Timestamp) -> Duration {
 mod tests {
     use client::kube::client::Body;
     use k8s_openapi::api::core::v1::Pod;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -244,26 +259,42 @@ mod tests {
             let service = tower::service_fn(move |request: Request<Body>| {
                 let code = if request.uri().path().ends_with("/a") { 200 } else { of_all };
                 sent.send(request.uri().path().to_owned()).expect("the test listens");
-                let status = serde_json::json!({"status": "Failure", "code": code}).to_string();
+                let status = json!({"status": "Failure", "code": code}).to_string();
                 std::future::ready(http::Response::builder().status(code).body(Body::from(status.into_bytes())))
             });
-            let found = vec![Item { metadata: ItemMeta { name: "a".to_owned(), finalizers: Vec::new() } }];
+            let found = vec![Item { metadata: ItemMeta { name: "a".to_owned(), uid: None, finalizers: Vec::new() } }];
             let done = delete_found(&Client::new(service, "default"), &Target::of(&Pod::default()), found, true).await;
             assert_eq!((done.is_ok(), paths.try_iter().count()), (is_done, 1 + singly), "{of_all}");
         }
     }
 
-    #[tokio::test]
-    async fn a_kind_without_deletecollection_is_emptied_too() {
+    /// Returns the requests that empty the namespace with UID `u`, if the API server has this metadata for its name.
+    async fn requests(live: Value) -> Vec<String> {
         let (executor, asked) =
-            crate::testing::executor(200, serde_json::json!({"items": [{"metadata": {"name": "a"}}]}));
+            crate::testing::executor(200, json!({"metadata": live, "items": [{"metadata": {"name": "a"}}]}));
         let namespaces =
             Namespaces { executor, caches: Informers::default().caches(), clock: Timestamp::now, is_told: false };
         let verbs = vec!["list".to_owned(), "delete".to_owned()];
         let kinds =
             [("pods.".to_owned(), Served { kind: controllers::Kind::of::<Pod>(), namespaced: true, verbs })].into();
-        namespaces.empty("n", &Discovered { kinds, ..Discovered::default() }).await;
-        let list = "GET /api/v1/namespaces/n/pods";
-        assert_eq!(Vec::from_iter(asked.try_iter()), [list, "DELETE /api/v1/namespaces/n/pods/a", list]);
+        let cached = serde_json::from_value(json!({"metadata": {"name": "n", "uid": "u"}})).expect("a namespace");
+        namespaces.empty(&cached, &Discovered { kinds, ..Discovered::default() }).await;
+        asked.try_iter().collect()
+    }
+
+    const LIST: &str = "GET /api/v1/namespaces/n/pods";
+    const CHECK: &str = "GET /api/v1/namespaces/n";
+
+    #[tokio::test]
+    async fn a_kind_without_deletecollection_is_emptied_too() {
+        let asked = requests(json!({"uid": "u", "deletionTimestamp": "2026-01-01T00:00:00Z"})).await;
+        assert_eq!(asked, [LIST, CHECK, "DELETE /api/v1/namespaces/n/pods/a", LIST]);
+    }
+
+    #[tokio::test]
+    async fn a_restored_or_recreated_namespace_keeps_its_contents() {
+        for live in [json!({"uid": "u"}), json!({"uid": "new", "deletionTimestamp": "2026-01-01T00:00:00Z"})] {
+            assert_eq!(requests(live).await, [LIST, CHECK, LIST]);
+        }
     }
 }

@@ -81,7 +81,9 @@ fn evict(pod: &Pod, reason: &str, message: Option<&str>, now: jiff::Timestamp) -
 fn force(pod: &Pod, reason: &str) -> Op {
     let [attempt, failure] = [&FORCED_DELETIONS, &FORCED_DELETION_ERRORS]
         .map(|metric| metric.of(1).with("namespace", pod.namespace()).with("reason", reason));
-    Op::delete(pod).grace(0).attempted(attempt, failure)
+    // After a restore, a pod that is cached as finished can be running. For other pods, `fail` checks the version.
+    let delete = if pods::is_terminal(pod) { Op::delete_unchanged(pod) } else { Op::delete(pod) };
+    delete.grace(0).attempted(attempt, failure)
 }
 
 /// A pod that did not end by itself is marked failed first, so that whoever counts it counts a failure.
@@ -152,5 +154,12 @@ mod tests {
         let op = fail(&object(json!({"metadata": {"name": "p", "generation": 2}})), None, at(0));
         let crate::plan::Verb::Patch { patch, .. } = &op.verb else { panic!("no patch: {op:?}") };
         assert_eq!(patch["status"]["observedGeneration"], 2);
+    }
+
+    #[test]
+    fn a_finished_pod_is_deleted_only_as_it_was_seen() {
+        let pod = object(json!({"metadata": {"uid": "u", "resourceVersion": "7"}, "status": {"phase": "Failed"}}));
+        let verb = force(&pod, "terminated").verb;
+        assert!(matches!(verb, crate::plan::Verb::Delete { uid: Some(_), resource_version: Some(_), .. }), "{verb:?}");
     }
 }

@@ -1,36 +1,78 @@
 //! Events about pods and the node, in upstream's words.
 
+use std::sync::Arc;
+use std::time::Instant;
+
 use client::recorder::{Recorder, Type, reference};
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use parking_lot::Mutex;
 
-/// Without an API server there is nobody to tell but the log.
+use crate::log_limiter::LogLimiter;
+
+/// Probe output can be much longer.
+const MAX_LOGGED_CHARS: usize = 1024;
+
+/// Records Events, if there is an API server. Warnings and Events about the node are also logged.
 #[derive(Clone, Debug)]
-pub struct Events(Option<Recorder>);
+pub struct Events {
+    recorder: Option<Recorder>,
+    limiter: Arc<Mutex<LogLimiter>>,
+}
+
+// A panic cannot leave the limiter inconsistent.
+impl std::panic::UnwindSafe for Events {}
+impl std::panic::RefUnwindSafe for Events {}
 
 impl Events {
     pub fn new(recorder: Option<Recorder>) -> Events {
-        Events(recorder)
+        Events { recorder, limiter: Arc::default() }
     }
 
     pub fn node(&self, about: &ObjectReference, kind: Type, reason: &str, message: &str) {
-        self.send(about, kind, reason, message);
+        self.send(about, None, kind, reason, message);
     }
 
     pub fn pod(&self, pod: &Pod, kind: Type, reason: &str, message: &str) {
-        self.send(&reference(pod), kind, reason, message);
+        self.send(&reference(pod), None, kind, reason, message);
     }
 
     /// About one container: `spec.containers{name}` tells which.
     pub fn container(&self, pod: &Pod, name: &str, kind: Type, reason: &str, message: &str) {
         let mut about = reference(pod);
         about.field_path = Some(field_path(pod, name));
-        self.send(&about, kind, reason, message);
+        self.send(&about, Some(name), kind, reason, message);
     }
 
-    fn send(&self, about: &ObjectReference, kind: Type, reason: &str, message: &str) {
+    /// Logs a failure of a container that has no Event, in the format and at the rate of those that have one.
+    pub fn log_failure(&self, pod: &Pod, container: &str, reason: &str, message: &str) {
+        self.log(&reference(pod), Some(container), Type::Warning, reason, message);
+    }
+
+    fn send(&self, about: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
         tracing::debug!(pod = about.name.as_deref(), ?kind, reason, message, "recording event");
-        if let Some(recorder) = &self.0 {
+        if kind == Type::Warning || about.namespace.is_none() {
+            self.log(about, container, kind, reason, message);
+        }
+        if let Some(recorder) = &self.recorder {
             recorder.event(about, kind, reason, message);
+        }
+    }
+
+    fn log(&self, about: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
+        let [name, uid] = [&about.name, &about.uid].map(|field| field.as_deref().unwrap_or_default());
+        // The first word separates failures that share a reason, such as liveness and readiness probes.
+        let topic = message.split(' ').next().unwrap_or_default();
+        let subject = format!("{uid}/{}/{reason}/{topic:.32}", container.unwrap_or_default());
+        let Some(skipped) = self.limiter.lock().admit(subject, Instant::now()) else { return };
+        let repeated = (skipped > 0).then_some(skipped);
+        let detail = String::from_iter(message.trim_end().chars().take(MAX_LOGGED_CHARS));
+        let is_pv = about.kind.as_deref() == Some("PersistentVolume");
+        match (about.namespace.as_ref().map(|namespace| format!("{namespace}/{name}")), kind) {
+            (Some(pod), _) => tracing::warn!(pod, container, reason, detail, uid, repeated, "pod warning"),
+            (None, Type::Warning) if is_pv => tracing::warn!(pv = name, reason, detail, repeated, "volume warning"),
+            (None, Type::Normal) if is_pv => tracing::info!(pv = name, reason, detail, repeated, "volume event"),
+            (None, Type::Warning) => tracing::warn!(node = name, reason, detail, repeated, "node warning"),
+            (None, Type::Normal) => tracing::info!(node = name, reason, detail, repeated, "node event"),
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod events;
 pub mod fs;
 pub mod interrupt;
 pub mod keyed_mutex;
+mod log_limiter;
 pub mod machine;
 pub mod metrics;
 pub mod node_cache;

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
@@ -64,6 +65,7 @@ struct Global {
     image_volumes_failed: Counter,
     user_namespaced_pods: Counter,
     user_namespaced_pod_errors: Counter,
+    orphaned_local_volumes: Gauge,
 }
 
 static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
@@ -77,6 +79,7 @@ static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
     image_volumes_failed: Counter::default(),
     user_namespaced_pods: Counter::default(),
     user_namespaced_pod_errors: Counter::default(),
+    orphaned_local_volumes: Gauge::default(),
 });
 
 impl Global {
@@ -105,6 +108,11 @@ impl Global {
             "Duration in seconds of cgroup operations by type",
             self.cgroup_operations,
         );
+        registry.register(
+            "orphaned_local_volumes",
+            "Number of default-class volume directories whose PersistentVolume no longer exists",
+            self.orphaned_local_volumes,
+        );
         for (name, help, counter) in [
             ("image_volume_requested", "Number of attempts to set up an image volume", self.image_volumes_requested),
             ("image_volume_mounted_succeed", "Number of image volumes that were set up", self.image_volumes_mounted),
@@ -123,6 +131,11 @@ impl Global {
             registry.register(name, help, counter);
         }
     }
+}
+
+/// Sets the number of default-class volume directories that have no PersistentVolume.
+pub fn orphaned_local_volumes(count: usize) {
+    GLOBAL.orphaned_local_volumes.set(count.try_into().unwrap_or(i64::MAX));
 }
 
 /// Counts a failed renewal of the serving or the client certificate.

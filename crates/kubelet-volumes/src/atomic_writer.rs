@@ -6,16 +6,28 @@
 //! ..2026_01_02_03.0042/token       the files
 //! ```
 //! A reader sees all of the old set or all of the new one.
+//!
+//! An update leaves the mounts of containers intact. An old set stays while a directory in it is mounted as a `subPath`.
+//! Mount points are real files and directories outside the sets, because removing or replacing one would unmount it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
-use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use kubelet_common::fs::open_at_once;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::mount_table::{self, Mount};
+use crate::mounts::mounts_below;
 
 const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
+/// The volume plugins that publish files in this way.
+const PLUGINS: [&str; 4] = ["configmap", "secret", "downward-api", "projected"];
+
+/// Held while old sets are removed, and from resolving a `subPath` until it is mounted.
+static REMOVAL: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
@@ -30,15 +42,42 @@ pub type Files = BTreeMap<String, File>;
 
 /// True when something had to be written.
 pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<bool> {
+    write_with_mounts(dir, files, fs_group, &[])
+}
+
+/// Like [`write`], for a volume in which containers mount other volumes at the relative paths `points`.
+pub(crate) fn write_with_mounts(
+    dir: &Path,
+    files: &Files,
+    fs_group: Option<i64>,
+    points: &[String],
+) -> io::Result<bool> {
     let files = &files.iter().map(|(path, file)| Ok((cleaned(path)?, file.clone()))).collect::<io::Result<Files>>()?;
     std::fs::create_dir_all(dir)?;
+    let points = points.iter().map(|point| cleaned(point).map(PathBuf::from)).collect::<io::Result<BTreeSet<_>>>()?;
+    let gid = fs_group.and_then(|gid| u32::try_from(gid).ok());
+    // A point within another one is needed only by a container without the outer mount.
+    let (inner, points): (Vec<_>, Vec<_>) =
+        points.iter().partition(|point| point.ancestors().skip(1).any(|above| points.contains(above)));
+    for point in &points {
+        keep_mount_point(dir, point, files.get(&*point.to_string_lossy()), gid)?;
+    }
+    inner.iter().map(|point| dir.join(point)).filter(|path| !path.exists()).try_for_each(std::fs::create_dir_all)?;
+    let is_changed = publish(dir, files, gid)?;
+    // Also without a change, because the kubelet may have exited before these steps.
+    let parents = points.iter().flat_map(|point| point.ancestors().skip(1)).chain([Path::new("")]);
+    BTreeSet::from_iter(parents).into_iter().try_for_each(|parent| link_entries(dir, parent, files))?;
+    remove_old_sets(dir)?;
+    Ok(is_changed)
+}
+
+/// Points `..data` at a new set, unless the current one has these files. Returns whether it did.
+fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
     let current = std::fs::read_link(dir.join(DATA)).ok();
     if current.as_ref().is_some_and(|name| is_same(&dir.join(name), files)) {
-        // A kubelet may have ended before this.
-        return link_tops(dir, files).map(|()| false);
+        return Ok(false);
     }
     let fresh = fresh_dir(dir)?;
-    let gid = fs_group.and_then(|gid| u32::try_from(gid).ok());
     if current.is_none() {
         // Programs that look find what upstream makes; the mount is read-only all the same.
         std::fs::set_permissions(dir, std::fs::Permissions::from_mode(dir.metadata()?.permissions().mode() | 0o777))?;
@@ -49,11 +88,76 @@ pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<boo
     let _ = std::fs::remove_file(dir.join(DATA_NEW));
     symlink(&fresh, dir.join(DATA_NEW))?;
     std::fs::rename(dir.join(DATA_NEW), dir.join(DATA))?;
-    link_tops(dir, files)?;
-    if let Some(old) = current {
-        std::fs::remove_dir_all(dir.join(old))?;
-    }
     Ok(true)
+}
+
+/// Removes the earlier sets, except those with a mounted directory. A mounted file outlives its name.
+fn remove_old_sets(dir: &Path) -> io::Result<()> {
+    let current = std::fs::read_link(dir.join(DATA))?;
+    for entry in std::fs::read_dir(dir)?.flatten() {
+        let name = entry.file_name();
+        if name.as_encoded_bytes().starts_with(b"..") && name != current.as_os_str() && entry.file_type()?.is_dir() {
+            let (_guard, set) = (REMOVAL.lock(), entry.path());
+            if !mount_table::read()?.iter().any(|mount| uses_set(mount, &set)) {
+                std::fs::remove_dir_all(set)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether `mount` shows a directory of the set, or lies within the set.
+fn uses_set(mount: &Mount, set: &Path) -> bool {
+    // Sets of different volumes can have the same name.
+    let identity = |path: &Path| path.metadata().ok().filter(|it| it.is_dir()).map(|it| (it.dev(), it.ino()));
+    let is_same_dir = |ours: &Path, other: &Path| identity(ours).is_some_and(|id| identity(other) == Some(id));
+    let has_name = |path: &&Path| path.file_name() == set.file_name();
+    let part = mount.root.ancestors().find(has_name).and_then(|top| mount.root.strip_prefix(top).ok());
+    part.is_some_and(|part| is_same_dir(&set.join(part), &mount.point))
+        || mount.point.ancestors().find(has_name).is_some_and(|top| is_same_dir(set, top))
+}
+
+/// If `sub` is published in the volume, returns its path through `..data`, and a guard that keeps the set in place.
+pub(crate) fn hold(dir: &Path, sub: &str) -> Option<(String, MutexGuard<'static, ()>)> {
+    let plugin = dir.parent()?.file_name()?.to_str()?.strip_prefix("kubernetes.io~")?;
+    let path = format!("{DATA}/{}", cleaned(sub).ok()?);
+    (PLUGINS.contains(&plugin) && dir.join(&path).exists()).then(|| (path, REMOVAL.lock()))
+}
+
+/// Creates a mount point outside the sets. If it covers `file`, it has that content for containers without the mount.
+fn keep_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option<u32>) -> io::Result<()> {
+    let (path, in_set) = (dir.join(point), dir.join(DATA).join(point));
+    // With bidirectional propagation, the path leads into the other volume here too.
+    if !mounts_below(&path)?.is_empty() {
+        return Ok(());
+    }
+    let link = point.ancestors().map(|above| dir.join(above)).find(|above| above.is_symlink());
+    link.iter().filter(|link| **link != path || !in_set.is_file()).try_for_each(std::fs::remove_file)?;
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    if (path.is_symlink() || !path.exists()) && in_set.is_file() {
+        // An earlier release left the mount point in the set. A container's mount follows the rename.
+        std::fs::rename(&in_set, &path)?;
+        std::fs::copy(&path, &in_set)?;
+        file.map_or(Ok(()), |file| set_access(&in_set, file, gid))?;
+    }
+    if path.is_dir() || (file.is_none() && !path.exists()) {
+        return std::fs::create_dir_all(path);
+    }
+    let data = file.map_or(&[][..], |file| &file.data);
+    if !has_content(&path, data) {
+        // A container can hold a lease on the file, which would block the call.
+        let mut options = std::fs::File::options();
+        options.write(true).create(true).truncate(false).mode(0o600).custom_flags(nix::libc::O_NONBLOCK);
+        let mut opened = options.open(&path)?;
+        opened.write_all(data)?;
+        opened.set_len(data.len() as u64)?;
+    }
+    file.map_or(Ok(()), |file| set_access(&path, file, gid))
+}
+
+fn has_content(path: &Path, expected: &[u8]) -> bool {
+    let mut data = Vec::new();
+    open_at_once(path).and_then(|mut found| found.read_to_end(&mut data)).is_ok() && data == expected
 }
 
 /// Whether a set of files was ever published here.
@@ -72,8 +176,10 @@ fn cleaned(path: &str) -> io::Result<String> {
 
 /// A place within the volume for another mount, which the runtime cannot make in what is read-only.
 pub fn make_mount_point(dir: &Path, path: &str) -> io::Result<()> {
-    let point = dir.join(cleaned(path)?);
-    if point.exists() { Ok(()) } else { std::fs::create_dir_all(point) }
+    let (path, set) = (cleaned(path)?, dir.join(DATA));
+    // A `subPath` is taken from the current set if it exists there.
+    let in_set = path.split_once('/').filter(|(top, _)| set.join(top).is_dir()).map(|_| set.join(&path));
+    in_set.into_iter().chain([dir.join(&path)]).filter(|point| !point.exists()).try_for_each(std::fs::create_dir_all)
 }
 
 fn is_same(dir: &Path, files: &Files) -> bool {
@@ -81,9 +187,7 @@ fn is_same(dir: &Path, files: &Files) -> bool {
     let same = |(path, file): (&String, &File)| {
         let path = dir.join(path);
         let mode = std::fs::metadata(&path).map(|m| m.permissions().mode() & 0o777);
-        let mut data = Vec::new();
-        let read = open_at_once(&path).and_then(|mut found| found.read_to_end(&mut data));
-        read.is_ok() && data == file.data && mode.is_ok_and(|mode| mode & file.mode == file.mode)
+        has_content(&path, &file.data) && mode.is_ok_and(|mode| mode & file.mode == file.mode)
     };
     files.iter().all(same) && walk(dir).is_subset(&wanted)
 }
@@ -127,14 +231,18 @@ fn fill(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<()> {
             }
         }
         std::fs::write(&path, &file.data)?;
-        if file.uid.is_some() || gid.is_some() {
-            chown(&path, file.uid, gid)?;
-        }
-        // The group may read everything.
-        let mode = if gid.is_some() { file.mode | 0o440 } else { file.mode };
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))?;
+        set_access(&path, file, gid)?;
     }
     Ok(())
+}
+
+fn set_access(path: &Path, file: &File, gid: Option<u32>) -> io::Result<()> {
+    if file.uid.is_some() || gid.is_some() {
+        chown(path, file.uid, gid)?;
+    }
+    // The group may read everything.
+    let mode = if gid.is_some() { file.mode | 0o440 } else { file.mode };
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
 /// A directory of the pod's group: what is made in it later is the group's, too.
@@ -147,11 +255,16 @@ fn give(dir: &Path, gid: Option<u32>) -> io::Result<()> {
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(mode | 0o2550))
 }
 
-/// The first component of every path, as a link into `..data`.
-fn link_tops(dir: &Path, files: &Files) -> io::Result<()> {
-    let tops: BTreeSet<&str> = files.keys().map(|path| path.split('/').next().unwrap_or(path)).collect();
+/// Links each entry of the relative directory `parent` into `..data`, and removes the links of former entries.
+fn link_entries(dir: &Path, parent: &Path, files: &Files) -> io::Result<()> {
+    let below = files.keys().filter_map(|path| Path::new(path).strip_prefix(parent).ok());
+    let tops: BTreeSet<&str> = below.filter_map(|path| path.iter().next()?.to_str()).collect();
+    let (dir, in_set) = (dir.join(parent), PathBuf::from_iter(parent.iter().map(|_| "..")).join(DATA).join(parent));
+    if parent != Path::new("") && dir.is_symlink() {
+        return Ok(());
+    }
     for top in &tops {
-        match symlink(Path::new(DATA).join(top), dir.join(top)) {
+        match symlink(in_set.join(top), dir.join(top)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => other?,
         }
@@ -167,15 +280,15 @@ fn link_tops(dir: &Path, files: &Files) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn files(list: &[(&str, &str)]) -> Files {
+    pub fn files(list: &[(&str, &str)]) -> Files {
         let file = |data: &str| File { data: data.into(), mode: 0o644, uid: None };
         list.iter().map(|(path, data)| ((*path).to_owned(), file(data))).collect()
     }
 
-    fn names(dir: &Path) -> Vec<String> {
+    pub fn names(dir: &Path) -> Vec<String> {
         let mut all: Vec<String> = std::fs::read_dir(dir)
             .expect("readable")
             .flatten()

@@ -8,11 +8,14 @@ pub mod directory;
 pub mod disk;
 mod fs_group;
 pub mod image;
+mod layout;
 mod local_device;
+mod mount_table;
 pub mod mounts;
 mod nfs;
 pub mod projection;
 pub mod propagation;
+mod provisioned;
 pub mod pvc;
 mod selinux;
 pub mod sub_path;
@@ -24,3 +27,5 @@ pub mod volume_manager;
 #[cfg(test)]
 #[path = "../../kubelet-runtime/src/file_lease.rs"]
 mod file_lease;
+#[cfg(test)]
+mod mounted_update_tests;

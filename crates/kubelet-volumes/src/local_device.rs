@@ -15,6 +15,10 @@ use crate::volume::Result;
 
 /// The exit code of `blkid` for a device without a known signature.
 const NO_SIGNATURE: i32 = 2;
+/// The exit codes of `fsck` for errors that it left uncorrected.
+const UNCORRECTED: std::ops::RangeInclusive<i32> = 4..=7;
+/// A blank device starts with this many zeros. A file system with a damaged superblock has no signature either.
+const BLANK_BYTES: u64 = 1 << 20;
 
 /// A block device and how to mount it.
 pub struct Device {
@@ -22,6 +26,7 @@ pub struct Device {
     /// The default is ext4 for a blank device, and otherwise the file system that is found.
     pub fs_type: Option<String>,
     pub options: Vec<String>,
+    /// False for a read-only volume, which is neither formatted nor repaired.
     pub may_format: bool,
 }
 
@@ -30,7 +35,7 @@ pub fn is_device(path: &Path) -> bool {
 }
 
 impl Device {
-    /// Mounts the device at `target`. One with no file system, partition table or other signature is formatted first.
+    /// Mounts the device at `target`. A blank one is formatted first, and any other is checked with `fsck`.
     pub async fn mount(self, locks: &KeyedMutex, target: PathBuf) -> Result<()> {
         let real = self.path.canonicalize().map_err(describe(&self.path))?;
         let guard = interruptible(locks.take(&format!("format {}", real.display()))).await?;
@@ -38,28 +43,38 @@ impl Device {
             return Ok(());
         }
         // The caller gives up after a while, so a slow format must not be followed by a mount in the same task.
-        let device = blocking(move || {
-            let _guard = guard;
-            self.format_if_blank(&real).map(|()| Device { path: real, ..self })
-        })
-        .await?;
+        let prepare = move || self.prepare(&real).map(|()| (Device { path: real, ..self }, guard));
+        let (device, guard) = blocking(prepare).await?;
         let mut mount = Command::new("mount");
         mount.args(["-t", device.fs_type.as_deref().unwrap_or("auto")]);
         mount.args(device.options.iter().flat_map(|option| ["-o", option])).arg(&device.path).arg(target);
-        blocking(move || run(&mut mount, 0).map(drop)).await
+        // The lock keeps another pod's fsck from making the device busy.
+        blocking(move || run(&mut mount, 0).map(|_| drop(guard))).await
     }
 
-    fn format_if_blank(&self, path: &Path) -> Result<()> {
+    fn prepare(&self, path: &Path) -> Result<()> {
         let fs_type = self.fs_type.as_deref().unwrap_or("ext4");
         if !fs_type.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err(format!("invalid fsType {fs_type:?}"));
         }
         // blkid reports an unreadable device in the same way as a blank one.
-        std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut [0; 4096])).map_err(describe(path))?;
+        let mut start = Vec::new();
+        std::fs::File::open(path)
+            .and_then(|file| file.take(BLANK_BYTES).read_to_end(&mut start))
+            .map_err(describe(path))?;
+        if start.is_empty() {
+            return Err(format!("device {} has size 0", path.display()));
+        }
         // Without the option, a blank partition is reported with its entry in the disk's table.
         let probe = run(Command::new("blkid").args(["--probe", "--no-part-details"]).arg(path), NO_SIGNATURE)?;
         if !probe.stdout.is_empty() || !probe.stderr.is_empty() {
-            return Ok(());
+            return if self.may_format { check(path) } else { Ok(()) };
+        }
+        if start.iter().any(|byte| *byte != 0) {
+            return Err(format!(
+                "refusing to format {}: it has no known file system, but is not blank; repair it, or run mkfs.{fs_type} to erase it",
+                path.display()
+            ));
         }
         if !self.may_format {
             return Err(format!("cannot mount unformatted disk {} read-only", path.display()));
@@ -68,6 +83,26 @@ impl Device {
         let no_reserve = fs_type.starts_with("ext").then_some("-m0");
         run(Command::new(format!("mkfs.{fs_type}")).args(no_reserve).arg(path), 0).map(drop)
     }
+}
+
+/// Repairs a file system that is not mounted. As upstream, only uncorrected errors prevent the mount.
+fn check(path: &Path) -> Result<()> {
+    let device = path.display();
+    match Command::new("fsck").args(["-T", "-M", "-a"]).arg(path).output() {
+        Ok(Output { status, .. }) if status.success() => {}
+        Ok(Output { status, stdout, stderr }) => {
+            let output = String::from_utf8_lossy(&[stdout, stderr].concat()).trim().to_owned();
+            match status.code() {
+                Some(code) if UNCORRECTED.contains(&code) => {
+                    return Err(format!("'fsck' found errors on device {device} but could not correct them: {output}"));
+                }
+                Some(1) => tracing::info!(%device, output, "fsck corrected errors on local volume"),
+                _ => tracing::warn!(%device, %status, output, "fsck failed; mounting local volume unchecked"),
+            }
+        }
+        Err(error) => tracing::warn!(%device, %error, "failed to run fsck; mounting local volume unchecked"),
+    }
+    Ok(())
 }
 
 /// Grows the file system that is mounted at `target` to the size of its device.
@@ -98,4 +133,88 @@ fn run(command: &mut Command, tolerated: i32) -> Result<Output> {
         return Ok(output);
     }
     Err(format!("{name} failed ({}): {}", output.status, String::from_utf8_lossy(&output.stderr).trim()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt as _;
+
+    use super::*;
+    use crate::mount_table::Scratch;
+
+    /// A blank loop device, which the kernel detaches when it is closed.
+    struct Disk {
+        scratch: Scratch,
+        path: PathBuf,
+        file: std::fs::File,
+        locks: KeyedMutex,
+    }
+
+    impl Disk {
+        fn new() -> Self {
+            let scratch = Scratch::new();
+            let image = scratch.dir("images").join("disk");
+            std::fs::File::create(&image).and_then(|file| file.set_len(8 << 20)).expect("writable");
+            let found = run(Command::new("losetup").args(["--find", "--show"]).arg(image), 0).expect("a loop device");
+            let path = PathBuf::from(String::from_utf8_lossy(&found.stdout).trim());
+            let file = std::fs::File::options().write(true).open(&path).expect("the test runs as root");
+            let disk = Self { scratch, path, file, locks: KeyedMutex::default() };
+            disk.tool("losetup", &["--detach"]);
+            disk
+        }
+
+        /// Returns an ext4 disk that these debugfs commands have damaged.
+        fn damaged(commands: &[&str]) -> Self {
+            let disk = Self::new();
+            disk.tool("mkfs.ext4", &[]);
+            for command in commands {
+                disk.tool("debugfs", &["-w", "-R", command]);
+            }
+            disk
+        }
+
+        fn tool(&self, program: &str, args: &[&str]) -> String {
+            String::from_utf8_lossy(&run(Command::new(program).args(args).arg(&self.path), 0).expect(program).stdout)
+                .into()
+        }
+
+        async fn mount(&self, pod: &str, may_format: bool) -> Result<PathBuf> {
+            let device = Device { path: self.path.clone(), fs_type: None, options: Vec::new(), may_format };
+            let target = self.scratch.dir(pod);
+            device.mount(&self.locks, target.clone()).await.map(|()| target)
+        }
+    }
+
+    #[tokio::test]
+    async fn as_root_pods_share_a_blank_device_that_one_of_them_formats() {
+        let disk = Disk::new();
+        assert!(disk.mount("a", false).await.expect_err("read-only").contains("unformatted disk"));
+        let (a, b) = tokio::join!(disk.mount("a", true), disk.mount("b", true));
+        std::fs::write(a.expect("mounted").join("data"), "").expect("writable");
+        assert!([b, disk.mount("c", true).await].into_iter().all(|dir| dir.expect("mounted").join("data").exists()));
+    }
+
+    #[tokio::test]
+    async fn as_root_a_device_that_lost_its_superblock_is_not_formatted() {
+        let disk = Disk::damaged(&[]);
+        disk.file.write_all_at(&[0; 4096], 0).expect("writable");
+        let before = std::fs::read(&disk.path).expect("readable");
+        assert!(disk.mount("a", true).await.expect_err("not blank").contains("refusing to format"));
+        assert!(std::fs::read(&disk.path).expect("readable") == before);
+    }
+
+    #[tokio::test]
+    async fn as_root_only_a_writable_volume_is_repaired() {
+        for is_writable in [true, false] {
+            let disk = Disk::damaged(&["ssv state 2"]);
+            disk.mount("a", is_writable).await.expect("mounted");
+            assert_eq!(disk.tool("dumpe2fs", &["-h"]).contains("with errors"), !is_writable);
+        }
+    }
+
+    #[tokio::test]
+    async fn as_root_uncorrected_errors_prevent_the_mount() {
+        let disk = Disk::damaged(&["mkdir d", "unlink d", "ssv state 2"]);
+        assert!(disk.mount("a", true).await.expect_err("damaged").contains("could not correct them"));
+    }
 }

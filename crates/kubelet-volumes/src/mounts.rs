@@ -14,10 +14,14 @@ pub(crate) fn remove_pod_dir(dir: &Path) -> std::io::Result<()> {
     remove_tree(dir)
 }
 
-/// For what a pod has written, if it is there. The standard library recurses, and a deep enough tree would end the kubelet.
+/// Removes a tree if it exists, without entering a file system that was mounted after the caller's check.
+/// It runs `rm`, because the standard library recurses and a deep tree would overflow the stack.
 pub(crate) fn remove_tree(top: &Path) -> std::io::Result<()> {
-    let ended =
-        std::process::Command::new("rm").args(["-rf", "--"]).arg(top).stderr(std::process::Stdio::null()).status()?;
+    let ended = std::process::Command::new("rm")
+        .args(["-rf", "--one-file-system", "--"])
+        .arg(top)
+        .stderr(std::process::Stdio::null())
+        .status()?;
     if ended.success() { Ok(()) } else { Err(std::io::Error::other(format!("rm -rf {}: {ended}", top.display()))) }
 }
 

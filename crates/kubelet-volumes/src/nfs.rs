@@ -1,34 +1,47 @@
 //! NFS, named in a pod or by a PersistentVolume: mounted for each pod by the host's `mount.nfs`, and unmounted with the pod's
 //! directory. What is mounted is never looked at here: a server that is away would hold the thread.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{NFSVolumeSource, Volume};
+use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::interrupt::interruptible;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
-use crate::mounts::{describe, is_mount, mounts_below};
+use crate::mounts::{describe, is_mount};
 use crate::volume::{Result, VolumePath, place};
 
 /// The pod tries again after that.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Where it is, if it has been mounted for the pod.
-pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
-    let mounted = |read_only| {
-        let path = target(pod_dir, volume, read_only);
-        let is_mounted = path.parent()?.exists() && mounts_below(&path).is_ok_and(|all| !all.is_empty());
-        is_mounted.then_some((path, read_only))
-    };
-    [false, true].into_iter().find_map(mounted)
+/// Whether a volume is mounted read-only. It is written before the mount.
+#[derive(Deserialize, Serialize)]
+struct ReadOnly(bool);
+
+impl Checkpoint for ReadOnly {
+    const FOLDER: &str = "nfs";
 }
 
-/// The path remembers whether it may be written to, which a claim's volume is not asked again.
-fn target(pod_dir: &Path, volume: &Volume, read_only: bool) -> std::path::PathBuf {
-    place(pod_dir, if read_only { "nfs-ro" } else { "nfs" }, volume)
+/// Returns the volume's path if it is mounted for the pod.
+pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
+    let mounted = |plugin| {
+        Some(place(pod_dir, plugin, volume))
+            .filter(|path| path.parent().is_some_and(Path::exists) && is_mount(path) == Ok(true))
+    };
+    match mounted("nfs") {
+        Some(path) => Some((path, checkpoint::read(pod_dir, &volume.name).is_some_and(|ReadOnly(is)| is))),
+        // Earlier releases wrote no checkpoint, and mounted read-only volumes here.
+        None => mounted("nfs-ro").map(|path| (path, true)),
+    }
+}
+
+/// Records the mode and returns the mount point.
+fn reserve(pod_dir: &Path, volume: &Volume, read_only: bool) -> Result<PathBuf> {
+    checkpoint::write(pod_dir, &volume.name, &ReadOnly(read_only)).map(|()| place(pod_dir, "nfs", volume))
 }
 
 /// `options` are a PersistentVolume's `mountOptions`.
@@ -40,7 +53,7 @@ pub async fn setup(
 ) -> Result<VolumePath> {
     let claimed = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
     let read_only = source.read_only == Some(true) || claimed == Some(true);
-    let path = target(pod_dir, volume, read_only);
+    let path = reserve(pod_dir, volume, read_only)?;
     if is_mount(&path)? {
         return Ok((path, read_only));
     }
@@ -99,5 +112,22 @@ mod tests {
             |server: &str| export(&NFSVolumeSource { server: server.into(), path: "/a".into(), read_only: None }).ok();
         assert_eq!(["nas", "fd00::1", "-osuid"].map(of), [Some("nas:/a".into()), Some("[fd00::1]:/a".into()), None]);
         assert_eq!(joined(&["rw".into(), "vers=4".into()], true), "retry=0,rw,vers=4,ro");
+    }
+
+    #[tokio::test]
+    async fn as_root_a_read_only_mount_is_recognized_in_both_layouts_and_removal_spares_its_files() {
+        let scratch = crate::mount_table::Scratch::new();
+        let [share, new, old] = ["share", "new", "old"].map(|name| scratch.dir(name));
+        let volume = Volume { name: "v".into(), ..Volume::default() };
+        std::fs::write(share.join("data"), "").expect("writable");
+        reserve(&new, &volume, true).expect("recorded");
+        for (pod_dir, path) in [(new, "volumes/kubernetes.io~nfs/v"), (old, "volumes/kubernetes.io~nfs-ro/v")] {
+            assert_eq!(standing(&volume, &pod_dir), None);
+            let path = crate::sub_path::bind(&share, ".", pod_dir.join(path)).await.expect("the test runs as root");
+            crate::sub_path::bind(&path, ".", pod_dir.join("volume-subpaths/v/c/0")).await.expect("mounted");
+            assert_eq!(standing(&volume, &pod_dir), Some((path, true)));
+            crate::mounts::remove_pod_dir(&pod_dir).expect("removed");
+            assert!(share.join("data").exists());
+        }
     }
 }

@@ -1,40 +1,40 @@
-//! PersistentVolumeClaims: the directory or device on this node that the claim's volume is, unless a driver has it.
+//! Resolves a PersistentVolumeClaim to its PV, and sets up those that are a directory or device of this node.
 //!
-//! A link in the pod's directory remembers where that is, for as long as there is the pod. The directory of a `local` volume is also
-//! bound there, so that the pod keeps it whatever becomes of the path. Directories that were made for a
-//! volume are removed when the volume has gone: a note of each is kept in `provisioned/`, and another in `retained/` for as long as
-//! its policy was last seen not to be `Delete`.
+//! A link in the pod's directory records the host path. `local` and default-class directories are also bind-mounted
+//! there, so that the pod keeps them if the path is moved.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use api::volumes::{claim_of, is_bound, is_promised, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
 use kubelet_common::checkpoint::{self, Checkpoint};
+use kubelet_common::events::Events;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::object_cache;
 use kubelet_config::settings::Settings;
+use local_volumes::{CLAIM_LINKS, CREATED, Record};
 use nix::mount::MsFlags;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use crate::csi::{self, CsiDeps};
-use crate::directory::{apart, checked, give, seclude};
+use crate::directory::{apart, checked};
 use crate::fs_group::{Group, hand_over};
+use crate::layout::{self, Placement};
 use crate::local_device::{self, Device, is_device};
-use crate::mounts::{describe, is_mount, mounts_below, remove_tree};
+use crate::mounts::{describe, is_mount, unmount_below};
+use crate::provisioned::reclaim::{LOCKS, RECORDS_CHANGED, Reclaimer};
+use crate::provisioned::records::Records;
 use crate::volume::{Result, VolumePath, place};
 use crate::{nfs, selinux};
 
 /// Part of every error about a volume mode.
 pub(crate) const WRONG_MODE: &str = "has volumeMode";
 pub(crate) const LOCAL: &str = "local-volume";
-const RETAINED: &str = "retained";
-const NOTES: &str = "provisioned";
-const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const GROUP: &str = "pv.beta.kubernetes.io/gid";
-const PROVISIONER: &str = "coxswain.io/local";
 
 /// A group that the pod's containers are in, because its volume's files are that group's.
 #[derive(Deserialize, Serialize)]
@@ -74,22 +74,24 @@ pub fn is_one(volume: &Volume) -> bool {
     volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
 }
 
-/// Where on the host it is known to be.
+/// Returns the host path of a `local` or `hostPath` PV that the pod has set up.
 pub fn linked(volume: &Volume, pod_dir: &Path) -> Option<PathBuf> {
-    std::fs::read_link(place(pod_dir, "claim", volume)).ok()
+    layout::linked(pod_dir, volume)
 }
 
-/// Where the pod has it, once it has been checked. What is to be bound, and is not, is bound first.
+/// Returns the path for the pod's containers. If the pod has a mount point for the volume, it is bind-mounted first.
 async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePath> {
     let read_only = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true);
     let target = place(pod_dir, LOCAL, volume);
+    let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
+    let read_only = read_only || options.iter().flat_map(|list| list.split(',')).any(|option| option == "ro");
     // Not abandoned after a while: a late mount could come into a directory that is being removed.
     let bind = move || {
         if !is_mount(&target)? {
             if !target.exists() {
                 return Ok(path);
             }
-            let bound = nix::mount::mount(Some(&path), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>);
+            let bound = bind_mount(&path, &target, &options);
             bound.map_err(|error| format!("failed to bind mount {}: {error}", path.display()))?;
         }
         Ok::<_, String>(target)
@@ -97,8 +99,55 @@ async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePa
     Ok((tokio::task::spawn_blocking(bind).await.map_err(|error| error.to_string())??, read_only))
 }
 
+fn bind_mount(path: &Path, target: &Path, options: &[String]) -> std::io::Result<()> {
+    if options.is_empty() {
+        return Ok(nix::mount::mount(Some(path), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?);
+    }
+    let options = format!("bind,{}", options.join(","));
+    let output = std::process::Command::new("mount").args(["-o", &options, "--"]).args([path, target]).output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    // The options are applied after the bind mount itself.
+    unmount_below(target)?;
+    Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
+}
+
+/// Unmounts a default-class directory that was deleted while the pod had it, so that it is reported as missing.
+async fn unmount_if_deleted(settings: &Settings, path: &Path, target: PathBuf) -> Result<()> {
+    if !Records(settings.root_dir.clone()).knows(path) {
+        return Ok(());
+    }
+    let unmount = move || match target.metadata().is_ok_and(|found| found.nlink() == 0) {
+        true => unmount_below(&target).map_err(describe(&target)),
+        false => Ok(()),
+    };
+    apart(&LOCKS, path, unmount).await
+}
+
+/// Records the name of the volume's directory and its bind options, unless the pod has set it up already.
+fn assign_place(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVolume) -> Result<()> {
+    let is_set_up = linked(volume, pod_dir).is_some() || nfs::standing(volume, pod_dir).is_some();
+    let Some(spec) = found.spec.as_ref().filter(|_| !is_set_up) else { return Ok(()) };
+    let pv_name = found.metadata.name.as_deref().unwrap_or_default();
+    // A hostPath PV shows the mounts below it, and has no mount options.
+    let options = if spec.host_path.is_some() { Some(vec!["rbind".to_owned()]) } else { spec.mount_options.clone() };
+    let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
+    let read_only = (is_read_only && spec.local.is_some()).then(|| "ro".to_owned());
+    let placed = Placement {
+        name: layout::directory_name(pod, volume, pv_name, false),
+        bind_options: options.into_iter().flatten().chain(read_only).collect(),
+    };
+    if layout::placement(pod_dir, volume).as_ref() == Some(&placed) {
+        return Ok(());
+    }
+    checkpoint::write(pod_dir, &volume.name, &placed)
+}
+
+/// Sets up or refreshes a PVC of the pod. A directory that is set up already needs no API server.
 pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<VolumePath> {
     if let Some(path) = linked(volume, pod_dir) {
+        unmount_if_deleted(deps.settings(), &path, place(pod_dir, LOCAL, volume)).await?;
         let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
         // After a reboot, mounting a device takes the options of its PV again.
         let target = place(pod_dir, LOCAL, volume);
@@ -142,6 +191,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         return csi::setup(deps, pod, volume, &source).await;
     }
     acquire()?;
+    assign_place(pod, volume, pod_dir, &found)?;
     if let Some(source) = &said.nfs {
         return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
     }
@@ -179,6 +229,7 @@ pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
     csi::expand::run(deps.api(), deps.events(), pod, &pair.0, size, Box::pin(grow)).await;
 }
 
+/// Sets up a `local` or `hostPath` PV.
 async fn on_host(
     settings: &Settings,
     locks: &KeyedMutex,
@@ -187,10 +238,25 @@ async fn on_host(
     pod_dir: &Path,
     found: PersistentVolume,
 ) -> Result<VolumePath> {
-    let (said, group, root) = (found.spec.clone().unwrap_or_default(), Group::of(pod), settings.root_dir.clone());
+    let (said, group) = (found.spec.clone().unwrap_or_default(), Group::of(pod));
     let named = said.local.as_ref().map(|local| &local.path).or(said.host_path.as_ref().map(|source| &source.path));
     let path = PathBuf::from(named.ok_or("volume type is not supported on this node")?);
-    apart(locks, &path, move || prepare(&root, &found, group.map(|group| group.id.into()))).await?;
+    let pv_name = found.metadata.name.clone().unwrap_or_default();
+    if let Some(record) = Record::of(&found, &settings.node_name) {
+        let _lock = interruptible(LOCKS.take(&pv_name)).await?;
+        let has_existed = linked(volume, pod_dir).is_some()
+            || found.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATED));
+        let (records, fs_group) = (Records(settings.root_dir.clone()), group.map(|group| group.id.into()));
+        apart(&LOCKS, &path, move || records.prepare(&record, has_existed, fs_group)).await?;
+        RECORDS_CHANGED.notify_one();
+        let target = place(pod_dir, LOCAL, volume);
+        std::fs::create_dir_all(&target).map_err(describe(&target))?;
+    } else {
+        apart(locks, &path, move || prepare(&found)).await?;
+    }
+    if said.volume_mode.as_deref() == Some("Block") {
+        layout::link_device(pod_dir, LOCAL, &pv_name, &path)?;
+    }
     let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
     if let Some(local) = said.local.filter(|_| said.volume_mode.as_deref() != Some("Block")) {
         let target = place(pod_dir, LOCAL, volume);
@@ -203,14 +269,11 @@ async fn on_host(
             Device { path: path.clone(), fs_type, options, may_format }.mount(locks, target.clone()).await?;
         }
         let files = if on_device { &target } else { &path };
-        hand_over(files, group.filter(|_| is_written && !is_in_use(settings, &path))).await?;
+        // Files that another pod uses keep their group.
+        hand_over(files, group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path)))
+            .await?;
     }
-    let link = place(pod_dir, "claim", volume);
-    let remembered = link.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
-        let _ = std::fs::remove_file(&link);
-        std::os::unix::fs::symlink(&path, &link)
-    });
-    remembered.map_err(describe(&link))?;
+    layout::link(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
     held(volume, pod_dir, path).await
 }
 
@@ -221,13 +284,6 @@ fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
         _ => ("volumeDevices", all.flat_map(|c| c.volume_devices.iter().flatten()).any(|it| it.name == name)),
     };
     if is_there { Err(format!("volume {name} {WRONG_MODE} {mode}, but is specified in {field}")) } else { Ok(()) }
-}
-
-/// By some pod, from under which its files are not to be given to another group.
-fn is_in_use(settings: &Settings, path: &Path) -> bool {
-    let within = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut links = within(settings.pods_dir()).flat_map(|pod| within(pod.join("volumes/kubernetes.io~claim")));
-    links.any(|link| link.read_link().is_ok_and(|to| to == path))
 }
 
 async fn bound(
@@ -262,8 +318,8 @@ fn check_owner(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Resu
     if is_promised(volume, claim) { Ok(()) } else { Err(format!("PV {} is not bound to this PVC", volume_name(claim))) }
 }
 
-/// Checks the path of a `local` or `hostPath` volume, or makes it.
-fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Result<()> {
+/// Checks the path of a `local` or `hostPath` PV that was not provisioned, and creates it if its type allows that.
+fn prepare(volume: &PersistentVolume) -> Result<()> {
     let said = volume.spec.clone().unwrap_or_default();
     if let Some(local) = &said.local {
         let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
@@ -276,122 +332,32 @@ fn prepare(root: &Path, volume: &PersistentVolume, fs_group: Option<i64>) -> Res
             .ok_or_else(|| format!("local volume path {} is not a directory or a block device", local.path));
     }
     let Some(source) = &said.host_path else { return Ok(()) };
-    let annotations = volume.metadata.annotations.as_ref();
-    let provisioned = annotations.and_then(|all| all.get(PROVISIONED_BY)).is_some_and(|by| by == PROVISIONER);
-    let fresh = provisioned && !Path::new(&source.path).exists();
-    if fresh {
-        // One that the administrator has made keeps its mode.
-        if let Some(all) = Path::new(&source.path).parent().filter(|all| !all.exists()) {
-            seclude(all).map_err(describe(all))?;
-        }
-        note(root, volume.metadata.name.as_deref().unwrap_or_default(), &source.path)?;
-    }
-    if provisioned {
-        note_policy(root, volume)?;
-    }
     let path = checked(source)?;
     // One without a type need not be there: the runtime would make it.
     if !path.exists() {
         std::fs::create_dir_all(&path).map_err(describe(&path))?;
     }
-    if fresh {
-        give(&path, fs_group)?;
-    }
     Ok(())
 }
 
-fn note(root: &Path, name: &str, path: &str) -> Result<()> {
-    let notes = root.join(NOTES);
-    std::fs::create_dir_all(&notes).and_then(|()| std::fs::write(notes.join(name), path)).map_err(describe(&notes))
+/// Deletes the default-class directories whose PVs order it, and reports orphans. Runs until it is dropped.
+pub async fn reclaim(deps: &dyn CsiDeps) {
+    let Some(client) = deps.api() else { return std::future::pending().await };
+    Box::pin(Reclaimer { settings: deps.settings(), client, events: deps.events() }.run(deps.node())).await;
 }
 
-fn note_policy(root: &Path, volume: &PersistentVolume) -> Result<()> {
-    let mark = root.join(RETAINED).join(volume.metadata.name.as_deref().unwrap_or_default());
-    match volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) {
-        Some("Delete") if mark.exists() => std::fs::remove_dir(&mark).map_err(describe(&mark)),
-        Some("Delete") => Ok(()),
-        _ => std::fs::create_dir_all(&mark).map_err(describe(&mark)),
-    }
-}
-
-/// Removes what was made for volumes that are no more.
+/// Does one round of [`reclaim`], without recording Events.
 pub async fn sweep(settings: &Settings, api: Option<&kube::Client>) {
     let Some(client) = api else { return };
-    let volumes: Api<PersistentVolume> = Api::all(client.clone());
-    for note in std::fs::read_dir(settings.root_dir.join(NOTES)).into_iter().flatten().flatten() {
-        let name = note.file_name().to_string_lossy().into_owned();
-        let (root, note) = (settings.root_dir.clone(), note.path());
-        let is_idle = |path: String| !is_in_use(settings, path.as_ref());
-        let done = match volumes.get_opt(&name).await {
-            Ok(Some(volume)) => note_policy(&root, &volume),
-            Ok(None) if std::fs::read_to_string(&note).is_ok_and(is_idle) => {
-                let name = name.clone();
-                let removed = tokio::task::spawn_blocking(move || remove(&root, &name)).await;
-                removed.map_err(std::io::Error::other).flatten().map_err(|error| error.to_string())
-            }
-            _ => Ok(()),
-        };
-        if let Err(error) = done {
-            tracing::warn!(error, volume = name, "failed to reclaim local PersistentVolume");
-        }
+    if let Err(error) = Box::pin(Reclaimer { settings, client, events: &Events::new(None) }.run_once()).await {
+        tracing::warn!(error, "failed to reclaim local volumes");
     }
-}
-
-/// Only a directory that is named after its volume, and nothing that is mounted in it.
-fn remove(root: &Path, name: &str) -> std::io::Result<()> {
-    let [note, mark] = &[NOTES, RETAINED].map(|folder| root.join(folder).join(name));
-    if mark.exists() {
-        tracing::warn!(
-            volume = name,
-            path = std::fs::read_to_string(note)?,
-            "keeping data of deleted PersistentVolume because its reclaim policy was Retain"
-        );
-        return std::fs::remove_file(note).and_then(|()| std::fs::remove_dir(mark));
-    }
-    let path = PathBuf::from(std::fs::read_to_string(note)?);
-    if path.file_name().is_none_or(|last| last != name) || !mounts_below(&path)?.is_empty() {
-        return Err(std::io::Error::other(format!(
-            "refusing to delete {}: it contains mounts or is not named after the PersistentVolume",
-            path.display()
-        )));
-    }
-    remove_tree(&path).and_then(|()| std::fs::remove_file(note))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::{from_value, json};
-
-    #[test]
-    fn only_the_volumes_own_directory_goes() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let check = |name: &str, expected: bool| {
-            let data = dir.path().join("data/pvc-1");
-            std::fs::create_dir_all(&data).expect("writable");
-            note(dir.path(), name, &data.display().to_string()).expect("noted");
-            assert_eq!(remove(dir.path(), name).is_ok(), expected, "{name}");
-            assert_eq!(data.exists(), !expected);
-        };
-        check("pvc-2", false);
-        check("pvc-1", true);
-    }
-
-    #[test]
-    fn what_is_retained_outlives_its_volume() {
-        for (policies, stays) in [(["Delete", "Retain"], true), (["Retain", "Delete"], false)] {
-            let root = tempfile::tempdir().expect("a temporary directory");
-            let data = root.path().join("pvc-1");
-            std::fs::create_dir(&data).expect("writable");
-            note(root.path(), "pvc-1", &data.display().to_string()).expect("noted");
-            for policy in policies {
-                let volume = json!({"metadata": {"name": "pvc-1"}, "spec": {"persistentVolumeReclaimPolicy": policy}});
-                note_policy(root.path(), &from_value(volume).expect("a volume")).expect("noted");
-            }
-            remove(root.path(), "pvc-1").expect("reclaimed");
-            assert_eq!(data.exists(), stays);
-        }
-    }
 
     #[test]
     fn a_claim_does_not_get_anothers_volume() {
@@ -407,7 +373,7 @@ mod tests {
     fn a_directory_is_not_a_block_volume() {
         let check = |mode: &str| {
             let volume = from_value(json!({"spec": {"local": {"path": "/"}, "volumeMode": mode}})).expect("a volume");
-            prepare(Path::new(""), &volume, None)
+            prepare(&volume)
         };
         assert_eq!(check("Filesystem"), Ok(()));
         assert_eq!(check("Block"), Err("local volume / has volumeMode Block, but is not a device".into()));

@@ -41,6 +41,8 @@ pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathB
 }
 
 fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
+    let published = crate::atomic_writer::hold(volume, sub);
+    let sub = published.as_ref().map_or(sub, |(path, _guard)| path);
     let opened = open(volume, sub).map_err(|error| match error.kind() {
         io::ErrorKind::CrossesDevices => io::Error::new(error.kind(), "a symlink points outside the volume"),
         _ => error,

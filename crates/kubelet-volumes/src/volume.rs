@@ -49,6 +49,8 @@ pub fn list(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default()
 }
 
+/// Returns a volume's directory. A PVC has that of its PV once it is placed.
 pub(crate) fn place(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
-    pod_dir.join("volumes").join(format!("kubernetes.io~{plugin}")).join(&volume.name)
+    let name = crate::layout::placement(pod_dir, volume).map_or_else(|| volume.name.clone(), |placed| placed.name);
+    pod_dir.join("volumes").join(format!("kubernetes.io~{plugin}")).join(name)
 }

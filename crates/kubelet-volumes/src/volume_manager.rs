@@ -20,8 +20,10 @@ use podsync::resources::memory_volume_bytes;
 use crate::csi::{self, CsiDeps};
 use crate::image::{self, ImageVolumeDeps};
 use crate::mounts::{self, remove_pod_dir, unmount_below};
+use crate::provisioned::reclaim::POD_REMOVED;
+use crate::provisioned::records::Records;
 use crate::volume::{Result, SetupError, VolumePath, Volumes, list, place};
-use crate::{atomic_writer, directory, nfs, projection, pvc, sub_path};
+use crate::{atomic_writer, directory, layout, nfs, projection, pvc, sub_path};
 
 dependencies! {
     /// Dependencies of [`remove`].
@@ -62,8 +64,11 @@ pub async fn setup(
         tokio::task::yield_now().await;
         // Checked once, as upstream: its file system may hang by now.
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
-        let of_host =
-            of_host.filter(|(path, _)| volume.host_path.is_some() || pvc::linked(volume, &dir).as_ref() == Some(path));
+        // The runtime would replace a vanished default-class directory with an empty one, so those are checked again.
+        let is_plain_pv = |path: &Path| {
+            pvc::linked(volume, &dir).as_deref() == Some(path) && !Records(deps.settings().root_dir.clone()).knows(path)
+        };
+        let of_host = of_host.filter(|(path, _)| volume.host_path.is_some() || is_plain_pv(path));
         let published = || csi::standing(volume, &dir);
         if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
@@ -127,7 +132,7 @@ pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)>
 
 /// Whether the container runtime should apply the container's SELinux label to the files of a volume.
 ///
-/// Host paths, NFS, images and read-only PVs keep their labels.
+/// Host paths outside the default StorageClass, NFS, images and read-only PVs keep their labels.
 pub fn needs_relabel(pod: &Pod, pod_dir: &Path, volumes: &Volumes, name: &str) -> bool {
     let Some(volume) = list(pod).iter().find(|volume| volume.name == name) else { return false };
     if pvc::is_one(volume) || volume.csi.is_some() {
@@ -200,11 +205,7 @@ async fn one(
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
     }
-    // First, or they would be made in a set of files that is replaced.
-    for point in nested(pod, &volume.name, false).iter().filter(|point| !payload.files.contains_key(*point)) {
-        atomic_writer::make_mount_point(&path, point).map_err(mounts::describe(&path))?;
-    }
-    atomic_writer::write(&path, &payload.files, fs_group)
+    atomic_writer::write_with_mounts(&path, &payload.files, fs_group, &nested(pod, &volume.name, false))
         .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
     // A part that is mounted by itself is of one set anyway.
     for point in nested(pod, &volume.name, true) {
@@ -271,9 +272,12 @@ pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     }
     let given_back = (Box::pin(csi::release(deps, uid)).await, Box::pin(dra::release(deps, uid)).await);
     given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
-    let images = image::names(&dir);
+    let (images, had_local_pv) = (image::names(&dir), !layout::paths_of_pod(&dir).is_empty());
     // There may be many files, and a server that is slow to let go.
     tokio::task::spawn_blocking(move || remove_pod_dir(&dir)).await??;
+    if had_local_pv {
+        POD_REMOVED.notify_one();
+    }
     image::forget(deps.cri(), uid, &images).await;
     Ok(())
 }

@@ -39,6 +39,8 @@ enum Command {
         /// Also delete the cluster's data
         #[arg(long)]
         wipe: bool,
+        #[command(flatten)]
+        grace: coxswain::down::Grace,
     },
     /// Build the pause image and the test images
     Images {
@@ -82,7 +84,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Up { flags, dir, bench, no_registry, root } => {
             up::run_with(&up::Options { dir, nodes: None, store: None, bench, registry: !no_registry, root }, *flags)
         }
-        Command::Down { dir, wipe } => coxswain::down::run(&dir, wipe).map(drop),
+        Command::Down { dir, wipe, grace } => coxswain::down::run_with(&dir, wipe, grace).map(drop),
         Command::Flags { dir, check } => flag_reference::run(&coxswain::host::bin_dir()?, &dir, check),
         Command::Images { dir, root } => {
             let exe = std::env::current_exe()?;

@@ -7,9 +7,9 @@ use controllers::eviction_rate::{Rates, Turn, Turns};
 use controllers::meta::Meta;
 use controllers::metrics::{NODE_CHECK, NODE_EVICTIONS, Sample};
 use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_turn, zone_of};
-use controllers::{Failure, Plan};
+use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition};
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
@@ -34,6 +34,8 @@ pub fn build(setup: &mut Setup) -> Built {
     let waker = work.clone();
     setup.informers.leases.on_change(move |change| waker.add(Key::new("", &Key::of(change.object().as_ref()).name)));
     wake_unready(&mut setup.informers.nodes, work.clone());
+    setup.informers.nodes.on_change(log_readiness);
+    setup.informers.pods.on_change(log_eviction);
     let config =
         Config { grace: setup.flags.node_monitor_grace_period, startup_grace: setup.flags.node_startup_grace_period };
     let (caches, indexes) = (setup.caches.clone(), setup.indexes.clone());
@@ -46,6 +48,44 @@ pub fn build(setup: &mut Setup) -> Built {
     let turns = Mutex::new(Turns::new(config.grace));
     let shell = Shell { caches, indexes, counted, config, heartbeats: Mutex::default(), rates, turns };
     built(work, 4, shell)
+}
+
+fn ready_condition(node: &Node) -> Option<&NodeCondition> {
+    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == "Ready")
+}
+
+/// Returns the Ready condition if its status changed, or if the node is not ready when it is first seen.
+fn readiness_change(change: &Change<Node>) -> Option<&NodeCondition> {
+    let before = match change {
+        Change::Added(_) => "True",
+        Change::Updated { old, .. } => ready_condition(old).map_or("", |ready| ready.status.as_str()),
+        Change::Deleted(_) => return None,
+    };
+    ready_condition(change.object()).filter(|ready| ready.status != before)
+}
+
+fn log_readiness(change: &Change<Node>) {
+    let Some(NodeCondition { status, reason, message: detail, .. }) = readiness_change(change) else { return };
+    let node = change.object().name();
+    if status == "True" {
+        tracing::info!(node, "node is Ready");
+    } else {
+        tracing::warn!(node, status, reason, detail, "node is NotReady");
+    }
+}
+
+fn disruption(pod: &Pod) -> Option<&PodCondition> {
+    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == "DisruptionTarget" && it.status == "True")
+}
+
+/// Logs evictions of every origin, once for each pod: all of them set the DisruptionTarget condition.
+fn log_eviction(change: &Change<Pod>) {
+    if let Change::Updated { old, new } = change
+        && let (None, Some(PodCondition { reason, message: detail, .. })) = (disruption(old), disruption(new))
+    {
+        let pod = format!("{}/{}", new.namespace(), new.name());
+        tracing::warn!(pod, node = pods::node_name(new), reason, detail, "pod is being evicted");
+    }
 }
 
 /// Nodes that are not ready are judged by how the others of their zone are.
@@ -109,6 +149,18 @@ mod tests {
     fn node(name: &str, ready: &str) -> Arc<Node> {
         let node = json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
         Arc::new(serde_json::from_value(node).expect("a node"))
+    }
+
+    #[test]
+    fn readiness_is_logged_when_it_changes() {
+        let is_logged =
+            |(old, new)| readiness_change(&Change::Updated { old: node("a", old), new: node("a", new) }).is_some();
+        assert_eq!([("True", "Unknown"), ("True", "False"), ("Unknown", "True")].map(is_logged), [true; 3]);
+        assert_eq!([("True", "True"), ("Unknown", "Unknown")].map(is_logged), [false; 2]);
+        assert_eq!(
+            ["True", "False"].map(|ready| readiness_change(&Change::Added(node("a", ready))).is_some()),
+            [false, true]
+        );
     }
 
     #[test]

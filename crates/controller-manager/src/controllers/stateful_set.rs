@@ -1,25 +1,33 @@
 //! Woken by StatefulSets, their pods, revisions and PVCs, and StorageClasses that allow expansion.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::Key;
+use client::kube::Client;
 use controllers::meta::Meta;
 use controllers::metrics::{Metric, STATEFUL_SET_SKIPS};
+use controllers::plan::{Kind, Op, Target};
 use controllers::stateful_set::{self, Observed};
 use controllers::{Failure, Plan, selector};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
 use crate::index::Indexes;
 use crate::informers::Caches;
+use crate::request;
 use crate::work::Controller;
 
 struct Shell {
     caches: Caches,
     indexes: Indexes,
     honors_max_unavailable: bool,
+    /// The StatefulSets, as they were cached, whose last plan updates a PVC.
+    unconfirmed: Mutex<HashMap<Key, Arc<StatefulSet>>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -48,7 +56,12 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let honors_max_unavailable = setup.flags.feature_gates.is_on(crate::flags::MAX_UNAVAILABLE);
-    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), honors_max_unavailable };
+    let shell = Shell {
+        caches: setup.caches.clone(),
+        indexes: setup.indexes.clone(),
+        honors_max_unavailable,
+        unconfirmed: Mutex::default(),
+    };
     built(work, setup.flags.concurrent_statefulset_syncs, shell)
 }
 
@@ -78,6 +91,43 @@ impl Controller for Shell {
             let class = self.caches.storage_classes.get(&Key::new("", name));
             class.is_some_and(|class| class.allow_volume_expansion == Some(true))
         };
-        stateful_set::plan_with_classes(&observed, &can_expand, now)
+        let plan = stateful_set::plan_with_classes(&observed, &can_expand, now);
+        let updates_claim = |op: &Op| op.target.kind == Kind::of::<PersistentVolumeClaim>() && !op.is_create();
+        if plan.ops.iter().any(updates_claim) {
+            self.unconfirmed.lock().insert(key.clone(), set.clone());
+        }
+        plan
+    }
+
+    /// A new owner can get a PVC deleted, so it must not follow from an outdated replica count or retention policy.
+    fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+        let set = self.unconfirmed.lock().remove(key)?;
+        Some(Box::pin(has_current_spec(client.clone(), set)))
+    }
+}
+
+async fn has_current_spec(client: Client, set: Arc<StatefulSet>) -> bool {
+    let live = request::get(&client, &Target::of(&*set)).await;
+    let live = live.inspect_err(|error| tracing::warn!(%error, name = set.name(), "failed to get StatefulSet"));
+    live.ok().flatten().is_some_and(|live| {
+        api::meta::uid(&live) == set.uid() && live["metadata"]["generation"].as_i64() == set.metadata.generation
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_edited_restored_or_recreated_set_is_not_current() {
+        let set =
+            |uid: &str, generation: i64| json!({"metadata": {"name": "db", "uid": uid, "generation": generation}});
+        for (uid, generation, expected) in [("u", 2, true), ("u", 3, false), ("u", 1, false), ("new", 2, false)] {
+            let (executor, _asked) = crate::testing::executor(200, set(uid, generation));
+            let cached = Arc::new(serde_json::from_value(set("u", 2)).expect("a StatefulSet"));
+            assert_eq!(has_current_spec(executor.client().clone(), cached).await, expected, "{uid} {generation}");
+        }
     }
 }

@@ -3,13 +3,17 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::volumes::{claim_of, volume_name};
 use client::Key;
+use client::kube::api::ListParams;
+use client::kube::{Api, Client};
 use controllers::meta::Meta;
 use controllers::volume::attach::{self, AtNode, Cluster, Observed, Unneeded, unique_name, volumes_of};
 use controllers::volume::tally;
 use controllers::{Failure, Plan, pods};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
@@ -23,6 +27,8 @@ use crate::work::{Controller, Work};
 
 const NODES: &str = "nodes";
 const VOLUMES: &str = "volumes";
+/// How often to check an attachment whose PV is gone. Its deletion wakes no volume.
+const STRAY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 struct Known {
@@ -37,10 +43,14 @@ struct Known {
     work: Work,
 }
 
+/// The VolumeAttachments that a plan detaches by force, and the pods that it was based on.
+type Forced = (Vec<String>, Vec<Arc<Pod>>);
+
 struct Shell {
     known: Known,
     may_force: bool,
     unneeded: Mutex<HashMap<Key, Unneeded>>,
+    forced: Mutex<HashMap<Key, Forced>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -85,7 +95,16 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.samples.time(&mut feeds.attachments, tally::attaching, |now| now.is_some());
     setup.samples.time(&mut feeds.attachments, tally::detaching, |now| now.is_none());
     setup.samples.follow(&mut feeds.attachments, tally::failures);
-    built(work, 4, Shell { known, may_force: !setup.flags.disable_force_detach_on_timeout, unneeded: Mutex::default() })
+    built(
+        work,
+        4,
+        Shell {
+            known,
+            may_force: !setup.flags.disable_force_detach_on_timeout,
+            unneeded: Mutex::default(),
+            forced: Mutex::default(),
+        },
+    )
 }
 
 impl Known {
@@ -138,12 +157,37 @@ impl Controller for Shell {
         }
         let mut unneeded = self.unneeded.lock().remove(key).unwrap_or_default();
         let at = AtNode { name: &key.name, attachments: &self.known.by_node.get(&key.name), may_force: self.may_force };
+        let pods = self.known.pods_on(&key.name);
         let plan = attach::node(&at, &self.known, &mut unneeded, now);
+        if !unneeded.forced().is_empty() {
+            self.forced.lock().insert(key.clone(), (unneeded.forced().to_vec(), pods));
+        }
         if !unneeded.is_empty() {
             self.unneeded.lock().insert(key.clone(), unneeded);
         }
         plan
     }
+
+    fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+        let (attachments, pods) = self.forced.lock().remove(key)?;
+        let (node, client) = (key.name.clone(), client.clone());
+        Some(Box::pin(async move {
+            let is_current = has_no_other_pods(client, &node, &pods).await;
+            if is_current {
+                tracing::warn!(%node, ?attachments, "force detaching volumes that may still be mounted");
+            }
+            is_current
+        }))
+    }
+}
+
+/// Whether the API server confirms that the node's pods with PVCs are all among `known`.
+async fn has_no_other_pods(client: Client, node: &str, known: &[Arc<Pod>]) -> bool {
+    let live = Api::<Pod>::all(client).list(&ListParams::default().fields(&format!("spec.nodeName={node}"))).await;
+    let is_new =
+        |pod: &Pod| controllers::in_use::claims(pod).next().is_some() && known.iter().all(|it| it.uid() != pod.uid());
+    live.inspect_err(|error| tracing::warn!(%error, node, "failed to list pods before a forced detach"))
+        .is_ok_and(|live| !live.items.iter().any(is_new))
 }
 
 impl Shell {
@@ -165,7 +209,36 @@ impl Shell {
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
         let observed = Observed { volume, attachments: &attachments, users: &users };
         let mut plan = attach::volume(&observed, known);
+        if !plan.ops.is_empty() {
+            // The disk may still be attached through a PV that has been deleted or replaced.
+            let names = known.by_node.names().into_iter().filter_map(|node| attach::attachment_on(name, &node));
+            let strays = names.filter(|name| attachments.iter().all(|of| of.name() != name));
+            let mut all = Vec::from_iter(strays.filter_map(|name| known.caches.attachments.get(&Key::new("", &name))));
+            if !all.is_empty() {
+                all.extend_from_slice(&attachments);
+                plan = attach::volume(&Observed { attachments: &all, ..observed }, known);
+                plan.requeue(STRAY_INTERVAL);
+            }
+        }
         attach::report_timeouts(&observed, now, &mut plan);
         plan
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_forced_detach_waits_for_a_pod_that_is_not_cached() {
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
+        let pod = |uid: &str| json!({"metadata": {"name": "db-0", "uid": uid}, "spec": {"containers": [], "volumes": volumes}});
+        let known = [Arc::new(serde_json::from_value(pod("old")).expect("a pod"))];
+        for (code, live, expected) in [(200, "old", true), (200, "new", false), (500, "old", false)] {
+            let (executor, _asked) = crate::testing::executor(code, json!({"metadata": {}, "items": [pod(live)]}));
+            assert_eq!(has_no_other_pods(executor.client().clone(), "a", &known).await, expected, "{code} {live}");
+        }
     }
 }

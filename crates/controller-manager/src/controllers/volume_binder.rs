@@ -6,7 +6,7 @@ use api::volumes;
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::volume::tally;
-use controllers::volume::{claim, release};
+use controllers::volume::{claim, local_reclaim};
 use controllers::{Failure, Plan, in_use};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
@@ -48,6 +48,9 @@ pub fn build(setup: &mut Setup) -> Built {
             None => waker.add_each(&waiting.get("")),
         }
     });
+    let pinned = Index::follow(&mut feeds.volumes, |volume| local_reclaim::node_name(volume).map(str::to_owned));
+    let waker = work.clone();
+    feeds.nodes.on_change(move |change| waker.add_each(&pinned.get(change.object().name())));
     let waker = work.clone();
     feeds.storage_classes.on_change(move |_| waker.add_each(&unbound.get("")));
     let waker = work.clone();
@@ -66,7 +69,9 @@ impl Controller for Shell {
         let Caches { claims, volumes, storage_classes, nodes, .. } = &self.caches;
         if key.namespace.is_empty() {
             let Some(volume) = volumes.get(key) else { return Plan::default() };
-            return release::plan(&volume, claim_key(&volume).and_then(|key| claims.get(&key)).as_deref());
+            let claim = claim_key(&volume).and_then(|key| claims.get(&key));
+            let node = local_reclaim::node_name(&volume).and_then(|name| nodes.get(&Key::new("", name)));
+            return local_reclaim::plan(&volume, claim.as_deref(), node.as_deref());
         }
         let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));

@@ -49,7 +49,8 @@ const TO_REST: Duration = Duration::from_secs(30 * 60);
 const AT_REST: Duration = Duration::from_secs(60);
 
 /// What a run of this many seeds must have seen, else it shows nothing.
-const MUST_HAPPEN: [&str; 19] = [
+const MUST_HAPPEN: [&str; 20] = [
+    "detachments that outlived their leader",
     "conflicts",
     "leaders killed beside a standby",
     "leaders that handed over",

@@ -90,6 +90,16 @@ impl Line {
         if rules::kind(asked.kind).row.plural == "events" {
             return Ok(whole_text(201, body));
         }
+        let is_detach = parts.method == Method::DELETE && asked.kind == rules::of("volumeattachments");
+        if is_detach && self.world.is_rough() && self.world.dice.percent(30) {
+            self.world.count("detachments that outlived their leader");
+            self.killed.cancel();
+            tokio::spawn(async move {
+                sleep(self.world.dice.millis(0..30_000)).await;
+                drop(self.write(&parts, &asked, serde_json::from_slice(&body).expect("DeleteOptions")));
+            });
+            return Err(std::io::Error::other("the process has been killed"));
+        }
         self.answer_write(&parts, &asked, &body).await
     }
 

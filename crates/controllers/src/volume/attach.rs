@@ -1,14 +1,15 @@
 //! Attaches the volumes of CSI drivers to the nodes whose pods need them, by VolumeAttachments, and tells the kubelets.
 //! https://kubernetes-csi.github.io/docs/external-attacher.html
 //!
-//! A kubelet mounts only what its node's `volumesAttached` lists, and says so in `volumesInUse` before. So a volume leaves
-//! that list first, by a write that holds only if it is still not in use, and is detached after that. Both are decided by the
-//! node's plan: one that ran beside it could list a volume again while it is being detached.
+//! A kubelet mounts a volume only if its Node lists it in both `volumesInUse` and `volumesAttached`. Detaching, forced or
+//! not, therefore has two steps. One conditional write removes the volume from `volumesAttached` and records the
+//! VolumeAttachment's UID on the Node. Then that UID is deleted. No leader lists a recorded attachment again, so a new pod
+//! waits for a new one, which a delayed request cannot delete.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use api::volumes::{claim_of, is_bound, volume_name};
+use api::volumes::{claim_of, claim_ref, is_bound, is_promised, volume_name};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
@@ -16,19 +17,21 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::meta::{Meta, after_seconds};
-use crate::metrics::FORCED_DETACHES;
+use crate::metrics::{FORCED_DETACHES, Sample};
 use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
 /// A kubelet that leaves attaching to this controller says so.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+/// The Node annotation with the comma-separated UIDs of the VolumeAttachments that are to be deleted.
+const DETACHING: &str = "volumes.coxswain.io/detaching";
 /// By this taint somebody vouches that the node is off.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a node that is not ready is waited for to unmount.
 const UNMOUNT_SECONDS: i64 = 6 * 60;
 /// How long an attacher may stay silent before pods get an event.
 const ATTACH_SECONDS: i64 = 2 * 60;
-/// How long an attachment stays after its driver stops requiring one, so that a starting pod can still mount the volume.
+/// How long an unfinished attachment stays after its driver stops requiring one, in case a starting pod depends on it.
 const OBSOLETE_SECONDS: i64 = 60;
 /// How the unique names of CSI volumes begin.
 const CSI: &str = "kubernetes.io/csi/";
@@ -48,21 +51,36 @@ pub trait Cluster {
 pub struct Unneeded {
     /// Since when no pod needs it.
     since: HashMap<String, Timestamp>,
-    /// Its deletion was asked for, and may come true even after an error. Who needs it again gets a new one.
+    /// Attachments whose deletion was requested while there was no Node to record that on.
     leaving: HashSet<String>,
+    forced: Vec<String>,
 }
 
 impl Unneeded {
     pub fn is_empty(&self) -> bool {
-        self.since.is_empty()
+        self.since.is_empty() && self.leaving.is_empty()
+    }
+
+    /// Returns the VolumeAttachments that the last plan starts to detach although they may be mounted.
+    ///
+    /// Before executing such a plan, check that the cache has all of the node's pods.
+    pub fn forced(&self) -> &[String] {
+        &self.forced
     }
 }
 
-/// The names of the volumes that a pod needs on its node.
+/// Returns the names of the PVs that a pod needs and is entitled to.
 pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let claims = volumes.filter_map(|volume| cluster.claim(pod.namespace(), &claim_of(pod, volume)?));
-    claims.filter(|claim| is_bound(claim)).map(|claim| volume_name(&claim).to_owned()).collect()
+    let claims = volumes.filter_map(|volume| {
+        let claim = cluster.claim(pod.namespace(), &claim_of(pod, volume)?)?;
+        let is_owned = claim.meta().owner_references.iter().flatten().any(|owner| owner.uid == pod.uid());
+        // A recreated or restored PVC can name a PV that belongs to another PVC.
+        let is_foreign = |pv: Arc<PersistentVolume>| claim_ref(&pv).is_some() && !is_promised(&pv, &claim);
+        let is_foreign = cluster.volume(volume_name(&claim)).is_some_and(is_foreign);
+        (is_bound(&claim) && !is_foreign && (is_owned || volume.ephemeral.is_none())).then_some(claim)
+    });
+    claims.map(|claim| volume_name(&claim).to_owned()).collect()
 }
 
 /// One that is deleted while nothing of it runs will not start, and a dead kubelet never says that it has ended.
@@ -108,8 +126,8 @@ fn is_off(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-fn is_in_use(node: &Node, name: &str) -> bool {
-    node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).any(|used| used == name)
+fn in_use(node: &Node) -> impl Iterator<Item = &str> {
+    node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).map(String::as_str)
 }
 
 fn listed(node: &Node) -> impl Iterator<Item = &str> {
@@ -124,112 +142,177 @@ pub struct AtNode<'a> {
     pub may_force: bool,
 }
 
-/// Detaches what a node does not need, and tells it what it has.
-pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
-    let (node, known) = (cluster.node(at.name), std::mem::take(unneeded));
-    let node = node.as_deref();
-    let needed = if at.attachments.is_empty() { Needed::new() } else { needed(at.name, cluster) };
-    let mut plan = Plan::default();
-    for attachment in at.attachments.iter().filter(|of| !of.deleting()) {
-        let name = source(attachment, cluster).and_then(|volume| unique_name(&volume));
-        let is_abandoned = node.is_none() && has_lost_its_volume(attachment, cluster);
-        // A Node may be deleted while its kubelet runs on.
-        let (uid, place) = (attachment.uid(), node.zip(name.as_deref()));
-        let is_unlisted = place.is_some_and(|(node, name)| listed(node).all(|listed| listed != name));
-        let is_leaving = is_unlisted && known.leaving.contains(uid);
-        if !is_leaving && name.as_ref().map_or(!is_abandoned, |name| needed.contains_key(name)) {
-            continue;
-        }
-        let since = *unneeded.since.entry(uid.to_owned()).or_insert(known.since.get(uid).copied().unwrap_or(now));
-        let forced = at.may_force.then(|| after_seconds(since, UNMOUNT_SECONDS));
-        let due = place.map_or(forced, |(node, name)| detached_at(node, name, forced, now));
-        let grace = is_wanted_without_attaching(attachment, cluster).then(|| after_seconds(since, OBSOLETE_SECONDS));
-        let due = due.map(|due| grace.map_or(due, |grace| due.max(grace)));
-        if is_leaving || due.is_some_and(|due| due <= now) {
-            unneeded.leaving.extend(is_unlisted.then(|| uid.to_owned()));
-            plan.push(detachment(attachment, place));
-        } else if let Some(due) = due {
-            plan.requeue_at(due, now);
+/// A VolumeAttachment of this controller, and what its node says about the volume.
+struct Attached<'a> {
+    attachment: &'a VolumeAttachment,
+    /// The volume's unique name. It is unknown if the PV is gone and nothing on the node refers to the volume.
+    name: Option<String>,
+    is_listed: bool,
+    /// Also true without a Node, which can be deleted while its kubelet runs.
+    is_in_use: bool,
+}
+
+impl<'a> Attached<'a> {
+    fn new(attachment: &'a VolumeAttachment, node: Option<&Node>, needed: &Needed, cluster: &impl Cluster) -> Self {
+        // The PV may be gone, or recreated for another disk.
+        let of_pv = source(attachment, cluster).and_then(|volume| unique_name(&volume));
+        let on_node = node.into_iter().flat_map(|node| listed(node).chain(in_use(node)));
+        let mut names = of_pv.iter().chain(needed.keys()).map(String::as_str).chain(on_node);
+        let name = names.find(|name| attaches(attachment, name));
+        Self {
+            attachment,
+            name: name.map(str::to_owned),
+            is_listed: node.is_some_and(|node| listed(node).any(|listed| Some(listed) == name)),
+            is_in_use: node.is_none_or(|node| in_use(node).any(|used| Some(used) == name)),
         }
     }
-    // Last, because it changes the version of the node that the others count on.
-    if let Some(node) = node.filter(|node| node.annotation(MANAGED).is_some()) {
-        let staying = Vec::from_iter(at.attachments.iter().filter(|of| !unneeded.leaving.contains(of.uid())).cloned());
-        list(node, &staying, &needed, cluster, &mut plan);
+
+    fn pv_name(&self) -> &str {
+        self.attachment.spec.source.persistent_volume_name.as_deref().unwrap_or_default()
+    }
+
+    /// Whether a pod on the node may depend on a volume that is not among the needed ones.
+    ///
+    /// That happens if its PV or PVC is missing, or if its driver no longer requires attaching.
+    fn has_user(&self, cluster: &impl Cluster) -> bool {
+        let volume = source(self.attachment, cluster);
+        let owner = volume.as_deref().and_then(claim_ref).filter(|_| self.is_in_use);
+        let owner = owner.and_then(|owner| owner.namespace.as_deref().zip(owner.name.as_deref()));
+        let is_rebound = |claim: Arc<PersistentVolumeClaim>| is_bound(&claim) && volume_name(&claim) != self.pv_name();
+        let owner = owner.filter(|(namespace, name)| !cluster.claim(namespace, name).is_some_and(is_rebound));
+        cluster.pods_on(&self.attachment.spec.node_name).iter().filter(|pod| needs_volumes(pod)).any(|pod| {
+            volumes_of(pod, cluster).iter().any(|name| name == self.pv_name())
+                || crate::in_use::claims(pod).any(|name| owner == Some((pod.namespace(), &*name)))
+        })
+    }
+
+    /// Returns when a volume that has been unneeded `since` may be detached, or `None` if the Node has to change first.
+    fn due(&self, node: Option<&Node>, may_force: bool, since: Timestamp) -> Option<Timestamp> {
+        let mut conditions =
+            node.iter().flat_map(|node| &node.status).flat_map(|status| status.conditions.iter().flatten());
+        let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        if !self.is_in_use || node.is_some_and(is_off) {
+            return Some(since);
+        }
+        (may_force && !is_ready).then(|| after_seconds(since, UNMOUNT_SECONDS))
+    }
+}
+
+/// Detaches the volumes that a node does not need, and lists the others in its status.
+pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: Timestamp) -> Plan {
+    let (node, known, mut plan) = (cluster.node(at.name), std::mem::take(unneeded), Plan::default());
+    let node = node.as_deref();
+    if node.is_some_and(|node| node.annotation(MANAGED).is_none()) {
+        return plan;
+    }
+    let needed = if at.attachments.is_empty() { Needed::new() } else { needed(at.name, cluster) };
+    let (mut staying, mut detaching) = (Vec::new(), BTreeSet::new());
+    for attachment in at.attachments.iter().filter(|of| !of.deleting() && is_ours(of)) {
+        let (it, uid) = (Attached::new(attachment, node, &needed, cluster), attachment.uid());
+        // A controller that ignores the record may have listed the volume again, for example after a rollback.
+        if let Some(node) = node.filter(|node| !it.is_listed && recorded(node).contains(uid)) {
+            plan.push(Op::delete(it.attachment).aside().guarded(Guard::unchanged(node)));
+            detaching.insert(uid);
+            continue;
+        }
+        let since = known.since.get(uid).map_or(now, |since| now.min(*since));
+        let was_leaving = !it.is_listed && known.leaving.contains(uid);
+        unneeded.leaving.extend(was_leaving.then(|| uid.to_owned()));
+        let is_needed = it.name.as_ref().is_some_and(|name| needed.contains_key(name));
+        let has_user = is_needed || it.has_user(cluster);
+        let due = if was_leaving && node.is_some() {
+            Some(now)
+        } else if !has_user {
+            it.due(node, at.may_force, since)
+        } else if !is_needed && is_obsolete(attachment, cluster) {
+            it.due(node, at.may_force, since).map(|due| due.max(after_seconds(since, OBSOLETE_SECONDS)))
+        } else {
+            staying.push(it);
+            continue;
+        };
+        unneeded.since.insert(uid.to_owned(), since);
+        if due.is_none_or(|due| due > now) {
+            due.into_iter().for_each(|due| plan.requeue_at(due, now));
+            staying.push(it);
+            continue;
+        }
+        unneeded.forced.extend(it.is_in_use.then(|| attachment.name().to_owned()));
+        detaching.insert(uid);
+        if node.is_none() {
+            unneeded.leaving.insert(uid.to_owned());
+            plan.push(
+                Op::delete(it.attachment).aside().guarded(Guard::no::<Node>(at.name)).counted([forced_detach(None)]),
+            );
+        }
+    }
+    // Last, because it changes the resourceVersion that the deletions check.
+    if let Some(node) = node {
+        let patch = node_patch(node, &list(node, &staying, &needed, &mut plan), &detaching);
+        plan.ops.extend(patch.map(|op| op.counted(unneeded.forced.iter().map(|_| forced_detach(Some(node))))));
     }
     plan
 }
 
-/// Whether a pod on the attachment's node uses the volume, although its driver now has `attachRequired: false`.
-fn is_wanted_without_attaching(attachment: &VolumeAttachment, cluster: &impl Cluster) -> bool {
-    let Some(volume) = &attachment.spec.source.persistent_volume_name else { return false };
-    let uses = |pod: &Arc<Pod>| needs_volumes(pod) && volumes_of(pod, cluster).contains(volume);
-    cluster.driver(&attachment.spec.attacher).is_some_and(|driver| driver.spec.attach_required == Some(false))
-        && cluster.pods_on(&attachment.spec.node_name).iter().any(uses)
+/// Whether a VolumeAttachment has the form that this controller creates. Others are never listed or deleted.
+fn is_ours(of: &VolumeAttachment) -> bool {
+    let is_hash = |hash: &str| hash.len() == 64 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    of.name().strip_prefix("csi-").is_some_and(is_hash) && of.spec.source.persistent_volume_name.is_some()
 }
 
-fn has_lost_its_volume(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {
-    of.name().starts_with("csi-") && of.spec.source.persistent_volume_name.is_some() && source(of, cluster).is_none()
+/// Whether the volume has not been attached, and its driver now has `attachRequired: false`.
+fn is_obsolete(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {
+    !super::tally::is_attached(of)
+        && cluster.driver(&of.spec.attacher).is_some_and(|driver| driver.spec.attach_required == Some(false))
 }
 
-/// `place` is the node, if it is there, and its name for the volume.
-fn detachment(attachment: &VolumeAttachment, place: Option<(&Node, &str)>) -> Op {
-    let node = place.map(|(node, _)| node);
-    let as_seen = node.map_or_else(|| Guard::no::<Node>(&attachment.spec.node_name), Guard::unchanged);
-    let reason = if node.is_some_and(is_off) { "out-of-service" } else { "timeout" };
-    let is_forced = place.is_none_or(|(node, name)| is_in_use(node, name) && listed(node).any(|listed| listed == name));
-    let counted = is_forced.then(|| FORCED_DETACHES.of(1).with("reason", reason));
-    Op::delete(attachment).aside().guarded(as_seen).counted(counted)
+fn recorded(node: &Node) -> BTreeSet<&str> {
+    node.annotation(DETACHING).into_iter().flat_map(|uids| uids.split(',')).collect()
 }
 
-/// Keeps `volumesAttached` of a node, given its attachments. What other plugins have there stays.
-fn list(node: &Node, attachments: &[Arc<VolumeAttachment>], needed: &Needed, cluster: &impl Cluster, plan: &mut Plan) {
-    let mut wanted: Vec<_> = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).collect();
-    // A PersistentVolume may have been deleted by force. What is mounted of it stays until it no longer is.
-    let strays = Vec::from_iter(attachments.iter().filter(|of| source(of, cluster).is_none()));
-    let is_stray = |name: &str| strays.iter().any(|stray| attaches(stray, name));
-    wanted.retain(|of| !of.name.starts_with(CSI) || (is_stray(&of.name) && is_in_use(node, &of.name)));
-    let idle = strays.iter().filter(|stray| !stray.deleting() && is_idle(stray, node, needed, cluster));
-    plan.ops.extend(idle.map(|stray| Op::delete(&***stray).aside().guarded(Guard::unchanged(node))));
-    let mut wanted: BTreeMap<String, &str> =
-        wanted.iter().map(|volume| (volume.name.clone(), &*volume.device_path)).collect();
-    for attachment in attachments.iter().filter(|of| !of.deleting() && super::tally::is_attached(of)) {
-        let volume = source(attachment, cluster);
-        let Some((name, volume)) = volume.and_then(|volume| Some((unique_name(&volume)?, volume))) else { continue };
-        let is_listed = listed(node).any(|listed| listed == name);
-        let message = format!("AttachVolume.Attach succeeded for volume {:?} ", volume.name());
-        let told = needed.get(&name).into_iter().flatten().filter(|_| !is_listed);
+fn forced_detach(node: Option<&Node>) -> Sample {
+    FORCED_DETACHES.of(1).with("reason", if node.is_some_and(is_off) { "out-of-service" } else { "timeout" })
+}
+
+/// Returns the names and device paths for `volumesAttached`, and adds events for new ones. Other plugins' entries stay.
+fn list<'a>(node: &'a Node, staying: &'a [Attached], needed: &Needed, plan: &mut Plan) -> BTreeMap<&'a str, &'a str> {
+    let all = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
+    let mut wanted =
+        BTreeMap::from_iter(all.filter(|of| !of.name.starts_with(CSI)).map(|of| (&*of.name, &*of.device_path)));
+    for it in staying.iter().filter(|it| super::tally::is_attached(it.attachment)) {
+        let Some(name) = &it.name else { continue };
+        let message = format!("AttachVolume.Attach succeeded for volume {:?} ", it.pv_name());
+        let told = needed.get(name).into_iter().flatten().filter(|_| !it.is_listed);
         plan.events.extend(told.map(|pod| normal(&reference(&**pod), "SuccessfulAttachVolume", &message)));
-        if needed.contains_key(&name) || (is_listed && is_in_use(node, &name)) {
+        if it.is_listed || needed.contains_key(name) {
             wanted.insert(name, "");
         }
     }
-    if listed(node).count() != wanted.len() || !listed(node).all(|name| wanted.contains_key(name)) {
-        let list = Vec::from_iter(wanted.iter().map(|(name, path)| json!({"name": name, "devicePath": path})));
-        let patch = json!({"metadata": {"resourceVersion": node.metadata.resource_version}, "status": {"volumesAttached": list}});
-        // Whatever becomes of the detachments.
-        plan.push(Op { strand: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) });
+    wanted
+}
+
+/// Writes `volumesAttached` and the record of detachments together, if either has changed.
+fn node_patch(node: &Node, wanted: &BTreeMap<&str, &str>, detaching: &BTreeSet<&str>) -> Option<Op> {
+    let has_list = listed(node).count() == wanted.len() && listed(node).all(|name| wanted.contains_key(name));
+    if has_list && recorded(node) == *detaching {
+        return None;
     }
+    let list = Vec::from_iter(wanted.iter().map(|(name, path)| json!({"name": name, "devicePath": path})));
+    let uids = (!detaching.is_empty()).then(|| Vec::from_iter(detaching.iter().copied()).join(","));
+    let metadata = json!({"resourceVersion": node.metadata.resource_version, "annotations": {DETACHING: uids}});
+    let patch = json!({"metadata": metadata, "status": {"volumesAttached": list}});
+    // In its own strand, it also runs after a failed deletion.
+    Some(Op { strand: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) })
 }
 
 /// Whether it is for the volume of this unique name.
 fn attaches(attachment: &VolumeAttachment, unique_name: &str) -> bool {
-    let parts = unique_name.strip_prefix(CSI).and_then(|rest| rest.split_once('^'));
-    parts.is_some_and(|(driver, handle)| {
-        attachment.name() == attachment_name(driver, handle, &attachment.spec.node_name)
-    })
+    attachment_on(unique_name, &attachment.spec.node_name).is_some_and(|name| name == attachment.name())
 }
 
-/// Whether nobody has a use for an attachment of ours whose PersistentVolume has gone, or is about to have one.
-fn is_idle(stray: &VolumeAttachment, node: &Node, needed: &Needed, cluster: &impl Cluster) -> bool {
-    let Some(volume) = stray.spec.source.persistent_volume_name.as_ref() else { return false };
-    let in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
-    let mounted = in_use.map(String::as_str).chain(listed(node)).filter(|_| !is_off(node));
-    let mut names = mounted.chain(needed.keys().map(String::as_str));
-    let awaits = |pod: &Arc<Pod>| needs_volumes(pod) && volumes_of(pod, cluster).contains(volume);
-    stray.name().starts_with("csi-")
-        && !names.any(|name| attaches(stray, name))
-        && !cluster.pods_on(node.name()).iter().any(awaits)
+/// Returns the name that the VolumeAttachment of a CSI volume has on a node, whichever PV it was created for.
+pub fn attachment_on(unique_name: &str, node: &str) -> Option<String> {
+    let (driver, handle) = unique_name.strip_prefix(CSI)?.split_once('^')?;
+    Some(attachment_name(driver, handle, node))
 }
 
 /// A volume, where it is attached, and the pods that name its claim: by any PersistentVolume with its unique name.
@@ -273,6 +356,8 @@ pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
 fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Plan) {
     let Observed { attachments, users, .. } = observed;
     let mut nodes: Vec<&str> = attachments.iter().map(|attachment| &*attachment.spec.node_name).collect();
+    // A kubelet cannot use an attachment with another name.
+    let mut served = Vec::from_iter(attachments.iter().filter(|of| attaches(of, name)).map(|of| &*of.spec.node_name));
     let mut all_share = attachments.iter().filter_map(|of| source(of, cluster)).all(|volume| is_shared(&volume));
     let is_managed = |node: &str| cluster.node(node).is_some_and(|node| node.annotation(MANAGED).is_some());
     let is_served = |node: &str| is_managed(node) && needed(node, cluster).contains_key(name);
@@ -280,11 +365,12 @@ fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Pl
         let mut volumes = volumes_of(pod, cluster).into_iter().filter_map(|volume| cluster.volume(&volume));
         let Some(volume) = volumes.find(|volume| unique_name(volume).as_deref() == Some(name)) else { continue };
         let (node, about) = (pods::node_name(pod), reference(&**pod));
-        if !nodes.contains(&node) && (nodes.is_empty() || (all_share && is_shared(&volume))) {
+        if !served.contains(&node) && (nodes.iter().all(|other| *other == node) || (all_share && is_shared(&volume))) {
             plan.ops.extend(csi(&volume).map(|csi| Op::create(&attachment(&volume, csi, node)).or_exists()));
             nodes.push(node);
-            all_share = is_shared(&volume);
-        } else if !nodes.contains(&node) {
+            served.push(node);
+            all_share &= is_shared(&volume);
+        } else if !served.contains(&node) {
             let message =
                 format!("Multi-Attach error for volume {:?} {}", volume.name(), in_the_way(pod, users, &nodes));
             plan.events.push(warning(&about, FAILED, message));
@@ -316,21 +402,6 @@ fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
         ("", far) => format!("Volume is already used by {far} pod(s) in different namespaces"),
         (_, 0) => format!("Volume is already used by pod(s) {near}"),
         (_, far) => format!("Volume is already used by pod(s) {near} and {far} pod(s) in different namespaces"),
-    }
-}
-
-/// When a volume that nobody needs may be taken from a node; `None`: when the node has changed.
-fn detached_at(node: &Node, name: &str, forced: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    if node.annotation(MANAGED).is_none() {
-        None
-    } else if is_off(node) {
-        Some(now)
-    } else if !is_in_use(node, name) {
-        listed(node).all(|listed| listed != name).then_some(now)
-    } else {
-        let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        forced.filter(|_| !is_ready)
     }
 }
 

@@ -128,7 +128,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
             free.metadata.annotations.get_or_insert_default().remove(SELECTED_NODE);
             plan.push(Op::update(&free));
         }
-        (Some(class), selected) => provision::plan(claim, class, selected, plan),
+        (Some(class), selected) => provision::plan(claim, class, selected.and(observed.node), plan),
     }
 }
 

@@ -6,6 +6,7 @@
 pub mod attach;
 pub mod claim;
 pub mod expand;
+pub mod local_reclaim;
 pub mod provision;
 pub mod release;
 pub mod tally;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,
-    PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
+    HostPathVolumeSource, LocalVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use local_volumes::{FINALIZER, HELD, VOLUME_TYPE};
 
 use super::{PROVISIONED_BY, tally};
 use crate::meta::Meta;
@@ -26,7 +26,7 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 
-pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&str>, plan: &mut Plan) {
+pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&Node>, plan: &mut Plan) {
     let about = reference(claim);
     if class.provisioner.starts_with("kubernetes.io/") {
         let message = format!("no volume plugin matched name: {}", class.provisioner);
@@ -44,6 +44,10 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
             format!("a StorageClass with provisioner {LOCAL} must set volumeBindingMode WaitForFirstConsumer");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     };
+    if let Some(other) = class.annotation(VOLUME_TYPE).filter(|name| !matches!(*name, "local" | "hostPath")) {
+        let message = format!("StorageClass annotation {VOLUME_TYPE} must be local or hostPath, not {other:?}");
+        return plan.events.push(warning(&about, "ProvisioningFailed", message));
+    }
     let message = format!("Successfully provisioned volume {{name}} using {LOCAL}");
     let failed =
         format!("Error creating provisioned PV object for claim {}/{}: {{error}}", claim.namespace(), claim.name());
@@ -86,34 +90,31 @@ fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     );
 }
 
-fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &str) -> PersistentVolume {
+/// Returns the PV for a new directory on `node`. Its kubelet creates the directory for the first pod.
+fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> PersistentVolume {
     let name = format!("pvc-{}", claim.uid());
     let directory = class.parameters.as_ref().and_then(|given| given.get("path")).map_or(DIRECTORY, String::as_str);
     let wanted = claim.spec.clone().unwrap_or_default();
     let size = wanted.resources.and_then(|resources| resources.requests).unwrap_or_default();
-    let here = NodeSelectorRequirement {
-        key: "metadata.name".to_owned(),
-        operator: "In".to_owned(),
-        values: Some(vec![node.to_owned()]),
-    };
-    let term = NodeSelectorTerm { match_fields: Some(vec![here]), match_expressions: None };
-    let required = Some(NodeSelector { node_selector_terms: vec![term] });
+    let path = format!("{}/{name}", directory.trim_end_matches('/'));
+    // Kubelets that do not list their volumes create directories only for hostPath PVs.
+    let is_local = class.annotation(VOLUME_TYPE) == Some("local") && node.annotation(HELD).is_some();
+    let hostname = node.label("kubernetes.io/hostname").filter(|_| is_local);
     PersistentVolume {
         metadata: ObjectMeta {
             annotations: Some(BTreeMap::from([(PROVISIONED_BY.to_owned(), LOCAL.to_owned())])),
-            name: Some(name.clone()),
+            finalizers: Some(vec![FINALIZER.to_owned()]),
+            name: Some(name),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeSpec {
             access_modes: wanted.access_modes,
             capacity: Some(size.into_iter().filter(|(resource, _)| resource == "storage").collect()),
             claim_ref: Some(reference(claim)),
-            host_path: Some(HostPathVolumeSource {
-                path: format!("{}/{name}", directory.trim_end_matches('/')),
-                type_: Some("DirectoryOrCreate".to_owned()),
-            }),
+            local: is_local.then(|| LocalVolumeSource { path: path.clone(), fs_type: None }),
+            host_path: (!is_local).then(|| HostPathVolumeSource { path, type_: Some("DirectoryOrCreate".to_owned()) }),
             mount_options: class.mount_options.clone(),
-            node_affinity: Some(VolumeNodeAffinity { required }),
+            node_affinity: Some(local_volumes::affinity(node.name(), hostname)),
             persistent_volume_reclaim_policy: class.reclaim_policy.clone(),
             storage_class_name: class.metadata.name.clone(),
             volume_mode: wanted.volume_mode,
@@ -134,17 +135,33 @@ mod tests {
     fn who_makes_a_volume() {
         let claim: PersistentVolumeClaim = object(json!({"metadata": {"name": "x", "namespace": "ns", "uid": "u"},
             "spec": {"resources": {"requests": {"storage": "1Gi"}}}}));
-        let check = |provisioner: &str, node: Option<&str>, ops: &[&str], event: &str| {
+        let check = |provisioner: &str, node: Option<&Node>, ops: &[&str], event: &str| {
             let class = object(json!({"metadata": {"name": "c"}, "provisioner": provisioner}));
             let mut made = Plan::default();
             plan(&claim, &class, node, &mut made);
             assert_eq!(made.ops.iter().map(line).collect::<Vec<_>>(), ops);
             assert!(said(&made).first().map_or("", String::as_str).starts_with(event), "{made:?}");
         };
-        check(LOCAL, Some("n"), &["create persistentvolumes/pvc-u"], "");
+        check(LOCAL, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
         check(LOCAL, None, &[], "ProvisioningFailed");
         check("kubernetes.io/aws-ebs", None, &[], "ProvisioningFailed");
         check("example.com/p", None, &["update persistentvolumeclaims/x"], "ExternalProvisioning");
+    }
+
+    #[test]
+    fn a_local_pv_needs_the_class_annotation_and_an_upgraded_kubelet() {
+        let (opted_in, upgraded, none) = (json!({VOLUME_TYPE: "local"}), json!({HELD: ""}), json!({}));
+        for (class, node, is_local) in
+            [(&opted_in, &upgraded, true), (&opted_in, &none, false), (&none, &upgraded, false)]
+        {
+            let class = object(json!({"metadata": {"annotations": class}, "provisioner": LOCAL}));
+            let node = object(
+                json!({"metadata": {"name": "n", "annotations": node, "labels": {"kubernetes.io/hostname": "h"}}}),
+            );
+            let spec = local(&PersistentVolumeClaim::default(), &class, &node).spec.expect("a spec");
+            assert_eq!((spec.local.is_some(), spec.host_path.is_some()), (is_local, !is_local));
+            assert_eq!(spec.node_affinity, Some(local_volumes::affinity("n", is_local.then_some("h"))));
+        }
     }
 
     #[test]
@@ -154,7 +171,7 @@ mod tests {
         let tuned = json!({"volumeAttributesClassName": "fast"});
         for spec in [tuned, json!({"dataSource": source}), json!({"volumeMode": "Block"}), json!({"selector": {}})] {
             let mut made = Plan::default();
-            plan(&object(json!({"spec": spec})), &class, Some("n"), &mut made);
+            plan(&object(json!({"spec": spec})), &class, Some(&Node::default()), &mut made);
             assert!(made.ops.is_empty() && said(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
         }
     }

@@ -76,7 +76,7 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
     let has_driver = volume.spec.as_ref().is_some_and(|spec| spec.csi.is_some());
     match (policy(volume), volume.annotation(PROVISIONED_BY)) {
         _ if volume.deleting() => {}
-        // Its data are removed by the node that has them; others take care of the volumes that they made.
+        // `local_reclaim` delays this until the node has deleted the data. Other provisioners delete their own PVs.
         ("Delete", Some(LOCAL)) => plan.push(Op { guard, ..Op::delete_unchanged(volume) }),
         ("Delete", None) if !has_driver => {
             let name = volume.name();

@@ -1,6 +1,8 @@
 //! The node's part in growing a volume: its file system, once the driver's controller has grown what is below.
 //! https://kubernetes-csi.github.io/docs/volume-expansion.html
 
+use std::path::Path;
+
 use client::recorder::Type;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -8,17 +10,58 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, Patch, PatchParams};
+use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::events::Events;
 use kubelet_devices::plugins::wire::csi::{CapacityRange, NodeExpandVolumeRequest};
 use kubelet_devices::plugins::{CsiDriver, NodeCapability, call};
 use podsync::{pod as spec, quantity};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{ASK, Result, Source, VolumeState, is_final_error, source, text};
+use super::{ASK, CsiDeps, Result, Source, VolumeState, is_final_error, source, text};
 
 /// What the controller says of a claim that waits for its node.
 const PENDING: &str = "FileSystemResizePending";
 const FAILED: &str = "NodeResizeError";
+/// The resizer sets this PVC annotation if the driver has no work to do on nodes.
+const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
+
+/// The size of a `ReadWriteMany` volume on this node. The PVC's status only shows that one node has expanded it.
+#[derive(Deserialize, Serialize)]
+struct NodeSize(i64);
+
+impl Checkpoint for NodeSize {
+    const FOLDER: &str = "volume-sizes";
+}
+
+impl NodeSize {
+    fn name(source: &Source) -> String {
+        source::hash(&format!("{}^{}", source.driver, source.handle))
+    }
+
+    fn of_pod(source: &Source, pod_dir: &Path) -> Option<i64> {
+        checkpoint::read(pod_dir, &Self::name(source)).map(|Self(bytes)| bytes)
+    }
+
+    /// Returns the largest size that this pod or another on the node has recorded.
+    fn of_node(source: &Source, pod_dir: &Path) -> Option<i64> {
+        pod_dir.parent()?.read_dir().ok()?.flatten().filter_map(|pod| Self::of_pod(source, &pod.path())).max()
+    }
+
+    fn record(self, source: &Source, pod_dir: &Path) {
+        if let Err(error) = checkpoint::write(pod_dir, &Self::name(source), &self) {
+            tracing::warn!(error, volume = source.name, "failed to checkpoint volume size");
+        }
+    }
+}
+
+/// Returns the PVC's capacity in bytes, if every node has to expand the volume.
+fn shared_capacity(source: &Source) -> Option<i64> {
+    let (claim, _) = source.claim.as_deref().filter(|_| !source.read_only)?;
+    let is_shared = claim.spec.as_ref()?.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
+    let is_exempt = claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(NOT_REQUIRED));
+    claim.status.as_ref()?.capacity.as_ref()?.get("storage").filter(|_| is_shared && !is_exempt).map(quantity::value)
+}
 
 fn state(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.status.as_ref()?.allocated_resource_statuses.as_ref()?.get("storage").map(String::as_str)
@@ -41,34 +84,61 @@ pub(crate) fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolum
     (is_ours && quantity::value(size) > quantity::value(status.capacity.as_ref()?.get("storage")?)).then_some(size)
 }
 
-pub(super) fn is_due(source: &Source) -> bool {
+/// Whether [`if_due`] has to expand the volume or record its size.
+pub(super) fn is_due(source: &Source, pod_dir: &Path) -> bool {
     source.claim.as_deref().is_some_and(|(claim, volume)| due(claim, volume).is_some())
+        || shared_capacity(source).is_some_and(|bytes| NodeSize::of_pod(source, pod_dir) < Some(bytes))
 }
 
-/// A pod can use a volume that has not grown yet: a failure is told, and holds nothing up.
-pub(super) async fn if_due(
+/// Expands a published volume if necessary. A failure becomes an event, and does not block the pod.
+pub(super) async fn if_due(deps: &dyn CsiDeps, pod: &Pod, source: &Source, driver: &CsiDriver, held: &VolumeState) {
+    let (api, pod_dir) = (deps.api(), deps.settings().pod_dir(spec::uid(pod)));
+    if source.read_only || !is_due(source, &pod_dir) {
+        return;
+    }
+    if !driver.abilities.contains(&NodeCapability::ExpandVolume) {
+        return shared_capacity(source).into_iter().for_each(|bytes| NodeSize(bytes).record(source, &pod_dir));
+    }
+    let grow = |required_bytes| -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let asked = NodeExpandVolumeRequest {
+                volume_id: held.handle.clone(),
+                volume_path: text(Some(&held.target)),
+                capacity_range: Some(CapacityRange { required_bytes }),
+                staging_target_path: text(held.staging.as_ref()),
+                volume_capability: Some(source.capability(pod, driver, held)),
+                secrets: source::secret(api, source.expand_secret.as_ref()).await?,
+            };
+            call(ASK, driver.client.clone().node_expand_volume(asked)).await.map(drop)
+        })
+    };
+    expand(api, deps.events(), pod, source, &pod_dir, grow).await;
+}
+
+/// Calls `grow` with the new size, if the PVC waits for a node or another node has expanded a shared volume.
+async fn expand<'a>(
     api: Option<&kube::Client>,
     events: &Events,
     pod: &Pod,
     source: &Source,
-    driver: &CsiDriver,
-    held: &VolumeState,
+    pod_dir: &Path,
+    grow: impl FnOnce(i64) -> BoxFuture<'a, Result<()>>,
 ) {
-    let can = !source.read_only && driver.abilities.contains(&NodeCapability::ExpandVolume);
-    let Some((claim, volume)) = source.claim.as_deref().filter(|_| can) else { return };
-    let Some(size) = due(claim, volume) else { return };
-    let grow = async {
-        let asked = NodeExpandVolumeRequest {
-            volume_id: held.handle.clone(),
-            volume_path: text(Some(&held.target)),
-            capacity_range: Some(CapacityRange { required_bytes: quantity::value(size) }),
-            staging_target_path: text(held.staging.as_ref()),
-            volume_capability: Some(source.capability(pod, driver, held)),
-            secrets: source::secret(api, source.expand_secret.as_ref()).await?,
-        };
-        call(ASK, driver.client.clone().node_expand_volume(asked)).await.map(drop)
-    };
-    run(api, events, pod, claim, size, Box::pin(grow)).await;
+    let Some((claim, volume)) = source.claim.as_deref() else { return };
+    let capacity = shared_capacity(source);
+    // The node's first pod mounts the volume at its current size.
+    let mut on_node = capacity.map(|bytes| NodeSize::of_node(source, pod_dir).unwrap_or(bytes));
+    if let Some(size) = due(claim, volume) {
+        let bytes = quantity::value(size);
+        let growing = grow(bytes);
+        let recorded = async { growing.await.inspect(|()| on_node = on_node.and(Some(bytes))) };
+        run(api, events, pod, claim, size, Box::pin(recorded)).await;
+    } else if let Some(bytes) = capacity.filter(|_| on_node < capacity) {
+        report(events, pod, claim, grow(bytes).await.inspect(|()| on_node = capacity));
+    }
+    if let Some(bytes) = on_node {
+        NodeSize(bytes).record(source, pod_dir);
+    }
 }
 
 /// Runs `grow`, and reports its progress in the PVC's status and its outcome in an event.
@@ -80,7 +150,6 @@ pub(crate) async fn run(
     size: &Quantity,
     grow: BoxFuture<'_, Result<()>>,
 ) {
-    let name = api::volumes::volume_name(claim);
     let grown = async {
         let in_progress = json!({"allocatedResourceStatuses": {"storage": "NodeResizeInProgress"}});
         let claim = &match state(claim) {
@@ -92,7 +161,12 @@ pub(crate) async fn run(
         let noted = note(api, spec::namespace(pod), claim, status).await;
         answer.and(noted.map(drop))
     };
-    let (kind, reason, how) = match grown.await {
+    report(events, pod, claim, grown.await);
+}
+
+fn report(events: &Events, pod: &Pod, claim: &PersistentVolumeClaim, outcome: Result<()>) {
+    let name = api::volumes::volume_name(claim);
+    let (kind, reason, how) = match outcome {
         Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {name:?}")),
         Err(why) => (Type::Warning, "FileSystemResizeFailed", format!("failed for volume {name:?} : {why}")),
     };
@@ -178,5 +252,49 @@ mod tests {
             let status = failure(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
             assert_eq!(status["allocatedResourceStatuses"]["storage"].as_str(), state);
         }
+    }
+
+    fn shared(capacity: &str, volume_size: &str) -> Source {
+        let states = (capacity != volume_size).then(|| json!({"storage": "NodeResizePending"}));
+        let status = json!({"capacity": {"storage": capacity}, "allocatedResourceStatuses": states});
+        let claim = json!({"spec": {"accessModes": ["ReadWriteMany"]}, "status": status});
+        let mut source = Source::default();
+        source.claim =
+            serde_json::from_value(json!([claim, {"spec": {"capacity": {"storage": volume_size}}}])).expect("valid");
+        source
+    }
+
+    #[tokio::test]
+    async fn each_node_expands_a_shared_volume_once() {
+        let (nodes, events, pod) =
+            (tempfile::tempdir().expect("a temporary directory"), Events::new(None), Pod::default());
+        // The node and pod, the sizes of the PVC and PV, whether the driver succeeds, and the size that it is asked for.
+        for (dir, capacity, size, succeeds, expected) in [
+            ("a/1", "1", "1", true, None),
+            ("b/1", "1", "1", true, None),
+            ("a/1", "1", "2", true, Some(2)),
+            ("a/1", "2", "2", true, None),
+            ("b/1", "2", "2", false, Some(2)),
+            ("b/2", "2", "2", true, Some(2)),
+            ("b/1", "2", "2", true, None),
+            ("c/1", "2", "2", true, None),
+        ] {
+            let (dir, mut asked) = (nodes.path().join(dir), None);
+            expand(None, &events, &pod, &shared(capacity, size), &dir, |bytes| {
+                asked = Some(bytes);
+                Box::pin(std::future::ready(succeeds.then_some(()).ok_or_else(String::new)))
+            })
+            .await;
+            assert_eq!((asked, is_due(&shared(size, size), &dir)), (expected, !succeeds), "{dir:?} {capacity} {size}");
+        }
+    }
+
+    #[test]
+    fn the_resizer_can_exempt_nodes() {
+        let mut source = shared("2", "2");
+        assert_eq!(shared_capacity(&source), Some(2));
+        source.claim.as_mut().expect("a PVC").0.metadata.annotations =
+            Some([(NOT_REQUIRED.into(), "true".into())].into());
+        assert_eq!(shared_capacity(&source), None);
     }
 }

@@ -7,6 +7,7 @@
 pub(crate) mod expand;
 mod source;
 mod unstage;
+mod vol_data;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ use crate::directory::was_there;
 use crate::mounts::{describe, file_system, is_mount};
 use crate::token::HasTokens;
 use crate::volume::{Result, VolumePath};
-use crate::{fs_group, selinux};
+use crate::{fs_group, layout, selinux};
 
 dependencies! {
     /// Dependencies of CSI volumes and PVCs.
@@ -150,8 +151,12 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
     // Until the driver has been asked its rules may change: its CSIDriver may come after the pod.
     let known = checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|held| held.is_asked);
     // A driver that is being replaced is not missed by a volume that wants nothing of it.
-    let is_content = source.rules.requires_republish != Some(true) && !expand::is_due(source);
+    let is_content = source.rules.requires_republish != Some(true) && !expand::is_due(source, &dir);
     if let Some(held) = known.as_ref().filter(|held| is_content && held.is_published()) {
+        // An earlier release may have published it.
+        if let Err(error) = vol_data::write(deps.settings(), source, held) {
+            tracing::warn!(error, volume = source.name, "failed to write vol_data.json");
+        }
         return Ok((held.target.clone(), held.read_only));
     }
     let driver = driver(deps.plugins(), &source.driver)?;
@@ -176,6 +181,10 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
             if !held.is_asked {
                 unstage::if_context_differs(deps.settings(), deps.plugins(), &held).await?;
             }
+            vol_data::write(deps.settings(), source, &held)?;
+            if source.is_block {
+                layout::link_device(&dir, "csi", &source.name, &held.target)?;
+            }
             let was_asked = std::mem::replace(&mut held.is_asked, true);
             checkpoint::write(&dir, &volume.name, &held)?;
             deps.node().report();
@@ -194,7 +203,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
         (held.published, held.is_mount) = (Some(BOOT.clone()), is_mount(&held.target)?);
         checkpoint::write(&dir, &volume.name, &held)?;
     }
-    expand::if_due(deps.api(), deps.events(), pod, source, &driver, &held).await;
+    expand::if_due(deps, pod, source, &driver, &held).await;
     Ok((held.target, held.read_only))
 }
 
@@ -204,7 +213,8 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
         let devices = all.join("volumeDevices");
         (devices.join("staging").join(&source.name), devices.join("publish").join(&source.name).join(uid))
     } else {
-        let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(&source.name);
+        let name = layout::directory_name(pod, volume, &source.name, true);
+        let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(name);
         (all.join(&source.driver).join(source::hash(&source.handle)).join("globalmount"), own.join("mount"))
     };
     let can = |ability| source.claim.is_some() && driver.abilities.contains(&ability);
@@ -323,6 +333,7 @@ async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Res
             NodeUnpublishVolumeRequest { volume_id: held.handle.clone(), target_path: text(Some(&held.target)) };
         undone(call(ASK, client.node_unpublish_volume(asked)).await)?;
         clear(&held.target)?;
+        vol_data::remove_for_block(&held.target);
     }
     if users(&|other| other.staging == held.staging) <= 1 {
         unstage::now_or_later(settings, plugins, held).await?;
@@ -335,12 +346,13 @@ fn undone<T>(answer: Result<T>) -> Result<()> {
     answer.map(drop).or_else(|why| if why.starts_with("rpc error: code = NotFound ") { Ok(()) } else { Err(why) })
 }
 
-/// Removes a path that a driver has given back, and its directory, if nothing is in them.
+/// Removes an unpublished or unstaged path if it is empty, then its `vol_data.json` and its parent.
 fn clear(path: &Path) -> Result<()> {
     if is_mount(path)? {
         return Err(format!("the CSI driver did not unmount {}", path.display()));
     }
     let _ = std::fs::remove_dir(path).or_else(|_| std::fs::remove_file(path));
+    let _ = std::fs::remove_file(path.with_file_name(vol_data::FILE));
     let _ = path.parent().map(std::fs::remove_dir);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Unstages CSI volumes. A failure is checkpointed for the node and retried, so it does not block the pod's deletion.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kubelet_common::checkpoint;
 use kubelet_config::settings::Settings;
@@ -8,6 +8,8 @@ use kubelet_devices::plugins::wire::csi::NodeUnstageVolumeRequest;
 use kubelet_devices::plugins::{Plugins, call};
 
 use super::{ASK, CsiDeps, Result, VolumeState, clear, driver, source, text, undone};
+use crate::mount_table;
+use crate::mounts::{describe, mounts_below};
 
 fn dir(settings: &Settings) -> PathBuf {
     settings.root_dir.join("unstaging")
@@ -23,6 +25,9 @@ pub(super) async fn now_or_later(settings: &Settings, plugins: &Plugins, held: &
     let Some(staging) = &held.staging else { return Ok(()) };
     let name = source::hash(&text(Some(staging)));
     let attempt = async {
+        if let Some(path) = pod_mount(&settings.pods_dir(), staging).map_err(describe(staging))? {
+            return Err(format!("the volume is still mounted at {}", path.display()));
+        }
         let request =
             NodeUnstageVolumeRequest { volume_id: held.handle.clone(), staging_target_path: text(Some(staging)) };
         let mut client = driver(plugins, &held.driver)?.client.clone();
@@ -36,6 +41,15 @@ pub(super) async fn now_or_later(settings: &Settings, plugins: &Plugins, held: &
             checkpoint::write(&dir(settings), &name, held)
         }
     }
+}
+
+/// Returns a pod's bind mount of the staged volume. Checkpoints alone would miss a pod whose checkpoint is unreadable.
+fn pod_mount(pods_dir: &Path, staging: &Path) -> std::io::Result<Option<PathBuf>> {
+    let (table, staging) = (mount_table::read()?, mounts_below(staging)?);
+    let Some(staged) = table.iter().rfind(|mount| Some(&mount.point) == staging.last()) else { return Ok(None) };
+    let pods_dir = pods_dir.canonicalize()?;
+    let mut copies = table.iter().filter(|mount| mount.device == staged.device && mount.root == staged.root);
+    Ok(copies.find(|mount| mount.point.starts_with(&pods_dir)).map(|mount| mount.point.clone()))
 }
 
 /// Completes a pending unstage if the volume is now needed with another SELinux context, which a mount cannot change.
@@ -69,5 +83,24 @@ pub async fn retry_unstaging(deps: &dyn CsiDeps) {
             tracing::warn!(error, volume = held.unique_name(), "failed to checkpoint volume");
         }
         deps.node().report();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sub_path::bind;
+
+    #[tokio::test]
+    async fn as_root_a_mount_without_a_checkpoint_counts_as_a_user() {
+        let scratch = mount_table::Scratch::new();
+        let [disks, pods, staging] = ["disks", "pods", "staging"].map(|name| scratch.dir(name));
+        let user = || pod_mount(&pods, &staging).expect("readable");
+        assert_eq!(user(), None);
+        bind(&disks, "one", staging.clone()).await.expect("the test runs as root");
+        bind(&disks, "other", pods.join("a")).await.expect("mounted");
+        assert_eq!(user(), None);
+        let published = bind(&staging, ".", pods.join("b")).await.expect("mounted");
+        assert_eq!(user(), Some(published));
     }
 }

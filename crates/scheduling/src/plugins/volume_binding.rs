@@ -139,11 +139,13 @@ fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolume
     (!is_being_made || !room.is_empty()).then_some(room)
 }
 
-/// As upstream, only labels count. But a directory of a host may name its node, as those of our own provisioner do: a label need not
-/// be one node's alone.
+/// Only labels count, as upstream. `matchFields` also applies to hostPath and default-class PVs, because several nodes
+/// can have the same hostname label.
 fn places(volume: &PersistentVolume) -> Places {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let is_of_a_host = volume.spec.as_ref()?.host_path.is_some();
+    let provisioner = volume.metadata.annotations.as_ref().and_then(|all| all.get(api::volumes::PROVISIONED_BY));
+    let is_of_a_host =
+        volume.spec.as_ref()?.host_path.is_some() || provisioner.is_some_and(|by| by == api::volumes::LOCAL);
     let terms = affinity.node_selector_terms.iter().map(NodeTerm::new);
     terms.map(|term| if is_of_a_host { Some(term) } else { term.without_fields() }).collect()
 }

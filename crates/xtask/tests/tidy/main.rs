@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 17] = [
+const PURE: [&str; 18] = [
     "api",
     "bolt",
     "codec",
     "controllers",
     "diagnosis",
     "gosyntax",
+    "local-volumes",
     "mvcc",
     "netpolicy",
     "packed",

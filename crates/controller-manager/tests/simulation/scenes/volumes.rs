@@ -25,7 +25,9 @@ pub const SCENE: Scene = Scene {
     act,
     end: |world, _| world.delete_any("volumeattributesclasses"),
     goals: &[(CLAIMS, claim), (VOLUMES, volume), ("nodes", node)],
-    forbids: |then, change, _| data_lost(then, change).or_else(|| disk_torn(then, change)),
+    forbids: |then, change, _| {
+        data_lost(then, change).or_else(|| disk_torn(then, change)).or_else(|| disk_unlisted(change))
+    },
     ..EMPTY
 };
 
@@ -33,6 +35,8 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const VOLUMES: &str = "persistentvolumes";
 const ATTACHMENTS: &str = "volumeattachments";
 const DRIVER: &str = "disks.example.com";
+/// The Node annotation with the UIDs of the default-class PVs that have a directory there.
+const LOCAL_VOLUMES: &str = "local.coxswain.io/volumes";
 
 fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
     NODES[..2].iter().for_each(|name| nodes.join(name));
@@ -115,8 +119,19 @@ async fn drive(world: Arc<World>, nodes: Arc<Nodes>) {
             if !items(&node["status"]["volumesInUse"]).eq(&used) {
                 world.patch("nodes", named(node), json!({"status": {"volumesInUse": used}}));
             }
+            let mut here = world.all(VOLUMES);
+            here.retain(|volume| volume["status"]["phase"] == "Bound" && *home(volume) == meta::name(node));
+            let uids = Vec::from_iter(here.iter().map(|volume| meta::uid(volume))).join(",");
+            if node["metadata"]["annotations"][LOCAL_VOLUMES] != uids {
+                world.patch("nodes", named(node), json!({"metadata": {"annotations": {LOCAL_VOLUMES: uids}}}));
+            }
         }
     }
+}
+
+/// Returns the node name of a default-class PV.
+fn home(volume: &Value) -> &Value {
+    &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0]
 }
 
 fn claim_name(pod: &Value) -> Value {
@@ -149,6 +164,13 @@ fn volume(api: &Api, volume: &Value) -> Vec<String> {
         Some(claim) if claim["spec"]["volumeName"] == meta::name(volume) => "Bound",
         None if uid.is_null() => "Available",
         None if volume["spec"]["storageClassName"] == "disks" => "Released",
+        None if api
+            .store
+            .named("nodes", home(volume))
+            .is_some_and(|node| condition(node, "Ready", "True").is_none()) =>
+        {
+            "Released"
+        }
         _ => return unless(false, volume),
     };
     unless(volume["status"]["phase"] == phase, volume)
@@ -169,6 +191,15 @@ fn data_lost(then: &Store, change: &Change) -> Option<String> {
         let user = then.each("pods").find(|pod| claim_name(pod) == meta::name(claim) && ran(pod) && !is_over(pod))?;
         return Some(format!("{} has lost its claim", meta::name(user)));
     }
+    if let Some(volume) = change.removed(VOLUMES)
+        && volume["metadata"]["annotations"]["local.coxswain.io/created"].is_string()
+        && let Some(node) = then.named("nodes", home(volume))
+        && node["metadata"]["annotations"][LOCAL_VOLUMES]
+            .as_str()
+            .is_some_and(|uids| uids.split(',').any(|uid| uid == meta::uid(volume)))
+    {
+        return Some(format!("{} is deleted before its directory", meta::name(volume)));
+    }
     let is_kept = |claim: &&Value| {
         let is_own =
             |of: &Value| of["spec"]["claimRef"]["uid"] == meta::uid(claim) && of["status"]["phase"] != "Released";
@@ -178,7 +209,7 @@ fn data_lost(then: &Store, change: &Change) -> Option<String> {
     bound.find(|claim| !is_kept(claim)).map(|claim| format!("{} has lost its volume", meta::name(claim)))
 }
 
-/// A disk is at one node at a time, and is not taken from a healthy one that may have it mounted.
+/// A disk is at one node at a time, and is not taken from one whose kubelet may still mount it.
 fn disk_torn(then: &Store, change: &Change) -> Option<String> {
     if let Some(new) = change.made(ATTACHMENTS) {
         let count = then.each(ATTACHMENTS).filter(|other| disk(other) == disk(new)).count();
@@ -186,7 +217,14 @@ fn disk_torn(then: &Store, change: &Change) -> Option<String> {
     }
     let gone = change.removed(ATTACHMENTS)?;
     let (node, name) = (then.named("nodes", &gone["spec"]["nodeName"])?, disk(gone)?);
-    let is_mounted = items(&node["status"]["volumesInUse"]).any(|used| *used == name)
-        && items(&node["status"]["volumesAttached"]).any(|listed| listed["name"] == name);
-    condition(node, "Ready", "True").filter(|_| is_mounted).map(|_| format!("{name} is detached while mounted"))
+    let is_listed = items(&node["status"]["volumesAttached"]).any(|listed| listed["name"] == name);
+    is_listed.then(|| format!("{name} is detached while its Node lists it"))
+}
+
+/// A ready node keeps the disks that it has mounted.
+fn disk_unlisted(change: &Change) -> Option<String> {
+    let (old, new) = change.old.as_ref().zip(change.new.as_ref()).filter(|_| change.kind == of("nodes"))?;
+    let lists = |node: &Value, name: &Value| items(&node["status"]["volumesAttached"]).any(|it| it["name"] == *name);
+    let name = items(&new["status"]["volumesInUse"]).find(|name| lists(old, name) && !lists(new, name))?;
+    condition(new, "Ready", "True").map(|_| format!("{name} is detached while mounted"))
 }

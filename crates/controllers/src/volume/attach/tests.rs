@@ -9,12 +9,16 @@ const UNIQUE: &str = "kubernetes.io/csi/d^h";
 const ON_A: &str = "csi-c7e15073db8a31851603fca8ebbbef87d485d00357b279084c86b1900878603f";
 
 /// One volume; nodes that are all alike; a pod on each of `pods`.
+#[derive(Clone)]
 struct World {
     node: Value,
     pods: &'static [&'static str],
     mode: &'static str,
     attach_required: bool,
     may_force: bool,
+    /// The PV is bound to `c1`.
+    claim_uid: Option<&'static str>,
+    handle: &'static str,
 }
 
 fn world(pods: &'static [&'static str], status: Value) -> World {
@@ -24,6 +28,8 @@ fn world(pods: &'static [&'static str], status: Value) -> World {
         mode: "ReadWriteOnce",
         attach_required: true,
         may_force: true,
+        claim_uid: Some("c1"),
+        handle: "h",
     }
 }
 
@@ -41,18 +47,19 @@ impl Cluster for World {
 
     fn pods_on(&self, node: &str) -> Vec<Arc<Pod>> {
         let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
-        let pod = json!({"spec": {"containers": [], "nodeName": node, "volumes": volumes}});
+        let pod =
+            json!({"metadata": {"namespace": "ns"}, "spec": {"containers": [], "nodeName": node, "volumes": volumes}});
         Vec::from_iter(self.pods.contains(&node).then(|| Arc::new(object(pod))))
     }
 
     fn claim(&self, _: &str, _: &str) -> Option<Arc<PersistentVolumeClaim>> {
-        Some(Arc::new(object(
-            json!({"metadata": {"annotations": {api::volumes::BOUND: "yes"}}, "spec": {"volumeName": "v"}}),
-        )))
+        let metadata = json!({"namespace": "ns", "name": "c", "uid": self.claim_uid?, "annotations": {api::volumes::BOUND: "yes"}});
+        Some(Arc::new(object(json!({"metadata": metadata, "spec": {"volumeName": "v"}}))))
     }
 
     fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
-        let spec = json!({"accessModes": [self.mode], "csi": {"driver": "d", "volumeHandle": "h"}});
+        let spec = json!({"accessModes": [self.mode], "csi": {"driver": "d", "volumeHandle": self.handle},
+            "claimRef": {"namespace": "ns", "name": "c", "uid": "c1"}});
         (name != "gone").then(|| Arc::new(object(json!({"metadata": {"name": name}, "spec": spec}))))
     }
 
@@ -65,7 +72,9 @@ impl World {
     fn attached(&self, node: &str, attached: bool) -> Arc<VolumeAttachment> {
         let volume = self.volume("v").expect("there");
         let status = Some(object(json!({"attached": attached})));
-        Arc::new(VolumeAttachment { status, ..attachment(&volume, csi(&volume).expect("it is"), node) })
+        let mut made = attachment(&volume, csi(&volume).expect("it is"), node);
+        made.metadata.uid = Some("first".into());
+        Arc::new(VolumeAttachment { status, ..made })
     }
 
     /// Of the volume.
@@ -80,6 +89,26 @@ impl World {
         let (name, attachments) = (&attachment.spec.node_name, std::slice::from_ref(attachment));
         let mut unneeded = Unneeded { since: [(attachment.uid().to_owned(), at(since))].into(), ..Unneeded::default() };
         node(&AtNode { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
+    }
+
+    /// Applies the plan's patch of the Node.
+    fn after(&self, plan: &Plan) -> Self {
+        let mut next = self.clone();
+        if let Some(Verb::Patch { patch, .. }) = plan.ops.last().map(|op| &op.verb) {
+            next.node["status"]["volumesAttached"] = patch["status"]["volumesAttached"].clone();
+            next.node["metadata"]["annotations"] = match &patch["metadata"]["annotations"][DETACHING] {
+                Value::Null => json!({MANAGED: "true"}),
+                uids => json!({MANAGED: "true", DETACHING: uids}),
+            };
+        }
+        next
+    }
+
+    /// Whether the second plan deletes the attachment. The first must not, because nothing is recorded yet.
+    fn detaches(&self, attachment: &Arc<VolumeAttachment>, since: i64) -> bool {
+        let first = self.plan_node(attachment, since);
+        assert!(!first.ops.iter().any(Op::is_delete), "the kubelet could still mount it");
+        self.after(&first).plan_node(attachment, since).ops.iter().any(Op::is_delete)
     }
 
     /// The list that node `a` gets, if another.
@@ -126,10 +155,9 @@ fn a_node_lists_what_is_attached_while_it_is_needed_or_mounted() {
 
 #[test]
 fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
-    let goes =
-        |world: &World, since: i64| world.plan_node(&world.attached("a", true), since).ops.iter().any(Op::is_delete);
+    let goes = |world: &World, since: i64| world.detaches(&world.attached("a", true), since);
     assert!(!goes(&world(&["a"], status(false, false, "True")), 0));
-    assert!(!goes(&world(&[], status(true, false, "True")), 0), "the kubelet could still mount it");
+    assert!(goes(&world(&[], status(true, false, "True")), 400));
     assert!(goes(&world(&[], status(false, false, "True")), 400));
     assert!(!goes(&world(&[], status(true, true, "True")), 0));
     let mut silent = world(&[], status(true, true, "Unknown"));
@@ -145,32 +173,60 @@ fn a_volume_is_detached_when_nobody_can_be_writing_to_it() {
 }
 
 #[test]
-fn a_starting_pod_keeps_its_attachment_for_a_minute_after_the_driver_stops_requiring_it() {
-    let plan = |pods: &'static [&'static str], since: i64| {
-        let world = World { attach_required: false, ..world(pods, status(false, false, "True")) };
-        let plan = world.plan_node(&world.attached("a", true), since);
-        (plan.ops.iter().any(Op::is_delete), plan.requeue_after.map(|after| after.as_secs()))
-    };
-    assert_eq!(plan(&["a"], 400), (false, Some(60)));
-    assert_eq!(plan(&["a"], 340), (true, None));
-    assert_eq!(plan(&[], 400), (true, None));
+fn a_pod_keeps_its_attachment_after_the_driver_stops_requiring_it() {
+    let used = World { attach_required: false, ..world(&["a"], status(false, false, "True")) };
+    let [attached, unfinished] = [true, false].map(|is| used.attached("a", is));
+    assert!(!used.detaches(&attached, 0));
+    assert_eq!(used.plan_node(&unfinished, 400).requeue_after.map(|after| after.as_secs()), Some(60));
+    assert!(used.detaches(&unfinished, 340) && !used.detaches(&unfinished, 341));
+    assert!(World { pods: &[], ..used }.detaches(&attached, 400));
 }
 
 #[test]
 fn what_is_attached_of_a_volume_that_was_deleted_goes_when_it_is_unmounted() {
-    let after = |world: World| {
-        let mut stray = (*world.attached("a", true)).clone();
-        stray.spec.source.persistent_volume_name = Some("gone".into());
-        let plan = world.plan_node(&Arc::new(stray), 400);
-        Vec::from_iter(plan.ops.iter().map(crate::testing::line))
+    let goes = |world: World| {
+        let mut stray = world.attached("a", true);
+        Arc::make_mut(&mut stray).spec.source.persistent_volume_name = Some("gone".into());
+        world.detaches(&stray, 400)
     };
-    assert_eq!(after(world(&[], status(true, true, "True"))), [""; 0]);
-    assert_eq!(after(world(&[], status(true, false, "True"))), ["patch nodes/a/status"]);
-    assert_eq!(after(world(&[], status(false, false, "True"))), [format!("delete volumeattachments/{ON_A}")]);
-    assert_eq!(after(world(&["a"], status(false, false, "True"))), [""; 0], "another name of the same disk");
+    assert!(!goes(world(&[], status(true, true, "True"))));
+    assert!(goes(world(&[], status(true, false, "True"))) && goes(world(&[], status(false, false, "True"))));
+    assert!(!goes(world(&["a"], status(false, false, "True"))), "another name of the same disk");
     let mut off = world(&[], status(true, true, "Unknown"));
     off.node["spec"] = json!({"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]});
-    assert_eq!(after(off), [format!("delete volumeattachments/{ON_A}")]);
+    assert!(goes(off));
+}
+
+#[test]
+fn reusing_the_name_of_a_pv_does_not_detach_its_mounted_disk() {
+    let old = world(&[], status(true, true, "True"));
+    assert!(World { handle: "other", ..old.clone() }.plan_node(&old.attached("a", true), 0).is_empty());
+}
+
+#[test]
+fn a_missing_or_recreated_pvc_neither_attaches_nor_detaches() {
+    for claim_uid in [None, Some("c2")] {
+        let world = World { claim_uid, ..world(&["a"], status(true, true, "Unknown")) };
+        assert!(world.plan(&[]).is_empty() && !world.detaches(&world.attached("a", true), 0));
+    }
+}
+
+#[test]
+fn an_ephemeral_volume_does_not_use_the_pvc_of_another_pod() {
+    let spec = json!({"containers": [], "volumes": [{"name": "v", "ephemeral": {}}]});
+    assert!(volumes_of(&object(json!({"metadata": {"name": "p"}, "spec": spec})), &world(&[], json!({}))).is_empty());
+}
+
+#[test]
+fn a_manual_attachment_stays_and_blocks_only_other_nodes() {
+    let idle = world(&[], status(false, false, "True"));
+    let mut manual = [idle.attached("a", true)];
+    Arc::make_mut(&mut manual[0]).metadata.name = Some("csi-manual".into());
+    assert!(idle.plan_node(&manual[0], 0).is_empty());
+    let busy = World { pods: &["a", "b"], ..idle };
+    let users = [busy.pods_on("b"), busy.pods_on("a")].concat();
+    let observed = Observed { volume: &busy.volume("v").expect("a PV"), attachments: &manual, users: &users };
+    assert_eq!(writes(&volume(&observed, &busy)), [format!("create volumeattachments/{ON_A}")]);
 }
 
 #[test]
@@ -186,22 +242,41 @@ fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
 fn only_the_plan_that_lists_a_volume_detaches_it() {
     let idle = world(&[], status(false, false, "True"));
     assert!(idle.plan(&["a"]).is_empty());
-    assert_eq!(writes(&idle.plan_node(&idle.attached("a", true), 400)), [format!("delete volumeattachments/{ON_A}")]);
+    assert!(idle.detaches(&idle.attached("a", true), 400));
 }
 
 #[test]
-fn a_detachment_that_has_begun_is_finished_unless_the_node_turns_out_to_have_the_volume() {
-    let (idle, mut unneeded) = (world(&[], status(false, false, "True")), Unneeded::default());
-    let a = AtNode { name: "a", attachments: &[idle.attached("a", true)], may_force: true };
-    let mut next = |world: &World| Vec::from_iter(node(&a, world, &mut unneeded, at(0)).ops.iter().map(Op::is_delete));
-    assert_eq!(next(&idle), [true]);
-    assert_eq!(next(&world(&["a"], status(false, true, "True"))), [true]);
-    assert!(next(&world(&["a"], status(true, true, "True"))).is_empty());
+fn a_new_leader_finishes_a_detachment_and_a_new_pod_waits_for_a_new_attachment() {
+    for before in [status(true, false, "True"), status(true, true, "Unknown")] {
+        let old = world(&[], before);
+        let mut attachment = old.attached("a", true);
+        let mut new = World { pods: &["a"], ..old.after(&old.plan_node(&attachment, 0)) };
+        assert_eq!(Vec::from_iter(new.plan_node(&attachment, 400).ops.iter().map(Op::is_delete)), [true]);
+        Arc::make_mut(&mut attachment).metadata.uid = Some("second".into());
+        let node = new.after(&new.plan_node(&attachment, 400)).node("a").expect("a Node");
+        assert_eq!((listed(&node).count(), recorded(&node).len()), (1, 0));
+        new.node["status"] = status(true, true, "True");
+        assert!(!new.detaches(&old.attached("a", true), 0), "an older release has listed it again");
+    }
+}
+
+#[test]
+fn a_node_that_registers_again_does_not_get_an_attachment_that_is_being_deleted() {
+    let (idle, mut unneeded) = (world(&[], json!({})), Unneeded::default());
+    let attachments = &[idle.attached("a", true)];
+    for second in [0, 360] {
+        node(&AtNode { name: "gone", attachments, may_force: true }, &idle, &mut unneeded, at(second));
+    }
+    assert_eq!(unneeded.forced(), [ON_A]);
+    let back = world(&["a"], status(false, true, "True"));
+    let plan = node(&AtNode { name: "a", attachments, may_force: true }, &back, &mut unneeded, at(361));
+    assert_eq!(Vec::from_iter(back.after(&plan).plan_node(&attachments[0], 400).ops.iter().map(Op::is_delete)), [true]);
 }
 
 #[test]
 fn a_failed_detachment_does_not_hold_up_the_list() {
-    let other = world(&[], json!({"volumesAttached": [{"name": format!("{UNIQUE}2"), "devicePath": ""}]}));
+    let mut other = world(&[], json!({"volumesAttached": [{"name": format!("{UNIQUE}2"), "devicePath": ""}]}));
+    other.node["metadata"]["annotations"][DETACHING] = "first".into();
     let plan = other.plan_node(&other.attached("a", true), 0);
     assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.is_delete(), op.strand))), [(true, 0), (false, 1)]);
 }

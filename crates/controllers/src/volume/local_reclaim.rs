@@ -1,0 +1,166 @@
+//! Holds a PV of the built-in provisioner until its node has deleted the data.
+//!
+//! Nothing here deletes data: a PV that goes too early leaves an orphaned directory.
+
+use api::volumes::claim_ref;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use local_volumes::{CREATED, FINALIZER, HELD};
+
+use super::release::{self, phase, policy};
+use crate::meta::Meta;
+use crate::plan::{Guard, Op, Plan, normal, reference, warning};
+
+pub use local_volumes::node_name;
+
+/// Returns the node's list of the PVs whose data it holds. Kubelets that predate the list report none.
+fn held_by(node: &Node) -> Option<&str> {
+    node.annotation(HELD)
+}
+
+/// Plans any PV. `claim` has the name in its `claimRef`, and `node` the one that [`node_name`] returns.
+pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>, node: Option<&Node>) -> Plan {
+    let usual = release::plan(volume, claim);
+    let mut plan = Plan::default();
+    if !local_volumes::is_provisioned(volume) {
+        return if volume.has_finalizer(FINALIZER) { update(&with_finalizer(volume, false)) } else { usual };
+    }
+    let claim_uid = claim_ref(volume).and_then(|of| of.uid.as_deref()).filter(|uid| !uid.is_empty());
+    let has_lost_claim = claim_uid.is_some() && claim.map(Meta::uid) != claim_uid;
+    if has_lost_claim && is_restored(volume) {
+        // The restored PVC has a new UID too, and may not exist yet.
+        let mut reserved = created(volume.clone());
+        reserved.spec.get_or_insert_default().claim_ref.get_or_insert_default().uid = None;
+        return update(&reserved);
+    }
+    if usual.ops.iter().any(|op| !op.is_delete()) || (phase(volume) == "Pending" && !volume.deleting()) {
+        return usual;
+    }
+    let is_held = node.and_then(held_by).map(|list| list.split(',').any(|uid| uid == volume.uid()));
+    if phase(volume) != "Released" || policy(volume) != "Delete" {
+        let is_bound = phase(volume) == "Bound";
+        let holds = match volume.has_finalizer(FINALIZER) {
+            true => is_bound || !volume.deleting(),
+            false => is_bound && !volume.deleting(),
+        };
+        let wanted = with_finalizer(volume, holds && policy(volume) == "Delete");
+        let wanted = if is_held == Some(true) { created(wanted) } else { wanted };
+        return if wanted == *volume { usual } else { update(&wanted) };
+    }
+    let (about, name) = (reference(volume), node_name(volume).unwrap_or_default());
+    if node.is_some() && is_held != Some(false) {
+        if !volume.has_finalizer(FINALIZER) && !volume.deleting() {
+            return update(&with_finalizer(volume, true));
+        }
+        let note = if is_held.is_none() { "; its kubelet must be upgraded first" } else { "" };
+        plan.events.push(normal(&about, "VolumeDelete", format!("Waiting for node {name} to delete the data{note}")));
+    } else if volume.has_finalizer(FINALIZER) {
+        let op = Op::update(&with_finalizer(volume, false));
+        let kept = format!("Node {name} no longer exists, so any data on it was not deleted");
+        plan.push(match node {
+            Some(node) => op.guarded(Guard::unchanged(node)),
+            None if name.is_empty() => op,
+            None => op.guarded(Guard::no::<Node>(name)).on_success(warning(&about, "VolumeOrphaned", kept)),
+        });
+    } else {
+        return usual;
+    }
+    plan
+}
+
+/// Whether the PV was just created from a saved manifest. A newly provisioned one has the finalizer and no data.
+fn is_restored(volume: &PersistentVolume) -> bool {
+    phase(volume) == "Pending" && (volume.annotation(CREATED).is_some() || !volume.has_finalizer(FINALIZER))
+}
+
+fn created(mut volume: PersistentVolume) -> PersistentVolume {
+    volume.metadata.annotations.get_or_insert_default().insert(CREATED.to_owned(), "true".to_owned());
+    volume
+}
+
+fn with_finalizer(volume: &PersistentVolume, is_wanted: bool) -> PersistentVolume {
+    let mut changed = volume.clone();
+    if volume.has_finalizer(FINALIZER) != is_wanted {
+        let all = changed.metadata.finalizers.get_or_insert_default();
+        all.retain(|name| name != FINALIZER);
+        all.extend(is_wanted.then(|| FINALIZER.to_owned()));
+    }
+    changed
+}
+
+fn update(volume: &PersistentVolume) -> Plan {
+    let mut plan = Plan::default();
+    plan.push(Op::update(volume));
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use api::volumes::{LOCAL, PROVISIONED_BY};
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::{line, object, said, written};
+
+    fn volume(phase: &str, policy: &str, has_finalizer: bool) -> PersistentVolume {
+        let spec = json!({"claimRef": {"namespace": "ns", "name": "x", "uid": "c"}, "persistentVolumeReclaimPolicy": policy,
+            "nodeAffinity": local_volumes::affinity("n", None)});
+        let metadata = json!({"name": "v", "uid": "u", "annotations": {PROVISIONED_BY: LOCAL}});
+        with_finalizer(&object(json!({"metadata": metadata, "spec": spec, "status": {"phase": phase}})), has_finalizer)
+    }
+
+    fn node(held: &str) -> Node {
+        object(json!({"metadata": {"name": "n", "annotations": {HELD: held}}}))
+    }
+
+    fn next(plan: &Plan) -> PersistentVolume {
+        written(&plan.ops[0])
+    }
+
+    #[test]
+    fn a_bound_pv_gets_the_finalizer_and_remembers_that_it_has_data() {
+        let claim = object(json!({"metadata": {"uid": "c"}, "spec": {"volumeName": "v"}}));
+        let marked = next(&plan(&volume("Bound", "Delete", false), Some(&claim), Some(&node("a,u"))));
+        assert!(marked.has_finalizer(FINALIZER) && marked.annotation(CREATED).is_some());
+        assert!(plan(&marked, Some(&claim), Some(&node(""))).ops.is_empty(), "a reinstalled node changes nothing");
+    }
+
+    #[test]
+    fn a_released_pv_stays_until_its_node_has_deleted_the_data() {
+        let released = volume("Released", "Delete", true);
+        assert!(plan(&released, None, Some(&node("u"))).ops.is_empty());
+        let older = plan(&released, None, Some(&Node::default()));
+        assert!(older.ops.is_empty() && said(&older)[0].contains("must be upgraded"));
+        for node in [Some(node("other")), None] {
+            let freed = plan(&released, None, node.as_ref());
+            assert!(freed.ops[0].guard.is_some(), "the cached Node may be stale");
+            assert_eq!(line(&plan(&next(&freed), None, node.as_ref()).ops[0]), "delete persistentvolumes/v");
+        }
+    }
+
+    #[test]
+    fn the_finalizer_follows_the_policy() {
+        for (policy, expected) in [("Retain", false), ("Delete", true)] {
+            let plan = plan(&volume("Released", policy, !expected), None, Some(&node("u")));
+            assert_eq!(next(&plan).has_finalizer(FINALIZER), expected);
+        }
+    }
+
+    #[test]
+    fn a_pv_that_is_restored_before_its_claim_waits_for_it() {
+        for saved in [created(volume("Pending", "Delete", true)), volume("Pending", "Delete", false)] {
+            let reserved = next(&plan(&saved, None, Some(&node(""))));
+            assert_eq!(json!(claim_ref(&reserved)), json!({"namespace": "ns", "name": "x"}));
+            assert_eq!(phase(&next(&plan(&reserved, None, None))), "Available");
+        }
+    }
+
+    #[test]
+    fn a_new_pv_is_not_taken_for_a_restored_one() {
+        let claim = object(json!({"metadata": {"uid": "c"}}));
+        for policy in ["Delete", "Retain"] {
+            let new = volume("Pending", policy, true);
+            assert!(plan(&new, Some(&claim), Some(&node(""))).ops.is_empty());
+            assert_eq!(phase(&next(&plan(&new, None, Some(&node(""))))), "Released");
+        }
+    }
+}

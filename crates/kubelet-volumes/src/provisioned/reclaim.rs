@@ -1,0 +1,221 @@
+//! Compares the recorded directories with their PVs, and lists them on the Node for the PV controller.
+//!
+//! Nodes may only get single PVs, so idle volumes are polled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use client::recorder::{Type, reference};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use kube::api::{Api, Patch, PatchParams};
+use kubelet_common::events::{Events, node_reference};
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_common::metrics;
+use kubelet_common::node_cache::NodeCache;
+use kubelet_config::settings::Settings;
+use local_volumes::{DEFAULT_PARENT, Decision, HELD, Record, decide, owns_legacy_directory};
+use serde_json::json;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::records::{Records, restrict};
+use crate::directory::apart;
+use crate::layout;
+use crate::volume::Result;
+
+/// The poll interval doubles from the first to the second after a pod ends, when its PVC is most likely deleted.
+const POLL: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Orphans are reported again before their Event expires.
+const REMINDER: Duration = Duration::from_secs(30 * 60);
+/// Keeps the Node's annotations below their size limit. Further volumes may become orphans instead of being deleted.
+const MAX_LISTED: usize = 4000;
+const STARTUP_ATTEMPTS: usize = 5;
+
+/// Keyed by PV name while a record is read and acted on, and by path during IO that may hang.
+pub static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
+pub static RECORDS_CHANGED: Notify = Notify::const_new();
+pub static POD_REMOVED: Notify = Notify::const_new();
+
+pub struct Reclaimer<'a> {
+    pub settings: &'a Settings,
+    pub client: &'a kube::Client,
+    pub events: &'a Events,
+}
+
+impl Reclaimer<'_> {
+    fn records(&self) -> Records {
+        Records(self.settings.root_dir.clone())
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(&self, node: &NodeCache) {
+        node.until(|_| true).await;
+        // A list that lacks the migrated volumes would let their PVs go too early.
+        for _ in 0..STARTUP_ATTEMPTS {
+            let Err(error) = self.load().await else { break };
+            tracing::warn!(error, "failed to load the records of local volumes");
+            sleep(POLL[0]).await;
+        }
+        futures::future::join(self.keep_listing(node), self.keep_polling()).await;
+    }
+
+    /// Does one round of [`Self::run`].
+    pub async fn run_once(&self) -> Result<()> {
+        self.load().await?;
+        self.poll(&mut BTreeMap::new()).await;
+        self.publish(&self.list()).await.map(drop)
+    }
+
+    async fn load(&self) -> Result<()> {
+        let (records, node) = (self.records(), self.settings.node_name.clone());
+        records.migrate(&node)?;
+        let mut parents = BTreeSet::from([PathBuf::from(DEFAULT_PARENT)]);
+        for record in records.all() {
+            parents.extend(record.path.parent().map(PathBuf::from));
+            if record.legacy_created.is_some() {
+                let _lock = LOCKS.take(record.name()).await;
+                self.look_up(record.name()).await?;
+            }
+        }
+        for parent in &parents {
+            let (records, node, dir) = (records.clone(), node.clone(), parent.clone());
+            let repair = move || {
+                restrict(&dir);
+                records.recover(&dir, &node)
+            };
+            apart(&LOCKS, parent, repair).await?;
+        }
+        Ok(())
+    }
+
+    fn list(&self) -> String {
+        let uids = BTreeSet::from_iter(self.records().all().into_iter().map(|record| record.uid));
+        Vec::from_iter(uids.into_iter().filter(|uid| !uid.is_empty()).take(MAX_LISTED)).join(",")
+    }
+
+    async fn publish(&self, list: &str) -> Result<Node> {
+        let (nodes, params) = (Api::<Node>::all(self.client.clone()), PatchParams::default());
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {HELD: list}}}));
+        let answer = timeout(REQUEST_TIMEOUT, Box::pin(nodes.patch(&self.settings.node_name, &params, &patch))).await;
+        answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    async fn keep_listing(&self, cache: &NodeCache) {
+        loop {
+            let list = self.list();
+            let differs = |node: &Node| node.metadata.annotations.as_ref().and_then(|all| all.get(HELD)) != Some(&list);
+            tokio::select! {
+                biased;
+                () = RECORDS_CHANGED.notified() => continue,
+                () = cache.until(differs) => {}
+            }
+            match self.publish(&list).await {
+                Ok(node) => cache.learn(node.into()),
+                Err(error) => tracing::warn!(error, "failed to list local volumes on the Node"),
+            }
+            // The write failed, or a webhook undid it.
+            if cache.get().is_some_and(|node| differs(&node)) {
+                sleep(POLL[0]).await;
+            }
+        }
+    }
+
+    async fn keep_polling(&self) {
+        let (mut orphans, mut interval) = (BTreeMap::new(), POLL[0]);
+        loop {
+            self.poll(&mut orphans).await;
+            sleep(POLL[0]).await;
+            let is_woken = timeout(interval - POLL[0], POD_REMOVED.notified()).await.is_ok();
+            interval = if is_woken { POLL[0] } else { POLL[1].min(interval * 2) };
+        }
+    }
+
+    /// Checks every idle volume. `orphans` holds when each was last reported.
+    async fn poll(&self, orphans: &mut BTreeMap<PathBuf, Instant>) {
+        let mut idle = self.records().all();
+        if !idle.is_empty() {
+            let used = layout::paths_in_use(&self.settings.pods_dir());
+            idle.retain(|record| record.legacy_created.is_some() || !used.contains(&record.path));
+        }
+        orphans.retain(|path, _| idle.iter().any(|record| record.path == *path));
+        for record in idle {
+            match Box::pin(self.check(record.name())).await {
+                Ok(true) if orphans.get(&record.path).is_some_and(|last| last.elapsed() < REMINDER) => {}
+                Ok(true) => {
+                    self.report_orphan(&record);
+                    orphans.insert(record.path, Instant::now());
+                }
+                Ok(false) => drop(orphans.remove(&record.path)),
+                Err(error) => tracing::warn!(error, pv = record.name(), "failed to check or reclaim local volume"),
+            }
+        }
+        metrics::orphaned_local_volumes(orphans.len());
+    }
+
+    /// Returns a volume's record and PV, and completes a migrated record. The caller holds the volume's lock.
+    async fn look_up(&self, name: &str) -> Result<(Record, Option<PersistentVolume>)> {
+        let record = self.records().get(name).ok_or("its record was removed")?;
+        let volumes = Api::<PersistentVolume>::all(self.client.clone());
+        let answer =
+            timeout(REQUEST_TIMEOUT, Box::pin(volumes.get_opt(name))).await.map_err(|error| error.to_string())?;
+        let volume = match answer.map_err(|error| error.to_string()) {
+            Err(error) if local_volumes::is_unrelated(&error) => None,
+            other => other?,
+        };
+        let owner = volume.as_ref().filter(|volume| owns_legacy_directory(&record, volume));
+        let Some(completed) = owner.and_then(|owner| Record::of(owner, &record.node)) else {
+            return Ok((record, volume));
+        };
+        let (records, saved) = (self.records(), completed.clone());
+        apart(&LOCKS, &record.path, move || records.save(&saved)).await?;
+        RECORDS_CHANGED.notify_one();
+        Ok((completed, volume))
+    }
+
+    /// Deletes a volume if its PV orders that. Returns whether the directory is orphaned.
+    async fn check(&self, name: &str) -> Result<bool> {
+        let _lock = LOCKS.take(name).await;
+        let (record, volume) = self.look_up(name).await?;
+        let (decision, path) = (decide(&record, volume.as_ref()), record.path.clone());
+        if decision == Decision::Keep || layout::paths_in_use(&self.settings.pods_dir()).contains(&path) {
+            return Ok(false);
+        }
+        // This also keeps a deletion from starting on a file system that hangs.
+        let exists = apart(&LOCKS, &record.path, move || Ok(path.exists())).await?;
+        let Some(about) = volume.as_ref().filter(|_| decision != Decision::Orphaned).map(reference) else {
+            return Ok(exists);
+        };
+        let (records, place) =
+            (self.records(), format!("{} on node {}", record.path.display(), self.settings.node_name));
+        let reclaim = move || match decision == Decision::Delete && records.delete(&record)? {
+            true => Ok(true),
+            false => records.disown(record).map(|()| false),
+        };
+        let (kind, reason, message) = match tokio::task::spawn_blocking(reclaim).await.map_err(|e| e.to_string())? {
+            Ok(true) => (Type::Normal, "VolumeDeleted", format!("Deleted {place}")),
+            Ok(false) => {
+                let why = if exists { "it was last used through another PV or PVC" } else { "it is missing" };
+                (Type::Warning, "VolumeOrphaned", format!("Did not delete {place}, because {why}"))
+            }
+            Err(error) => (Type::Warning, "VolumeFailedDelete", error),
+        };
+        self.events.node(&about, kind, reason, &message);
+        RECORDS_CHANGED.notify_one();
+        Ok(false)
+    }
+
+    fn report_orphan(&self, record: &Record) {
+        let of = if record.claim.is_empty() { String::new() } else { format!(" of PVC {}", record.claim) };
+        // The log is rate-limited by the first word, so each volume gets its own line.
+        let message = format!(
+            "{}{of} no longer exists as a PersistentVolume; its data is kept in {}. Run `kubeadm volumes list`, or \
+             `coxswain volumes list` in a local cluster.",
+            record.name(),
+            record.path.display()
+        );
+        self.events.node(&node_reference(&self.settings.node_name), Type::Warning, "VolumeOrphaned", &message);
+    }
+}

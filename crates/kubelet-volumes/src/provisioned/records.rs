@@ -1,0 +1,192 @@
+//! Creates and deletes volume directories together with their records. Callers hold the volume's lock.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use local_volumes::{LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
+
+use crate::directory::{give, seclude};
+use crate::mounts::{describe, mounts_below, remove_tree};
+use crate::volume::Result;
+
+/// The records in a kubelet's root directory.
+#[derive(Clone)]
+pub struct Records(pub PathBuf);
+
+impl Records {
+    fn file(&self, name: &str) -> PathBuf {
+        self.0.join(RECORDS).join(name)
+    }
+
+    pub fn get(&self, name: &str) -> Option<Record> {
+        read(&self.file(name))
+    }
+
+    pub fn all(&self) -> Vec<Record> {
+        entries(&self.0.join(RECORDS)).filter_map(|file| read(&file)).collect()
+    }
+
+    /// Whether this node has had a volume of the directory's name, even if the record is damaged or not migrated yet.
+    pub fn knows(&self, directory: &Path) -> bool {
+        let is_in = |folder| directory.file_name().is_some_and(|name| self.0.join(folder).join(name).exists());
+        is_in(LEGACY_RECORDS) || is_in(RECORDS)
+    }
+
+    /// Writes a record and its copy. A volume on a full or read-only disk stays usable without the copy.
+    pub fn save(&self, record: &Record) -> Result<()> {
+        if record.path.is_dir()
+            && let Err(error) = write(&Record::copy_path(&record.path), record)
+        {
+            tracing::warn!(error, pv = record.name(), "failed to write the copy of a volume's record");
+        }
+        write(&self.file(record.name()), record)
+    }
+
+    /// Creates the directory of a new volume, or checks that of a used one. `has_existed` comes from the PV.
+    pub fn prepare(&self, record: &Record, has_existed: bool, fs_group: Option<i64>) -> Result<()> {
+        let path = &record.path;
+        if !path.try_exists().map_err(describe(path))? {
+            if has_existed || self.knows(path) || Record::copy_path(path).exists() {
+                return Err(format!(
+                    "directory {} of PersistentVolume {} is missing: mount its disk or restore it; to start with no \
+                     data, recreate the PVC",
+                    path.display(),
+                    record.name()
+                ));
+            }
+            create(path, fs_group)?;
+            tracing::info!(pv = record.name(), pvc = record.claim, path = %path.display(), "created volume directory");
+        }
+        path.parent().inspect(|parent| restrict(parent));
+        self.save(record)
+    }
+
+    /// Deletes a directory and then its records. Returns false, and changes nothing, if the disk is not mounted or
+    /// the directory has since been used through another PV.
+    pub fn delete(&self, record: &Record) -> Result<bool> {
+        let (path, copy) = (&record.path, Record::copy_path(&record.path));
+        let is_ours = match read(&copy) {
+            Some(copy) => (&copy.uid, &copy.claim_uid) == (&record.uid, &record.claim_uid),
+            None => path.try_exists().map_err(describe(path))?,
+        };
+        if !is_ours {
+            return Ok(false);
+        }
+        if let Some(mount) = mounts_below(path).map_err(describe(path))?.first() {
+            return Err(format!("refusing to delete {}: unmount {} first", path.display(), mount.display()));
+        }
+        tracing::info!(
+            pv = record.name(), uid = record.uid, pvc = record.claim, path = %path.display(),
+            "deleting volume directory: its PersistentVolume is Released with reclaim policy Delete"
+        );
+        remove_tree(path).map_err(describe(path))?;
+        let _ = std::fs::remove_file(copy);
+        std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(describe(path))
+    }
+
+    /// Forgets the record's PV, so that nothing can order the deletion until a pod mounts the directory again.
+    pub fn disown(&self, mut record: Record) -> Result<()> {
+        record.uid.clear();
+        write(&self.file(record.name()), &record)
+    }
+
+    /// Converts the records of format versions 1 and 2. Removing them also stops a downgraded kubelet from deleting data.
+    pub fn migrate(&self, node: &str) -> Result<()> {
+        for file in entries(&self.0.join(LEGACY_RECORDS)) {
+            let mut record = Record::at(std::fs::read_to_string(&file).unwrap_or_default());
+            if file.file_name() != record.path.file_name() {
+                continue;
+            }
+            record.node = node.to_owned();
+            record.legacy_created = Some(file.metadata().map_err(describe(&file))?.mtime());
+            self.add(&record)?;
+            std::fs::remove_file(&file).map_err(describe(&file))?;
+            let _ = std::fs::remove_dir(self.0.join("retained").join(record.name()));
+        }
+        Ok(())
+    }
+
+    /// Takes back this node's records from their copies in `parent`, as is needed after `kubeadm reset`.
+    pub fn recover(&self, parent: &Path, node: &str) -> Result<()> {
+        let copies = entries(&parent.join(RECORD_COPIES)).filter_map(|file| read(&file));
+        copies
+            .filter(|copy| copy.node == node && copy.path.parent() == Some(parent))
+            .try_for_each(|copy| self.add(&copy))
+    }
+
+    /// Writes a record unless the volume has one. This needs no volume lock.
+    fn add(&self, record: &Record) -> Result<()> {
+        write_if(&self.file(record.name()), record, |old| old.is_none())
+    }
+}
+
+/// Keeps other users of the host out of the directory that holds the volumes, which are writable by any container user.
+pub fn restrict(parent: &Path) {
+    let Some(mode) = parent.metadata().ok().map(|found| found.mode()).filter(|mode| mode & 0o007 != 0) else { return };
+    let is_ours = |entry: PathBuf| {
+        let name = entry.file_name().unwrap_or_default().to_string_lossy();
+        name.trim_start_matches('.').starts_with("pvc-") || name == RECORD_COPIES || name == "lost+found"
+    };
+    // Closing a shared directory such as /tmp or /srv would break other programs.
+    let is_dedicated = parent.ends_with("coxswain-volumes") || (mode & 0o1000 == 0 && entries(parent).all(is_ours));
+    if !is_dedicated || seclude(parent).is_err() {
+        tracing::warn!(
+            path = %parent.display(),
+            "other users of this host can reach volumes; give the StorageClass a directory of its own, or run chmod o-rwx"
+        );
+    }
+}
+
+/// Creates the directory under another name first, so that a crash cannot leave it with the wrong permissions.
+fn create(path: &Path, fs_group: Option<i64>) -> Result<()> {
+    let (parent, draft) = (path.parent().unwrap_or(path), draft_of(path));
+    if !parent.exists() {
+        seclude(parent).map_err(describe(parent))?;
+    }
+    let _ = std::fs::remove_dir(&draft);
+    std::fs::create_dir(&draft).map_err(describe(path))?;
+    give(&draft, fs_group)?;
+    std::fs::rename(&draft, path).and_then(|()| File::open(parent)?.sync_all()).map_err(describe(path))
+}
+
+fn draft_of(path: &Path) -> PathBuf {
+    path.with_file_name(format!(".{}", path.file_name().unwrap_or_default().display()))
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn read(file: &Path) -> Option<Record> {
+    Record::parse(file.file_name()?.to_str()?, &std::fs::read(file).ok()?)
+}
+
+fn write(file: &Path, record: &Record) -> Result<()> {
+    write_if(file, record, |old| old != Some(record))
+}
+
+/// Replaces the file atomically and durably, if `is_due` accepts its current record.
+fn write_if(file: &Path, record: &Record, is_due: impl Fn(Option<&Record>) -> bool) -> Result<()> {
+    let (folder, draft) = (file.parent().unwrap_or(file), draft_of(file));
+    let replace = || -> io::Result<()> {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        // In a shared directory, another user could have created the folder and put links in it.
+        if folder.symlink_metadata()?.uid() != nix::unistd::geteuid().as_raw() {
+            return Err(io::Error::other("its directory belongs to another user"));
+        }
+        let folder = File::open(folder)?;
+        // Only the kubelet's own folder has concurrent writers. A copy may be on a file system without locks.
+        let _ = folder.lock();
+        if !is_due(read(file).as_ref()) {
+            return Ok(());
+        }
+        let mut out = File::create(&draft)?;
+        out.write_all(&serde_json::to_vec(record)?)?;
+        out.sync_all()?;
+        std::fs::rename(&draft, file)?;
+        folder.sync_all()
+    };
+    replace().map_err(describe(file))
+}
