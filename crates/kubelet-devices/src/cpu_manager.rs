@@ -93,17 +93,31 @@ impl CpuManager {
         cpus.iter().map(|cpu| self.layout.node(*cpu)).collect()
     }
 
-    /// An empty cpuset would mean all CPUs, so even a strict reservation is shared when nothing else is left.
     fn shared(&self, settings: &Settings) -> Set {
-        let free = self.free(settings);
-        if self.layout.options.strict_reservation && !free.is_empty() { free } else { &free | &self.reserved }
+        shared_pool(
+            &self.allocatable(),
+            &self.reserved,
+            &assigned_cpus(settings),
+            self.layout.options.strict_reservation,
+        )
     }
 
     fn free(&self, settings: &Settings) -> Set {
-        let given = checkpoint::of_node::<CpuAssignments>(&settings.pods_dir());
-        let taken: Set = given.into_iter().flat_map(|of| of.0.into_values().flatten()).collect();
-        &self.allocatable() - &taken
+        &self.allocatable() - &assigned_cpus(settings)
     }
+}
+
+fn assigned_cpus(settings: &Settings) -> Set {
+    let assignments = checkpoint::of_node::<CpuAssignments>(&settings.pods_dir());
+    assignments.into_iter().flat_map(|of| of.0.into_values().flatten()).collect()
+}
+
+/// Returns the CPUs of containers without exclusive ones. A CPU that was assigned before it was reserved stays exclusive.
+/// An empty cpuset would mean all CPUs, so even a strict reservation is shared when nothing else is left.
+fn shared_pool(allocatable: &Set, reserved: &Set, assigned: &Set, strict: bool) -> Set {
+    let free = allocatable - assigned;
+    let pool = if strict && !free.is_empty() { free } else { &free | &(reserved - assigned) };
+    if pool.is_empty() { reserved.clone() } else { pool }
 }
 
 pub fn own(settings: &Settings, uid: &str, container: &str) -> Option<Set> {
@@ -238,4 +252,18 @@ pub async fn confine(deps: &dyn CpuManagerDeps) {
 accessors! {
     /// Provides the CPU manager, or `None` unless its policy is `static`.
     pub trait HasCpuManager { fn cpu_manager(&self) -> Option<&CpuManager>; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newly_reserved_cpu_stays_exclusive() {
+        let pool = |assigned: Set, strict| Vec::from_iter(shared_pool(&[0, 2].into(), &[1].into(), &assigned, strict));
+        assert_eq!(pool([1].into(), false), [0, 2]);
+        assert_eq!(pool([2].into(), false), [0, 1]);
+        assert_eq!(pool([2].into(), true), [0]);
+        assert_eq!(pool([0, 2].into(), true), [1]);
+    }
 }

@@ -1,13 +1,14 @@
-//! Ends the pods in the order of their priorities before the machine goes down.
-//!
-//! logind delays a shutdown for whoever holds a lock, and says when one begins. Both are had through systemd's own tools.
+//! Graceful node shutdown: holds a logind inhibitor lock, and terminates pods by priority before releasing it.
 
-use std::process::Stdio;
+mod logind;
+
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
+use futures::StreamExt as _;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasNode, HasSettings, HasShutdown};
 use kubelet_config::settings::Settings;
@@ -15,93 +16,66 @@ use kubelet_devices::dra;
 use kubelet_pods::manager::Pods;
 use kubelet_volumes::csi;
 use podsync::{pod as spec, shutdown};
-use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
 
 dependencies! {
     /// Dependencies of graceful node shutdown.
     pub trait ShutdownDeps: HasNode + HasSettings + HasShutdown {}
 }
 
-const LOGIND: [&str; 3] = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
-const RETRY: Duration = Duration::from_secs(30);
-/// For the last words about the pods to reach the API server.
+const MIN_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(30);
+/// The time for the pods' final statuses to reach the API server.
 const REPORT: Duration = Duration::from_secs(1);
 
+/// Handles shutdowns until it is dropped. On a host without logind, it warns once and keeps retrying.
 pub async fn run(deps: Arc<dyn ShutdownDeps>, pods: Arc<Pods>) {
+    let (mut last_error, mut delay) = (String::new(), MIN_RETRY);
     loop {
-        let Err(error) = follow(&*deps, &pods).await;
-        tracing::warn!(error = format!("{error:#}"), "graceful node shutdown is unavailable");
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
-/// The lock is held until `cat` has nobody left to read from: so also no longer than this process lives.
-fn lock() -> anyhow::Result<Child> {
-    let mut command = Command::new("systemd-inhibit");
-    command.args([
-        "--what=shutdown",
-        "--mode=delay",
-        "--who=kubelet",
-        "--why=Kubelet needs time to handle node shutdown",
-        "cat",
-    ]);
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("failed to run systemd-inhibit")
-}
-
-async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<std::convert::Infallible> {
-    check_delay(deps.settings()).await?;
-    let [name, path, interface] = LOGIND;
-    let signal =
-        format!("--match=type=signal,sender={name},path={path},interface={interface},member=PrepareForShutdown");
-    let mut monitor = Command::new("busctl");
-    monitor.args(["monitor", "--json=short", &signal]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut monitor = monitor.kill_on_drop(true).spawn().context("failed to run busctl")?;
-    let mut lines = BufReader::new(monitor.stdout.take().expect("it is piped")).lines();
-    let mut held = Some(lock()?);
-    while let Some(line) = lines.next_line().await? {
-        let said: Value = serde_json::from_str(&line).unwrap_or_default();
-        let Some(begins) = said["payload"]["data"][0].as_bool().filter(|_| said["member"] == "PrepareForShutdown")
-        else {
-            continue;
-        };
-        deps.is_shutting_down().store(begins, Ordering::Relaxed);
-        deps.node().report();
-        if begins {
-            end_pods(deps.settings(), pods).await;
-            held.take();
-        } else if held.is_none() {
-            // It has been called off.
-            held = Some(lock()?);
+        let Err(error) = Box::pin(follow(&*deps, &pods)).await;
+        let error = format!("{error:#}");
+        if error != last_error {
+            tracing::warn!(error, "graceful node shutdown is unavailable; it needs D-Bus and systemd-logind");
+            (last_error, delay) = (error, MIN_RETRY);
         }
+        tokio::time::sleep(delay).await;
+        delay = MAX_RETRY.min(2 * delay);
     }
-    bail!("lost connection to the system D-Bus")
 }
 
-async fn check_delay(settings: &Settings) -> anyhow::Result<()> {
-    let asked = Command::new("busctl").arg("get-property").args(LOGIND).arg("InhibitDelayMaxUSec").output().await;
-    let asked = asked.context("failed to run busctl")?;
-    let micros = String::from_utf8_lossy(&asked.stdout).trim_start_matches("t ").trim().parse::<u64>();
-    let has = micros.with_context(|| {
-        format!("failed to get InhibitDelayMaxUSec from logind: {}", String::from_utf8_lossy(&asked.stderr).trim())
-    })? / 1_000_000;
-    let needs: u64 = settings.shutdown.iter().map(|period| u64::from(period.shutdown_grace_period_seconds)).sum();
-    if has < needs {
-        tracing::warn!(
-            "logind delays shutdown by only {has} s, less than the shutdown grace period; set \
-             InhibitDelayMaxSec={needs} in logind.conf"
-        );
+/// Follows logind's shutdown signals until the connection fails.
+async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallible> {
+    let logind = logind::connect().await?;
+    let mut signals = logind.receive_prepare_for_shutdown().await.context("failed to watch logind")?;
+    // A shutdown may have begun or been cancelled while the kubelet was not connected.
+    let mut is_shutting_down = logind.preparing_for_shutdown().await.unwrap_or(false);
+    let mut lock = None;
+    loop {
+        if deps.is_shutting_down().swap(is_shutting_down, Ordering::Relaxed) != is_shutting_down {
+            deps.node().report();
+        }
+        if is_shutting_down {
+            end_pods(deps.settings(), pods).await;
+            lock = None;
+        } else if lock.is_none() {
+            lock = Some(logind::lock(&logind).await?);
+            let seconds = deps.settings().shutdown.iter().map(|it| u64::from(it.shutdown_grace_period_seconds)).sum();
+            if let Err(error) = logind::raise_delay(&logind, seconds).await {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "logind will not wait for the whole shutdown grace period"
+                );
+            }
+        }
+        is_shutting_down = *signals.next().await.context("lost connection to the system D-Bus")?.args()?.start();
     }
-    Ok(())
 }
 
-/// Static pods go with the machine: they are to be there again when it is back.
+/// Terminates the pods of each period in turn. Static pods are in the last, because they may proxy the API server.
 async fn end_pods(settings: &Settings, pods: &Pods) {
     let periods = &settings.shutdown;
     for (turn, period) in periods.iter().enumerate() {
         let (seconds, mut due) = (period.shutdown_grace_period_seconds, pods.active_except(""));
-        due.retain(|pod| !spec::is_static(pod) && shutdown::turn(periods, pod) == turn);
+        due.retain(|pod| turn == if spec::is_static(pod) { periods.len() - 1 } else { shutdown::turn(periods, pod) });
         tracing::info!(pods = due.len(), priority = period.priority, "terminating pods for node shutdown");
         let entries: Vec<_> =
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();

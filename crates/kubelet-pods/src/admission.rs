@@ -40,7 +40,8 @@ pub async fn take(
     runtime: &PodRuntime,
 ) -> Result<Vec<Arc<Entry>>, Reason> {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-    let over = pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
+    let is_removed = pods.get(spec::uid(pod)).is_some_and(|entry| entry.desired().removed);
+    let over = is_removed || pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
     let is_new = !over && runtime.sandboxes.is_empty();
     if is_new
         && spec::is_static(pod)
@@ -56,10 +57,14 @@ pub async fn take(
     if verdict.is_ok()
         && !over
         && !spec::is_static(pod)
-        && recalled(deps.settings(), spec::uid(pod)).is_none()
-        && let Err(why) = checkpoint::jot(&deps.settings().pod_dir(spec::uid(pod)), RECORD, &Allocation::of(pod))
+        && let Some(entry) = pods.get(spec::uid(pod))
     {
-        tracing::warn!(why, pod = spec::name(pod), "failed to checkpoint the pod's allocated resources");
+        let (dir, allocation) = (deps.settings().pod_dir(&entry.uid), Allocation::of(pod));
+        // A retry must not replace the record of a later resize.
+        entry.checkpoints.write("allocation", move || match checkpoint::read::<Allocation>(&dir, RECORD) {
+            Some(_) => Ok(()),
+            None => checkpoint::jot(&dir, RECORD, &allocation),
+        });
     }
     verdict
 }

@@ -12,6 +12,8 @@ use podsync::resize::Allocation;
 use podsync::{PodRuntime, Probed, Reason};
 use tokio::sync::{Notify, Semaphore};
 
+use crate::checkpoint_writer::CheckpointWriter;
+
 /// What the kubelet says of a pod, and nobody else.
 pub const OWN_CONDITIONS: [&str; 7] = [
     "PodReadyToStartContainers",
@@ -58,6 +60,7 @@ pub struct Entry {
     pub written: Mutex<Option<(PodStatus, u64)>>,
     /// Held during a status write, so that a newer status cannot overtake an older one.
     pub(crate) status_write: tokio::sync::Mutex<()>,
+    pub(crate) checkpoints: Arc<CheckpointWriter>,
     /// Where its volumes are, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
     pub measured: UsageCache,
@@ -91,6 +94,7 @@ impl Entry {
             unseen: CancellationToken::new(),
             written: Mutex::default(),
             status_write: tokio::sync::Mutex::default(),
+            checkpoints: Arc::default(),
             volumes: Mutex::default(),
             measured: UsageCache::default(),
             log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),

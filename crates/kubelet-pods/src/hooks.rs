@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::recorder::Type;
 use cri::v1::{ContainerState, ContainerStatusRequest};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Pod};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasEvents};
@@ -37,6 +38,15 @@ pub async fn run(
         outcome = Box::pin(run_handler(deps, pod, container, id, pod_ip, handler, limit)) => outcome,
         () = exited(deps.cri(), id) => Ok(()),
     }
+}
+
+/// Returns the rest of a hook that began at `began_at`. A sleep continues; other handlers start over.
+pub(crate) fn remainder(handler: &LifecycleHandler, began_at: Timestamp) -> LifecycleHandler {
+    let mut handler = handler.clone();
+    if let Some(sleep) = &mut handler.sleep {
+        sleep.seconds = sleep.seconds.saturating_sub(clock::now().duration_since(began_at).as_secs().max(0));
+    }
+    handler
 }
 
 async fn exited(cri: &cri::Client, id: &str) {

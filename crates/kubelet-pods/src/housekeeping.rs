@@ -21,6 +21,7 @@ use podsync::labels;
 
 use crate::container::config::termination_file;
 use crate::manager::Pods;
+use crate::pod_state;
 use crate::references::references;
 
 dependencies! {
@@ -28,8 +29,8 @@ dependencies! {
     pub trait HousekeepingDeps: CleanupDeps + CpuManagerDeps + HasCgroups + HasObjects {}
 }
 
-/// Nobody waits for what the container still has to say.
-const ORPHAN_GRACE_SECONDS: i64 = 1;
+/// Caps the grace period of an orphaned container, because other cleanup waits for it.
+const ORPHAN_GRACE_SECONDS: i64 = 30;
 
 /// Removes the instances and sandboxes that a plan has no more use for, with their logs and last words.
 pub async fn collect(
@@ -63,6 +64,7 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
         pods.mark_waiting();
     }
     let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
+    pod_state::sweep(deps.settings(), gone);
     for uid in deps.cgroups().pods().iter().filter(|uid| gone(uid)) {
         deps.cgroups().remove_pod(uid).await;
     }
@@ -110,6 +112,7 @@ pub async fn end_predecessors(
     Ok(())
 }
 
+/// Stops and removes a pod's containers and sandboxes. Each container gets its own grace period, up to `grace_seconds`.
 async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
     // Who comes second does not cut short the grace that the first has given.
     let _turn = locks.take(uid).await;
@@ -117,8 +120,12 @@ async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_
     let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
     let containers = cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;
     let unless_gone = |error: cri::Error| if error.is_not_found() { Ok(()) } else { Err(error) };
-    for container in &containers {
-        cri.stop_container(&container.id, grace_seconds).await.or_else(unless_gone)?;
+    let stops = containers.iter().map(|container| {
+        let own = container.annotations.get(labels::POD_TERMINATION_GRACE_PERIOD).and_then(|text| text.parse().ok());
+        cri.stop_container(&container.id, own.unwrap_or(grace_seconds).min(grace_seconds).max(1))
+    });
+    for (container, stopped) in containers.iter().zip(futures::future::join_all(stops).await) {
+        stopped.or_else(unless_gone)?;
         remove_container(cri, &container.id).await;
     }
     let filter = PodSandboxFilter { label_selector: selector, ..PodSandboxFilter::default() };

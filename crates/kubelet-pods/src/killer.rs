@@ -1,9 +1,11 @@
 //! Stops one container: preStop hook, stop signal, and the kill when its grace period is over.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use client::recorder::Type;
 use cri::v1::{ContainerState, ContainerStatusRequest};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
 use kubelet_common::deps::HasSettings;
@@ -16,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::clock;
 use crate::hooks::{self, HookDeps};
+use crate::lifecycle::{LifecycleStore, Step, Stop};
 
 dependencies! {
     /// Dependencies of container termination.
@@ -26,6 +29,8 @@ dependencies! {
 const MINIMUM_GRACE_SECONDS: i64 = 2;
 /// A runtime whose disk is full says that it has stopped a container, but cannot note that: it would be asked again at once.
 const UNNOTED_PAUSE: Duration = Duration::from_secs(5);
+/// How often a stop checkpoints its remaining grace. A stop request that lasts this long has sent its signal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The grace period of a kill under way. Clones share it.
 #[derive(Clone)]
@@ -37,6 +42,12 @@ pub(crate) struct GracePeriod {
 impl GracePeriod {
     pub fn start(seconds: i64) -> Self {
         Self { began: Instant::now(), seconds: watch::Sender::new(seconds) }
+    }
+
+    /// Starts the grace period of `kill`, or continues that of an earlier attempt.
+    pub fn resume(kill: &Kill, lifecycle: &LifecycleStore) -> Self {
+        let left = lifecycle.get().stops.get(&kill.id).map_or(i64::MAX, |stop| stop.left(clock::now()));
+        Self::start(kill.grace_seconds.min(left))
     }
 
     /// Makes the period end `seconds` from now, unless it ends sooner already.
@@ -64,26 +75,65 @@ impl GracePeriod {
 }
 
 pub async fn run(deps: &dyn KillerDeps, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) -> cri::Result<()> {
-    run_within(deps, pod, kill, pod_ip, &GracePeriod::start(kill.grace_seconds)).await
+    run_within(deps, pod, kill, pod_ip, &GracePeriod::start(kill.grace_seconds), &LifecycleStore::default()).await
 }
 
-/// Like [`run`], with a grace period that the caller can shorten. The preStop hook still runs only once.
+/// Like [`run`], with a grace period that the caller can shorten. Continues from the step in `lifecycle`.
 pub(crate) async fn run_within(
     deps: &dyn KillerDeps,
     pod: &Pod,
     kill: &Kill,
     pod_ip: Option<&str>,
     grace: &GracePeriod,
+    lifecycle: &LifecycleStore,
 ) -> cri::Result<()> {
-    if kill.part != Part::Hook {
+    let now = clock::now();
+    let earlier = lifecycle.get().stops.remove(&kill.id);
+    let first_step = if kill.part == Part::Signal { Step::Signal } else { Step::PreStop };
+    let (step, began_at, was_deferred) =
+        earlier.map_or((first_step, now, true), |it| (it.step, it.began_at, it.is_deferred));
+    let is_deferred = was_deferred && kill.part == Part::Hook;
+    let stop = Stop { step, is_deferred, began_at, seconds: grace.left(), counted_at: now };
+    lifecycle.update(|saved| saved.stops.insert(kill.id.clone(), stop));
+    if was_deferred && !is_deferred {
         deps.events().container(pod, &kill.name, Type::Normal, "Killing", &kill.message);
     }
-    if kill.grace_seconds > 0 && kill.part != Part::Signal {
-        pre_stop(deps, pod, kill, pod_ip, grace).await;
+    let mut has_hook_failed = false;
+    if step == Step::PreStop && grace.left() > 0 {
+        has_hook_failed = clock::select! {
+            succeeded = pre_stop(deps, pod, kill, pod_ip, grace, began_at) => !succeeded,
+            never = track(lifecycle, &kill.id, grace, Step::PreStop) => match never {},
+        };
+        lifecycle.update_stop(&kill.id, |stop| (stop.step, stop.seconds) = (Step::Signal, grace.left()));
     }
     if kill.part == Part::Hook {
         return Ok(());
     }
+    let outcome = clock::select! {
+        outcome = signal(deps, kill, grace) => outcome,
+        never = track(lifecycle, &kill.id, grace, Step::Wait) => match never {},
+    };
+    if outcome.is_err() && has_hook_failed {
+        // The runtime is probably down, so the hook gets another attempt.
+        lifecycle.update_stop(&kill.id, |stop| {
+            if stop.step == Step::Signal {
+                stop.step = Step::PreStop;
+            }
+        });
+    }
+    outcome
+}
+
+/// Checkpoints the remaining grace for as long as `step` lasts.
+async fn track(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: Step) -> Infallible {
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        lifecycle
+            .update_stop(id, |stop| *stop = Stop { step, seconds: grace.left(), counted_at: clock::now(), ..*stop });
+    }
+}
+
+async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri::Result<()> {
     match grace.bound(|left| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS))).await {
         Err(error) if error.is_not_found() => Ok(()),
         Ok(()) if seems_to_run(deps.cri(), &kill.id).await => {
@@ -118,20 +168,30 @@ async fn seems_to_run(cri: &cri::Client, id: &str) -> bool {
     asked.ok().and_then(|answer| answer.status).is_some_and(|status| status.state() == ContainerState::ContainerRunning)
 }
 
-async fn pre_stop(deps: &dyn KillerDeps, pod: &Pod, kill: &Kill, pod_ip: Option<&str>, grace: &GracePeriod) {
-    let Some(container) = podsync::pod::container(pod, &kill.name) else { return };
-    let Some(handler) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref()) else { return };
-    let limit = Duration::from_secs(kill.grace_seconds.unsigned_abs());
+/// Runs the container's preStop hook. Returns false if it fails.
+async fn pre_stop(
+    deps: &dyn KillerDeps,
+    pod: &Pod,
+    kill: &Kill,
+    pod_ip: Option<&str>,
+    grace: &GracePeriod,
+    began_at: Timestamp,
+) -> bool {
+    let Some(container) = podsync::pod::container(pod, &kill.name) else { return true };
+    let Some(handler) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref()) else { return true };
+    let handler = &hooks::remainder(handler, began_at);
+    let limit = Duration::from_secs(grace.left().unsigned_abs());
     let hook = hooks::run(deps, pod, &container, &kill.id, pod_ip, handler, limit);
     let expired = grace.bound(|left| tokio::time::sleep(Duration::from_secs(left.unsigned_abs())));
     let outcome = clock::select! {
         outcome = hook => outcome,
         () = expired => Err("context deadline exceeded".into()),
     };
-    let Err(failure) = outcome else { return };
-    tracing::error!(pod = podsync::pod::full_name(pod), container = kill.name, failure, "PreStopHook failed");
+    let Err(failure) = outcome else { return true };
+    deps.events().log_failure(pod, &kill.name, "FailedPreStopHook", &format!("PreStopHook failed: {failure}"));
     // Who may read events need not know what a hook says: there may be secrets in it.
     deps.events().container(pod, &kill.name, Type::Warning, "FailedPreStopHook", "PreStopHook failed");
+    false
 }
 
 #[cfg(test)]

@@ -3,12 +3,14 @@
 //! Of the kubelet crates, it may depend on `kubelet-volumes` and the layers below it. See `docs/design/node.md`.
 
 pub mod admission;
+mod checkpoint_writer;
 mod clock;
 pub mod container;
 pub mod entry;
 pub mod hooks;
 pub mod housekeeping;
 pub mod killer;
+mod lifecycle;
 pub mod log_rotation;
 pub mod manager;
 pub mod mirror;

@@ -24,12 +24,14 @@ pub(crate) struct Table {
     pub(crate) manifests: Vec<Arc<Pod>>,
     /// Pods that their source has no more, and of which nothing runs.
     pub(crate) ended: BTreeSet<String>,
+    /// Deleted pods that a store restore brought back, by UID. Each starts when its previous worker has finished.
+    pub(crate) restored: BTreeMap<String, Arc<Pod>>,
 }
 
 #[derive(Default)]
 pub struct Pods {
     pub(crate) table: Mutex<Table>,
-    /// Held while static pods are started.
+    /// Held while workers are started.
     pub(crate) starting: Mutex<()>,
     /// Held while one is admitted or refused.
     pub(crate) admitting: Mutex<AdmissionState>,

@@ -15,7 +15,6 @@ use futures::StreamExt;
 use kubelet_common::dependencies;
 use kubelet_common::deps::HasMetrics;
 use kubelet_common::metrics::Metrics;
-use kubelet_config::settings::Settings;
 use kubelet_devices::cpu_manager;
 use kubelet_volumes::{csi, pvc};
 use tokio::sync::watch;
@@ -50,7 +49,7 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token
         () = follow_events(&deps, &pods, Source::Containerd, &streams) => {}
         () = relist_without_events(deps.cri(), deps.metrics(), &pods, streams.subscribe()) => {}
         () = relist(&deps, &pods, &turned) => {}
-        () = reclaim(deps.settings(), deps.api()) => {}
+        () = Box::pin(pvc::reclaim(&*deps)) => {}
         () = sweep(&*deps, &pods) => {}
         () = unstage(&*deps) => {}
         () = log_rotation::run(deps.settings(), deps.cri(), &pods) => {}
@@ -126,6 +125,9 @@ async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods
 /// Waits until CRI agrees that the container has ended, then wakes its pod.
 async fn settle(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
     let (Event::Exited { id } | Event::OutOfMemory { id }) = &event;
+    if matches!(event, Event::OutOfMemory { .. }) {
+        log_oom_kill(&*deps, &pods, id);
+    }
     let mut pause = SETTLE_FIRST;
     for _ in 0..SETTLE_TRIES {
         match ended(deps.cri(), id).await {
@@ -140,6 +142,20 @@ async fn settle(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
         pause *= 2;
     }
     pods.wake_all();
+}
+
+/// Logs an OOM kill from its event, because no status shows one that the container's main process survives.
+fn log_oom_kill(deps: &dyn PlegDeps, pods: &Pods, id: &str) {
+    for entry in pods.all() {
+        if let Some(container) = entry.view().runtime.containers.iter().find(|container| container.id == id) {
+            deps.events().log_failure(
+                &entry.desired().pod,
+                &container.name,
+                "OOMKilled",
+                "Container ran out of memory",
+            );
+        }
+    }
 }
 
 /// The pod's uid and whether CRI reports the container or sandbox as ended. One that is quick ends while it counts as created.
@@ -180,14 +196,6 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, turned: &watch::Send
         if let Err(error) = deps.cgroups().settle().await {
             tracing::warn!(error = format!("{error:#}"), "failed to set up pod cgroups");
         }
-    }
-}
-
-/// Apart from the relist, for it waits for the API server.
-async fn reclaim(settings: &Settings, api: Option<&kube::Client>) {
-    loop {
-        tokio::time::sleep(RELIST).await;
-        pvc::sweep(settings, api).await;
     }
 }
 

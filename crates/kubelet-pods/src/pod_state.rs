@@ -1,13 +1,16 @@
-//! What the next kubelet must know of a pod's life, and can learn neither from the runtime nor from an API server that was away.
+//! Checkpoints the container exits and the outcome of a pod, which neither the runtime nor a stale API status can tell.
 //!
-//! None of it is synced, and a write that fails holds nothing up: the pod's status has to do then.
+//! A failed write delays nothing. The pod's worker retries it.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
 
-use k8s_openapi::api::core::v1::PodStatus;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_config::settings::Settings;
-use podsync::{Container, Reason, pod as spec};
+use podsync::pod::RestartPolicy;
+use podsync::{Container, Reason, pod as spec, restart};
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{Entry, is_final};
@@ -23,7 +26,7 @@ impl Checkpoint for LastInstance {
 /// How far the pod has come.
 #[derive(Deserialize, Serialize)]
 enum PodState {
-    /// Why, and with how many seconds of grace. A container that leaves politely has not succeeded.
+    /// A copy of [`Termination::Evicted`] in the place where older kubelets keep it.
     Evicted(Reason, i64),
     /// Its last status; of a static pod, whose source has none, also those before.
     Reached(Box<PodStatus>),
@@ -33,12 +36,39 @@ impl Checkpoint for PodState {
     const FOLDER: &str = "end";
 }
 
+/// The kubelet's decision to terminate a pod, by UID. It is synced, and kept outside the pod's directory because the
+/// termination removes that directory.
+#[derive(Deserialize, Serialize)]
+enum Termination {
+    /// The reason and the seconds of grace.
+    Evicted(Reason, i64),
+    /// A static pod, as JSON. The next kubelet finishes its removal before it starts the manifest again.
+    Removed(String),
+}
+
+impl Checkpoint for Termination {
+    const FOLDER: &str = "pods";
+}
+
 const COURSE: &str = "pod";
 
-fn jot(settings: &Settings, uid: &str, name: &str, record: &impl Checkpoint) {
-    if let Err(error) = checkpoint::jot(&settings.pod_dir(uid), name, record) {
-        tracing::warn!(error, pod = uid, "failed to checkpoint pod state");
-    }
+fn terminations(settings: &Settings) -> PathBuf {
+    settings.root_dir.join("terminating")
+}
+
+fn jot<R: Checkpoint + Send + 'static>(settings: &Settings, entry: &Entry, name: &str, record: R) {
+    let (dir, name) = (settings.pod_dir(&entry.uid), name.to_owned());
+    entry.checkpoints.write(&format!("{}/{name}", R::FOLDER), move || checkpoint::jot(&dir, &name, &record));
+}
+
+fn keep_termination(settings: &Settings, entry: &Entry, record: Termination) {
+    let (dir, uid) = (terminations(settings), entry.uid.clone());
+    entry.checkpoints.write(Termination::FOLDER, move || {
+        // A static pod's spec can contain credentials.
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        created.map_err(|error| format!("failed to create {}: {error}", dir.display()))?;
+        checkpoint::write(&dir, &uid, &record)
+    });
 }
 
 /// For [`podsync::Memory::seen`].
@@ -49,45 +79,82 @@ pub fn instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> 
         .collect()
 }
 
-pub fn keep_instances(settings: &Settings, uid: &str, news: Vec<Container>) {
-    news.into_iter().for_each(|instance| jot(settings, uid, &instance.name.clone(), &LastInstance(instance)));
+pub fn keep_instances(settings: &Settings, entry: &Entry, news: Vec<Container>) {
+    news.into_iter().for_each(|instance| jot(settings, entry, &instance.name.clone(), LastInstance(instance)));
 }
 
-/// Before the first signal. A static pod gets another try from the next kubelet.
+/// Records an eviction before the first signal. The next kubelet starts an evicted static pod again.
 pub fn keep_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_seconds: i64) {
-    if !spec::is_static(&entry.desired().pod) {
-        jot(settings, &entry.uid, COURSE, &PodState::Evicted(why.clone(), grace_seconds));
+    let pod = entry.desired().pod;
+    if !spec::is_static(&pod) {
+        jot(settings, entry, COURSE, PodState::Evicted(why.clone(), grace_seconds));
+        keep_termination(settings, entry, Termination::Evicted(why.clone(), grace_seconds));
+    } else if spec::containers(&pod).iter().any(|main| restart::policy(&pod, main) != RestartPolicy::Always) {
+        // Its stopped containers would otherwise count as finished.
+        keep_removal(settings, entry);
     }
 }
 
-/// Of a pod that is to run. It tells when a static pod has begun, and which of its probes have passed.
+/// Records that a static pod is being removed.
+pub fn keep_removal(settings: &Settings, entry: &Entry) {
+    let pod = serde_json::to_string(&*entry.desired().pod).unwrap_or_default();
+    keep_termination(settings, entry, Termination::Removed(pod));
+}
+
+/// Returns the static pods whose removal an earlier kubelet did not finish.
+pub fn unfinished_removals(settings: &Settings) -> Vec<Pod> {
+    let pod = |(_, record): (String, Termination)| match record {
+        Termination::Removed(pod) => pod_manifest::decode(&pod).ok(),
+        Termination::Evicted(..) => None,
+    };
+    checkpoint::of_pod(&terminations(settings)).into_iter().filter_map(pod).collect()
+}
+
+/// Records the status of a running static pod, which has no API status to fall back on.
 pub fn keep_progress(settings: &Settings, entry: &Entry, status: &PodStatus) {
     if spec::is_static(&entry.desired().pod) && !is_final(status) {
-        jot(settings, &entry.uid, COURSE, &PodState::Reached(Box::new(status.clone())));
+        jot(settings, entry, COURSE, PodState::Reached(Box::new(status.clone())));
     }
 }
 
-/// When all else has gone from the pod's directory. A static pod that the node would not bear gets another try.
+/// Records the final status after the pod's directory was emptied, except for a rejected or evicted static pod.
 pub fn keep_outcome(settings: &Settings, entry: &Entry, status: &PodStatus) {
     let desired = entry.desired();
     let was_borne = *entry.is_admitted.lock() != Some(false) && entry.eviction().is_none();
     if !desired.removed && (was_borne || !spec::is_static(&desired.pod)) {
-        jot(settings, &entry.uid, COURSE, &PodState::Reached(Box::new(status.clone())));
+        jot(settings, entry, COURSE, PodState::Reached(Box::new(status.clone())));
     }
 }
 
-/// Before the pod's worker begins.
+/// Applies the checkpoints to `entry` before its worker starts.
 pub fn resume(settings: &Settings, entry: &Entry) {
     match checkpoint::read(&settings.pod_dir(&entry.uid), COURSE) {
         Some(PodState::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
         Some(PodState::Reached(status)) => entry.has_reached(*status),
-        None => {}
+        None => {
+            if let Some(Termination::Evicted(why, seconds)) = checkpoint::read(&terminations(settings), &entry.uid) {
+                entry.evict(why, seconds);
+            }
+        }
     }
 }
 
-/// Of a pod that is forgotten. What stays is swept later.
+/// Removes the checkpoints of a deleted pod. Housekeeping removes any that remain.
 pub fn discard(settings: &Settings, uid: &str) {
     if let Err(error) = checkpoint::remove_all::<PodState>(&settings.pod_dir(uid)) {
         tracing::debug!(%error, pod = uid, "failed to remove pod checkpoint");
+    }
+    discard_termination(settings, uid);
+}
+
+/// Removes the termination records of pods that are gone.
+pub fn sweep(settings: &Settings, is_gone: impl Fn(&str) -> bool) {
+    let records = checkpoint::of_pod::<Termination>(&terminations(settings));
+    records.iter().filter(|(uid, _)| is_gone(uid)).for_each(|(uid, _)| discard_termination(settings, uid));
+}
+
+fn discard_termination(settings: &Settings, uid: &str) {
+    if let Err(error) = checkpoint::remove::<Termination>(&terminations(settings), uid) {
+        tracing::warn!(error, pod = uid, "failed to remove pod checkpoint");
     }
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use client::recorder::Type;
 use cri::v1::{
-    CreateContainerRequest, PodSandboxConfig, PodSandboxStatusRequest, RunPodSandboxRequest, StartContainerRequest,
-    StatusRequest,
+    ContainerFilter, ContainerState, CreateContainerRequest, ListContainersRequest, PodSandboxConfig,
+    PodSandboxStatusRequest, RunPodSandboxRequest, StartContainerRequest, StatusRequest,
 };
 use daemon::CancellationToken;
 use futures::FutureExt as _;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kubelet_common::checkpoint::{self, Checkpoint};
@@ -23,13 +24,14 @@ use kubelet_runtime::{dns, images, log_links, logs, sandbox};
 use kubelet_volumes::csi;
 use kubelet_volumes::volume::Volumes;
 use kubelet_volumes::volume_manager::{self, VolumeDeps};
-use podsync::{Job, Reason, Start, pod as spec};
+use podsync::{Job, Reason, Start, labels, pod as spec};
 use tokio::sync::mpsc;
 
 use crate::clock;
 use crate::container::config::{self, ContainerDeps};
 use crate::hooks;
-use crate::killer::{self, KillerDeps};
+use crate::killer::{self, GracePeriod, KillerDeps};
+use crate::lifecycle::LifecycleStore;
 
 dependencies! {
     /// Dependencies of [`Starter`].
@@ -38,6 +40,9 @@ dependencies! {
 
 /// For volumes under way when the pod is to end: time for a driver's call to be answered.
 const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
+
+/// How often a pod checks whether its predecessor has stopped.
+const PREDECESSOR_CHECK: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The reason of a pod that fails because the node cannot attach another volume.
 const ATTACHMENT_LIMIT_EXCEEDED: &str = "VolumeAttachmentLimitExceeded";
@@ -85,16 +90,100 @@ pub struct Starter {
 impl Starter {
     pub async fn run(self) {
         let obsolete = self.cancel.clone();
-        self.run_until(obsolete).await;
+        self.run_until(obsolete, Arc::default()).await;
     }
 
     /// Like [`Starter::run`], but gives up image pulls, volume waits and further steps once `obsolete` is cancelled.
     /// `obsolete` must be a child token of `cancel`, which also terminates postStart hooks.
-    pub(crate) async fn run_until(self, obsolete: CancellationToken) {
-        interrupt::scope(obsolete, self.run_steps()).await;
+    pub(crate) async fn run_until(self, obsolete: CancellationToken, lifecycle: Arc<LifecycleStore>) {
+        interrupt::scope(obsolete, self.run_steps(&lifecycle)).await;
     }
 
-    async fn run_steps(&self) {
+    /// Runs the postStart hook of a running container again, in place of the job.
+    pub(crate) async fn resume_post_start(&self, instance: &podsync::Container, lifecycle: &LifecycleStore) {
+        let container = spec::container(&self.pod, &instance.name).unwrap_or_default();
+        tracing::info!(pod = spec::full_name(&self.pod), container = instance.name, "resuming postStart hook");
+        let ip = self.sandbox.as_ref().and_then(|(_, ips, _)| ips.first()).map(String::as_str);
+        let began_at = instance.started_at().unwrap_or_else(clock::now);
+        match self.post_start(&container, &instance.id, ip, began_at, lifecycle).await {
+            Ok(()) => self.note(Progress::Started(instance.name.clone())).await,
+            Err(reason) if reason == cancelled() => {}
+            Err(reason) => self.note(Progress::Failed(instance.name.clone(), reason)).await,
+        }
+    }
+
+    /// Runs the container's postStart hook, and stops the container if the hook fails.
+    async fn post_start(
+        &self,
+        container: &Container,
+        id: &str,
+        ip: Option<&str>,
+        began_at: Timestamp,
+        lifecycle: &LifecycleStore,
+    ) -> Result<(), Reason> {
+        let (deps, pod, name) = (&*self.deps, &self.pod, &container.name);
+        let handler = container.lifecycle.as_ref().and_then(|hooks| hooks.post_start.as_ref());
+        let outcome = match handler.map(|handler| hooks::remainder(handler, began_at)) {
+            None => Ok(()),
+            Some(handler) => clock::select! {
+                outcome = hooks::run(deps, pod, container, id, ip, &handler, std::time::Duration::ZERO) => outcome,
+                () = self.cancel.cancelled() => return Err(cancelled()),
+            },
+        };
+        let Err(error) = outcome else {
+            lifecycle.update(|saved| saved.post_starts.retain(|_, pending| pending != id));
+            return Ok(());
+        };
+        let message = format!("PostStartHook failed: {error}");
+        deps.events().log_failure(pod, name, "FailedPostStartHook", &message);
+        // The Event omits the hook's output, which can contain secrets.
+        deps.events().container(pod, name, Type::Warning, "FailedPostStartHook", "PostStartHook failed");
+        let kill = podsync::Kill {
+            id: id.to_owned(),
+            name: name.clone(),
+            message: "FailedPostStartHook".into(),
+            grace_seconds: spec::grace_period(pod),
+            part: podsync::plan::Part::Whole,
+        };
+        // The worker completes a stop that it has begun, or that fails here.
+        if !lifecycle.get().stops.contains_key(id) {
+            let grace = GracePeriod::start(kill.grace_seconds);
+            let _ = Box::pin(killer::run_within(deps, pod, &kill, ip, &grace, lifecycle)).await;
+        }
+        Err(Reason::new("PostStartHookError", message))
+    }
+
+    /// Waits until no other pod with this name runs, because it would write to the same PVCs. A forced deletion or a
+    /// store restore replaces a pod before its containers have stopped.
+    async fn await_predecessor(&self) {
+        let name = [(labels::POD_NAMESPACE, spec::namespace(&self.pod)), (labels::POD_NAME, spec::name(&self.pod))];
+        let label_selector = name.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let request = ListContainersRequest { filter: Some(ContainerFilter { label_selector, ..Default::default() }) };
+        let is_predecessor = |found: &cri::v1::Container| {
+            matches!(found.state(), ContainerState::ContainerRunning | ContainerState::ContainerUnknown)
+                && found.labels.get(labels::POD_UID) != self.pod.metadata.uid.as_ref()
+        };
+        let mut is_logged = false;
+        loop {
+            match self.deps.cri().list_containers(request.clone()).await {
+                Ok(list) if !list.containers.iter().any(is_predecessor) => return,
+                Ok(_) if !std::mem::replace(&mut is_logged, true) => {
+                    tracing::info!(
+                        pod = spec::full_name(&self.pod),
+                        "waiting for an earlier pod with this name to stop"
+                    );
+                }
+                _ => {}
+            }
+            tokio::time::sleep(PREDECESSOR_CHECK).await;
+        }
+    }
+
+    async fn run_steps(&self, lifecycle: &LifecycleStore) {
+        let is_new_writer = self.job.create_sandbox.is_some() && is_stateful(&self.pod);
+        if is_new_writer && interruptible(self.await_predecessor()).await.is_err() {
+            return;
+        }
         let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
         let before = config::facts(&*self.deps, &known_ips);
         let volumes = clock::select! {
@@ -104,7 +193,7 @@ impl Starter {
         let (outcome, shown) = match volumes {
             _ if is_obsolete() => return,
             Ok(volumes) => {
-                let outcome = self.try_run(volumes).await;
+                let outcome = self.try_run(volumes, lifecycle).await;
                 let host_users = self.pod.spec.as_ref().and_then(|spec| spec.host_users);
                 if self.job.create_sandbox.is_some() && host_users == Some(false) {
                     metrics::user_namespaced_pod_started(outcome == Ok(0));
@@ -131,7 +220,7 @@ impl Starter {
     }
 
     /// Returns the number of containers that failed to start.
-    async fn try_run(&self, mut volumes: Volumes) -> Result<usize, (&'static str, String)> {
+    async fn try_run(&self, mut volumes: Volumes, lifecycle: &LifecycleStore) -> Result<usize, (&'static str, String)> {
         Box::pin(allocation::prepare(&*self.deps, &self.pod, self.job.create_sandbox.is_some())).await?;
         self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
@@ -175,10 +264,11 @@ impl Starter {
                 volumes: &volumes,
                 ips: &ips,
                 isolation: &isolation,
+                lifecycle,
             };
             match launch.run(&id, &sandbox).await {
                 Ok(()) => self.note(Progress::Started(start.name.clone())).await,
-                Err(reason) if reason == launch.cancelled() => break,
+                Err(reason) if reason == cancelled() => break,
                 Err(reason) => {
                     failures += 1;
                     self.note(Progress::Failed(start.name.clone(), reason)).await;
@@ -286,6 +376,18 @@ pub(crate) fn is_rejection(reason: &str) -> bool {
     reason == ATTACHMENT_LIMIT_EXCEEDED || allocation::is_rejection(reason)
 }
 
+/// Whether the pod has a PVC or belongs to a StatefulSet.
+fn is_stateful(pod: &Pod) -> bool {
+    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.any(|volume| volume.persistent_volume_claim.is_some())
+        || pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "StatefulSet")
+}
+
+/// The outcome of a container start that was abandoned.
+fn cancelled() -> Reason {
+    Reason::new("ContainerCreating", "")
+}
+
 fn is_obsolete() -> bool {
     interrupt::token().is_cancelled()
 }
@@ -297,6 +399,7 @@ struct Launch<'a> {
     volumes: &'a Volumes,
     ips: &'a [String],
     isolation: &'a Isolation,
+    lifecycle: &'a LifecycleStore,
 }
 
 impl Launch<'_> {
@@ -308,7 +411,7 @@ impl Launch<'_> {
             image: self.container.image.as_deref().unwrap_or_default(),
             policy: self.container.image_pull_policy.as_deref(),
         };
-        let image = interruptible(deps.images().ensure(&wanted, sandbox)).await.map_err(|_| self.cancelled())??;
+        let image = interruptible(deps.images().ensure(&wanted, sandbox)).await.map_err(|_| cancelled())??;
         let target_id = self.target_id().map_err(|message| self.fail("CreateContainerConfigError", message))?;
         let wanted = config::ContainerRequest {
             pod,
@@ -320,10 +423,10 @@ impl Launch<'_> {
             pod_ips: self.ips,
         };
         let config = config::build(deps, &wanted).await;
-        interrupt::check().map_err(|_| self.cancelled())?;
+        interrupt::check().map_err(|_| cancelled())?;
         let config = config.and_then(|mut config| self.isolation.confine(self.container, &mut config).map(|()| config));
         let mut config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
-        config.annotations.extend(self.start.round.map(|at| (podsync::labels::CONTAINER_ROUND.into(), at.to_string())));
+        config.annotations.extend(self.start.round.map(|at| (labels::CONTAINER_ROUND.into(), at.to_string())));
         let logs = sandbox::log_dir(deps.settings(), pod).join(&self.container.name);
         std::fs::create_dir_all(&logs).map_err(|e| self.fail("CreateContainerError", e.to_string()))?;
         let request = CreateContainerRequest {
@@ -334,54 +437,28 @@ impl Launch<'_> {
         let created = deps.cri().create_container(request).await;
         let id = created.map_err(|e| self.fail("CreateContainerError", e.message()))?.container_id;
         self.event(Type::Normal, "Created", &format!("Created container: {}", self.container.name));
+        let has_hook = self.container.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some());
+        if has_hook {
+            self.lifecycle.update(|saved| saved.post_starts.insert(self.container.name.clone(), id.clone()));
+        }
         let started = deps.cri().start_container(StartContainerRequest { container_id: id.clone() }).await;
         started
             .map_err(|e| self.fail("RunContainerError", podsync::expand::unexpanded(self.container, &e.message())))?;
         log_links::ensure(deps.settings(), pod, &self.container.name, &id, self.start.restart_count);
         self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
-        if self.container.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some()) {
+        if has_hook {
             self.starter.note(Progress::Running).await;
         }
         // Another pod may have been given processors while this container was being made.
         Box::pin(cpu_manager::confine(deps)).await;
-        self.post_start(&id).await
+        let ip = self.ips.first().map(String::as_str);
+        self.starter.post_start(self.container, &id, ip, clock::now(), self.lifecycle).await
     }
 
     fn target_id(&self) -> Result<Option<&str>, String> {
         let Some(name) = spec::target(&self.starter.pod, &self.container.name) else { return Ok(None) };
         let id = self.starter.instances.get(name);
         id.map(|id| Some(id.as_str())).ok_or_else(|| format!("unable to find target container {name}"))
-    }
-
-    async fn post_start(&self, id: &str) -> Result<(), Reason> {
-        let Some(handler) = self.container.lifecycle.as_ref().and_then(|l| l.post_start.as_ref()) else {
-            return Ok(());
-        };
-        let (deps, pod) = (&*self.starter.deps, &self.starter.pod);
-        let ip = self.ips.first().map(String::as_str);
-        let hook = clock::select! {
-            hook = hooks::run(deps, pod, self.container, id, ip, handler, std::time::Duration::ZERO) => hook,
-            () = self.starter.cancel.cancelled() => return Err(self.cancelled()),
-        };
-        let Err(error) = hook else { return Ok(()) };
-        let message = format!("PostStartHook failed: {error}");
-        tracing::error!(pod = spec::full_name(pod), container = self.container.name, error, "PostStartHook failed");
-        // Who may read events need not know what a hook says: there may be secrets in it.
-        self.event(Type::Warning, "FailedPostStartHook", "PostStartHook failed");
-        let (id, name, grace_seconds) = (id.to_owned(), self.container.name.clone(), spec::grace_period(pod));
-        let kill = podsync::Kill {
-            id,
-            name,
-            message: "FailedPostStartHook".into(),
-            grace_seconds,
-            part: podsync::plan::Part::Whole,
-        };
-        let _ = Box::pin(killer::run(deps, pod, &kill, ip)).await;
-        Err(Reason::new("PostStartHookError", message))
-    }
-
-    fn cancelled(&self) -> Reason {
-        Reason::new("ContainerCreating", "")
     }
 
     fn event(&self, kind: Type, reason: &str, message: &str) {

@@ -22,6 +22,7 @@ const FOLLOW_LINKS: Duration = Duration::from_secs(20);
 
 /// Has read the directory once when it returns: a pod that is not known by then is an orphan. The future follows it.
 pub fn start(deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>, dir: PathBuf) -> impl Future<Output = ()> {
+    pods.resume_removals(&deps);
     let (mut known, from) = (BTreeMap::new(), dir.clone());
     let mut apply = move || pods.apply_static(&deps, read(&from, &deps.settings().node_name, &mut known));
     apply();
@@ -67,9 +68,9 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
     known.retain(|path, _| path.is_file());
     for path in manifests(dir) {
         let text = std::fs::read_to_string(&path);
-        let is_blank = text
-            .as_ref()
-            .is_ok_and(|text| text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')));
+        let is_blank = text.as_ref().is_ok_and(|text| {
+            daemon::config::lines(text).map(str::trim).all(|line| line.is_empty() || line.starts_with('#'))
+        });
         match text.map_err(Into::into).and_then(|text| parse(&text, &path, node)) {
             Ok(pod) => drop(known.insert(path, pod)),
             Err(_) if is_blank => drop(known.remove(&path)),

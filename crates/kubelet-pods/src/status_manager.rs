@@ -48,6 +48,10 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
 pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus) -> kube::Result<()> {
     let _in_order = entry.status_write.lock().await;
     let (Some(client), Some(pod)) = (api, shown(entry)) else { return Ok(()) };
+    // If a deleted pod exists again after a store restore, this status does not describe it.
+    if entry.desired().removed && !spec::is_static(&pod) {
+        return Ok(());
+    }
     let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(&pod));
     let patch = Patch::Strategic(patch(&pod, status));
     match api.patch_status(spec::name(&pod), &PatchParams::default(), &patch).await {

@@ -11,7 +11,7 @@ const MAX_SEARCH_BYTES: usize = 2048;
 
 fn parse(resolv_conf: &str) -> DnsConfig {
     let mut dns = DnsConfig::default();
-    for line in resolv_conf.lines() {
+    for line in resolv_conf.split(['\n', '\r']) {
         let mut words = line.split_whitespace();
         match words.next() {
             Some("nameserver") => dns.servers.extend(words.next().map(ToOwned::to_owned)),

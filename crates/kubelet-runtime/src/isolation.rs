@@ -14,13 +14,13 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::subids::{self, BLOCK_SIZE};
+
 dependencies! {
     /// Dependencies of user namespace allocation and runtime feature checks.
     pub trait IsolationDeps: HasCri + HasLocks + HasSettings {}
 }
 
-/// Ids in a user namespace; the first so many are the host's.
-const IDS: u32 = 1 << 16;
 const NAME: &str = "range";
 
 /// The first id on the host of a pod's user namespace (KEP-127).
@@ -113,12 +113,12 @@ fn has_own_users(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false))
 }
 
-/// The first host ID of every range below 2^31. The order depends on the pod's UID, so that a range is rarely reused at
+/// The first host ID of each of the `blocks`. The order depends on the pod's UID, so that a range is rarely reused at
 /// once or shared with a pod on another node.
-fn candidate_ranges(uid: &str) -> impl Iterator<Item = u32> {
-    let (count, hash) = (IDS / 2 - 1, Sha256::digest(uid));
+fn candidate_ranges(uid: &str, blocks: std::ops::Range<u32>) -> impl Iterator<Item = u32> {
+    let (count, hash) = (blocks.end - blocks.start, Sha256::digest(uid));
     let start = u32::from(u16::from_be_bytes([hash[0], hash[1]]));
-    (start..start + count).map(move |nth| (nth % count + 1) * IDS)
+    (start..start + count).map(move |nth| (nth % count + blocks.start) * BLOCK_SIZE)
 }
 
 async fn range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdMapping, String> {
@@ -127,13 +127,14 @@ async fn range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdM
         Some(Range(first)) => first,
         None => {
             let taken = checkpoint::of_node::<Range>(&settings.pods_dir());
-            let free = candidate_ranges(spec::uid(pod)).find(|first| taken.iter().all(|range| range.0 != *first));
+            let free = candidate_ranges(spec::uid(pod), subids::read()?)
+                .find(|first| taken.iter().all(|range| range.0 != *first));
             let first = free.ok_or("no free UID/GID range is left on this node for the pod's user namespace")?;
             checkpoint::write(&dir, NAME, &Range(first))?;
             first
         }
     };
-    Ok(IdMapping { host_id: first, container_id: 0, length: IDS })
+    Ok(IdMapping { host_id: first, container_id: 0, length: BLOCK_SIZE })
 }
 
 #[cfg(test)]
@@ -144,9 +145,11 @@ mod tests {
 
     #[test]
     fn pods_prefer_different_ranges_and_never_get_the_hosts() {
-        assert_ne!(candidate_ranges("a").next(), candidate_ranges("b").next());
-        let all = std::collections::BTreeSet::from_iter(candidate_ranges("a"));
+        let by_default = |uid: &'static str| candidate_ranges(uid, subids::DEFAULT_BLOCKS);
+        assert_ne!(by_default("a").next(), by_default("b").next());
+        let all = std::collections::BTreeSet::from_iter(by_default("a"));
         assert!(all.into_iter().eq((65_536..1 << 31).step_by(65_536)));
+        assert!(candidate_ranges("a", 3..4).eq([196_608]));
     }
 
     #[test]

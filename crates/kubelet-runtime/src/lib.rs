@@ -19,3 +19,4 @@ pub mod pod_cidrs;
 mod rotated_logs;
 pub mod sandbox;
 pub mod security;
+mod subids;

@@ -18,6 +18,10 @@ pub const PRE_STOP_HANDLER: &str = "io.kubernetes.container.preStopHandler";
 pub const POD_DELETION_GRACE_PERIOD: &str = "io.kubernetes.pod.deletionGracePeriod";
 pub const POD_TERMINATION_GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
 pub const CONTAINER_PORTS: &str = "io.kubernetes.container.ports";
+/// [`crate::pod::sidecar_index`]. With [`POD_PRIORITY`], it orders a shutdown without the API server.
+pub const SIDECAR_INDEX: &str = "io.coxswain.container.sidecarIndex";
+/// The `spec.priority` of the container's pod.
+pub const POD_PRIORITY: &str = "io.coxswain.pod.priority";
 
 /// Where a pod came from: `api`, or `file` for a static pod.
 pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";

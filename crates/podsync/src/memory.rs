@@ -15,7 +15,7 @@ use crate::{pod, vanished};
 /// The pause after a failure with no back-off of its own; sources that change wake the worker sooner.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Lost at a restart, at no harm but a shorter back-off; except for what [`Memory::record_instances`] returns.
+/// The worker checkpoints what a restart must not lose. Back-offs start over.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
     /// The newest instance of each container, by name, also when the runtime has lost it.

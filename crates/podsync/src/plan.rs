@@ -147,6 +147,16 @@ pub fn deadline(pod: &Pod) -> Option<Timestamp> {
     Some(start + SignedDuration::from_secs(seconds))
 }
 
+/// Whether `activeDeadlineSeconds` fails the pod. A pod that finished in time is not late, however late that is noticed.
+pub fn is_past_deadline(pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> bool {
+    let Some(end) = deadline(pod).filter(|end| *end <= now) else { return false };
+    let finished_in_time = |spec: &Spec| {
+        let exit = runtime.latest(&spec.name).and_then(Container::exit);
+        exit.is_some_and(|exit| exit.finished_at.is_some_and(|at| at < end) && !restart::follows(pod, spec, exit.code))
+    };
+    runtime.any_running() || !pod::containers(pod).iter().all(finished_in_time)
+}
+
 fn run(input: &Input, plan: &mut Plan) {
     if let Some(end) = deadline(input.pod).filter(|end| *end > input.now) {
         plan.wake(end);

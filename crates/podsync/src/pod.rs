@@ -103,6 +103,11 @@ pub fn is_sidecar(init: &Container) -> bool {
     init.restart_policy.as_deref() == Some("Always")
 }
 
+/// The position of a sidecar among the init containers, or `None` for any other container.
+pub fn sidecar_index(pod: &Pod, name: &str) -> Option<usize> {
+    init_containers(pod).iter().position(|init| init.name == name && is_sidecar(init))
+}
+
 pub fn restart_policy(pod: &Pod) -> RestartPolicy {
     RestartPolicy::named(spec(pod).and_then(|s| s.restart_policy.as_deref()).unwrap_or_default())
 }

@@ -15,7 +15,7 @@ use crate::pod;
 use crate::probe::Outcome;
 use crate::restart::{self, Cut};
 use crate::runtime::{Container, Exit, State};
-use crate::{qos, resize, resources, vanished};
+use crate::{qos, resize, resources, shutdown, vanished};
 
 /// containerd's ids, as every client parses them.
 const ID_PREFIX: &str = "containerd://";
@@ -56,8 +56,10 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
     let is_to_start = |c: &Container| !plan.tears_down || input.memory.launching.contains(&c.name);
     let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && is_to_start(c));
     let has_begun = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
+    let may_start_sidecar = input.memory.busy && pod::init_containers(pod).iter().any(pod::is_sidecar);
+    let is_active = may_start_sidecar || input.runtime.containers.iter().any(is_alive);
     // A pod that has ended has given back its ports and its room: not before its sidecars have.
-    let by_containers = match by_containers.is_terminal() && input.runtime.containers.iter().any(is_alive) {
+    let by_containers = match by_containers.is_terminal() && is_active {
         true if old.phase.as_deref() == Some("Pending") && (has_failed_to_initialize(input) || !has_begun()) => {
             Phase::Pending
         }
@@ -88,8 +90,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         conditions: Some(conditions),
         phase: Some(phase.name().into()),
         // Why it failed is said once it has.
-        reason: failed.filter(|_| phase.is_terminal()).map(|f| f.reason.clone()).or(old.reason),
-        message: failed.filter(|_| phase.is_terminal()).map(|f| f.message.clone()).or(old.message),
+        reason: failed.filter(|_| phase == Phase::Failed).map(|f| f.reason.clone()).or(old.reason),
+        message: failed.filter(|_| phase == Phase::Failed).map(|f| f.message.clone()).or(old.message),
         host_ip: host_ips.first().cloned(),
         host_ips: Some(host_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect()),
         pod_ip: ips.first().cloned().or(old.pod_ip),
@@ -127,7 +129,7 @@ fn once_through(pod: &Pod, now: ContainerStatus, old: &PodStatus) -> ContainerSt
     through.filter(|_| code(&now).is_none()).cloned().unwrap_or(now)
 }
 
-/// A pod that ended stays ended, and one the kubelet ends has failed.
+/// A terminal phase never changes. A pod that the kubelet terminates fails, unless it exits cleanly at node shutdown.
 fn overall(
     pod: &Pod,
     old: &PodStatus,
@@ -146,7 +148,10 @@ fn overall(
     }
     // Whatever runs on is reported until it has stopped.
     match failed {
-        Some(_) if plan.finished || now.is_terminal() => Phase::Failed,
+        Some(why) if plan.finished || now.is_terminal() => {
+            let may_succeed = why.reason == shutdown::TERMINATED && now != Phase::Failed && !pod::is_static(pod);
+            if may_succeed && main.iter().all(ended_well) { Phase::Succeeded } else { Phase::Failed }
+        }
         // A deleted pod ends by how its containers ended, whatever its restart policy.
         None if plan.finished && pod.metadata.deletion_timestamp.is_some() && !now.is_terminal() => {
             if main.iter().all(ended_well) { Phase::Succeeded } else { Phase::Failed }

@@ -138,6 +138,22 @@ fn a_pod_past_its_deadline_has_failed_once_it_is_down() {
 }
 
 #[test]
+fn the_exit_code_decides_the_phase_at_node_shutdown_but_not_at_eviction() {
+    for policy in ["Never", "OnFailure", "Always"] {
+        for (reason, code, phase) in
+            [("Terminated", 0, "Succeeded"), ("Terminated", 143, "Failed"), ("Evicted", 0, "Failed")]
+        {
+            let mut stopped = case(one(policy), vec![exited("a", 0, code, 99)]);
+            stopped.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new(reason, "")) };
+            (stopped.sandbox_ready, stopped.memory.stopped) = (false, ["sb".into()].into());
+            let status = stopped.status();
+            assert_eq!(status.phase.as_deref(), Some(phase), "{policy} {reason} {code}");
+            assert_eq!(status.reason.as_deref(), (phase == "Failed").then_some(reason));
+        }
+    }
+}
+
+#[test]
 fn addresses_and_ids() {
     let status = case(one("Always"), vec![running("a", 0)]).status();
     assert_eq!(status.pod_ip.as_deref(), Some("10.0.0.2"));

@@ -164,6 +164,8 @@ fn annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<
     note(labels::POD_DELETION_GRACE_PERIOD, pod.metadata.deletion_grace_period_seconds.map(|s| s.to_string()));
     let pre_stop = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref());
     note(labels::PRE_STOP_HANDLER, pre_stop.and_then(|hook| serde_json::to_string(hook).ok()));
+    note(labels::SIDECAR_INDEX, spec::sidecar_index(pod, &container.name).map(|index| index.to_string()));
+    note(labels::POD_PRIORITY, pod.spec.as_ref().and_then(|s| s.priority).map(|priority| priority.to_string()));
     note(labels::CONTAINER_PORTS, container.ports.as_ref().and_then(|p| serde_json::to_string(p).ok()));
     all
 }

@@ -66,13 +66,13 @@ impl Manager {
             keep || task.is_finished() && ids.contains(&id)
         });
         self.entry.probes.lock().retain(|id, _| runtime.containers.iter().any(|c| &c.id == id) || ids.is_empty());
-        if !alive {
-            return;
-        }
         for instance in runtime.containers.iter().filter(|c| !launching.contains(&c.name)) {
             let State::Running { started_at } = instance.state else { continue };
             let Some(container) = spec::container(pod, &instance.name) else { continue };
             for kind in [Kind::Startup, Kind::Readiness, Kind::Liveness] {
+                if !alive && kind != Kind::Readiness {
+                    continue;
+                }
                 let key = (instance.id.clone(), kind);
                 let Some(probe) = probe_of(&container, kind).filter(|_| !self.running.contains_key(&key)) else {
                     continue;

@@ -20,7 +20,8 @@ pub fn client(world: Shared) -> kube::Client {
 async fn serve(world: Shared, request: Request<Body>) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
     let body = body.collect_bytes().await.expect("a body");
-    let uid = head.uri.path().strip_prefix("/api/v1/namespaces/ns/pods/").expect("a pod").trim_end_matches("/status");
+    let uid =
+        head.uri.path().strip_prefix("/api/v1/namespaces/ns/pods/").unwrap_or("mirror").trim_end_matches("/status");
     let latency = world.lock().latency(uid, 60);
     tokio::time::sleep(latency).await;
     let (code, body) = match handle(&mut world.lock(), &head.method, uid, &body) {

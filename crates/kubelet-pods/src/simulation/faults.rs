@@ -10,7 +10,7 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use serde_json::{Value, json};
 
 use super::invariants::has_ended;
-use super::world::{GRACE_SECONDS, INIT, NODE_MILLI_CPU, SIDECAR, World};
+use super::world::{GRACE_SECONDS, INIT, NODE_MILLI_CPU, POST_START, PRE_STOP, SIDECAR, World};
 use crate::clock;
 
 macro_rules! faults {
@@ -30,6 +30,7 @@ faults! {
     FailedCall, LostReply, LostEvent, FailedApiRequest,
     RestartDuringStart, RestartDuringStop, RestartDuringResize,
     InPlaceResize, RestartingResize, FailedResize, DeferredResize, InfeasibleResize,
+    RestartDuringHook, FailedHook, Reboot,
     Deletion, ForcedDeletion,
 }
 
@@ -59,7 +60,21 @@ fn container(name: &str, policy: &str, rng: &mut StdRng) -> Value {
     if name != INIT && policy != "Never" && rng.random_bool(0.3) {
         spec["resizePolicy"] = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
     }
+    for name in [POST_START, PRE_STOP].into_iter().filter(|_| name != INIT && rng.random_bool(0.3)) {
+        spec["lifecycle"][name] = hook(name);
+    }
     spec
+}
+
+pub fn hook(name: &str) -> Value {
+    json!({"exec": {"command": [name]}})
+}
+
+/// Ends all processes and sandboxes while the kubelet is down.
+pub fn reboot(world: &mut World) {
+    world.record(Fault::Reboot, "");
+    (0..world.instances.len()).for_each(|index| world.exit(index, 255));
+    Vec::from_iter(world.sandboxes.keys().cloned()).iter().for_each(|id| world.stop_sandbox(id));
 }
 
 pub fn create_pod(world: &mut World, rng: &mut StdRng) {
@@ -114,6 +129,7 @@ pub fn inject(world: &mut World, rng: &mut StdRng) {
         }
         (15, _) => {
             world.record(Fault::ForcedDeletion, uid);
+            delete(world, uid);
             world.remove_pod(uid);
         }
         _ => resize(world, uid, rng),
@@ -137,6 +153,6 @@ fn resize(world: &mut World, uid: &str, rng: &mut StdRng) {
 pub fn delete(world: &mut World, uid: &str) {
     let mut pod = Pod::clone(&world.pods[uid]);
     pod.metadata.deletion_timestamp.get_or_insert(Time(clock::now()));
-    pod.metadata.deletion_grace_period_seconds = Some(GRACE_SECONDS);
+    pod.metadata.deletion_grace_period_seconds = Some(podsync::pod::grace_period(&pod));
     world.store_pod(pod);
 }

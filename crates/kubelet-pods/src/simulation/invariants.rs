@@ -2,11 +2,12 @@
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use cri::v1::LinuxContainerResources;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Lifecycle, Pod, PodCondition, ResourceRequirements};
 use podsync::pod::{self as spec, RestartPolicy};
 use podsync::quantity;
 
-use super::world::{GRACE_SECONDS, INIT, Instance, NODE_MILLI_CPU, SIDECAR, World};
+use super::world::{INIT, Instance, NODE_MILLI_CPU, POST_START, PRE_STOP, SIDECAR, World};
+use crate::clock;
 
 pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
@@ -27,7 +28,8 @@ pub fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 
 /// The instances of a container that were ever started, oldest first.
 fn runs<'a>(world: &'a World, uid: &str, name: &str) -> Vec<&'a Instance> {
-    world.instances.iter().filter(|it| it.uid == uid && it.name == name && it.status.started_at > 0).collect()
+    let current = world.instances.iter().filter(|it| !(world.reuses_uids && it.is_removed));
+    current.filter(|it| it.uid == uid && it.name == name && it.status.started_at > 0).collect()
 }
 
 fn is_main(name: &str) -> bool {
@@ -45,17 +47,20 @@ fn limits(resources: Option<&ResourceRequirements>) -> (i64, i64) {
 }
 
 fn enforced(resources: &LinuxContainerResources) -> (i64, i64) {
-    (resources.cpu_quota * 1000 / resources.cpu_period, resources.memory_limit_in_bytes)
+    (resources.cpu_quota * 1000 / resources.cpu_period.max(1), resources.memory_limit_in_bytes)
 }
 
-/// Tolerates a known race. If the last main container exits while a sidecar is being restarted, the pod is reported as
-/// ended, but the sidecar still starts and is then stopped.
-fn is_late_sidecar(world: &World, instance: &Instance) -> bool {
-    let started_at = if instance.is_running() { instance.status.started_at } else { i64::MAX };
-    let mut others = world.instances.iter().filter(|it| it.uid == instance.uid && it.name != SIDECAR);
-    instance.name == SIDECAR
-        && attempt(instance) > 0
-        && others.all(|it| !it.is_running() && it.status.finished_at <= started_at)
+fn hooks(pod: &Pod, instance: &Instance) -> Lifecycle {
+    spec::container(pod, &instance.name).and_then(|it| it.lifecycle).unwrap_or_default()
+}
+
+fn awaits_post_start(pod: &Pod, instance: &Instance) -> bool {
+    instance.is_running() && hooks(pod, instance).post_start.is_some() && !instance.hooks.contains(&POST_START)
+}
+
+pub fn may_run_hook(instance: &Instance, hook: &str) -> Result<()> {
+    ensure!(!instance.hooks.contains(&hook), "{hook} ran again after it had succeeded");
+    Ok(())
 }
 
 pub fn may_run_sandbox(world: &World, uid: &str) -> Result<()> {
@@ -76,9 +81,11 @@ pub fn may_start(world: &World, new: &Instance) -> Result<()> {
     ensure!(!earlier.iter().any(|it| it.is_running()), "the container runs twice at once");
     ensure!(earlier.iter().all(|it| attempt(it) < attempt(new)), "a restart count was reused");
     let Some(pod) = world.pods.get(&new.uid) else { return Ok(()) };
-    ensure!(!has_ended(pod) || is_late_sidecar(world, new), "started in a pod that was reported as ended");
+    ensure!(!has_ended(pod), "started in a pod that was reported as ended");
     for init in spec::init_containers(pod).iter().take_while(|init| init.name != new.name) {
-        let is_done = |it: &&Instance| it.sandbox == new.sandbox && (it.name == SIDECAR || it.has_succeeded());
+        let is_done = |it: &&Instance| {
+            it.sandbox == new.sandbox && ((it.name == SIDECAR && !awaits_post_start(pod, it)) || it.has_succeeded())
+        };
         ensure!(runs(world, &new.uid, &init.name).iter().any(is_done), "started before {}", init.name);
     }
     if let Some(last) = earlier.last().filter(|_| is_main(&new.name)) {
@@ -91,7 +98,9 @@ pub fn may_start(world: &World, new: &Instance) -> Result<()> {
 }
 
 fn is_broken(world: &World, instance: &Instance) -> bool {
-    instance.is_unhealthy || world.ready_sandbox(&instance.uid) != Some(&instance.sandbox)
+    instance.is_unhealthy
+        || instance.failed_hooks.contains(&POST_START)
+        || world.ready_sandbox(&instance.uid) != Some(&instance.sandbox)
 }
 
 fn may_be_replaced(world: &World, pod: &Pod, instance: &Instance) -> bool {
@@ -110,9 +119,18 @@ pub fn may_stop(world: &World, instance: &Instance, grace_seconds: i64) -> Resul
     let is_sidecar = instance.name == SIDECAR;
     let is_last =
         is_sidecar && spec::restart_policy(pod) != RestartPolicy::Always && world.running(&instance.uid).count() == 1;
-    let is_deleted = pod.metadata.deletion_timestamp.is_some();
+    let is_deleted = world.is_evicting || pod.metadata.deletion_timestamp.is_some();
     ensure!(is_deleted || is_last || may_be_replaced(world, pod, instance), "stopped without a reason");
-    ensure!(is_sidecar || grace_seconds == GRACE_SECONDS, "stopped with {grace_seconds} s of grace");
+    let (whole, pre_stop) = (spec::grace_period(pod), hooks(pod, instance).pre_stop);
+    let is_right = match instance.deadline {
+        _ if is_sidecar => true,
+        Some(deadline) => (deadline.duration_since(clock::now()).as_secs()..=whole).contains(&grace_seconds),
+        None if pre_stop.is_some() => (2..=whole).contains(&grace_seconds),
+        None => grace_seconds == whole,
+    };
+    ensure!(is_right, "stopped with {grace_seconds} s of grace");
+    let has_run = instance.hooks.contains(&PRE_STOP) || instance.failed_hooks.contains(&PRE_STOP);
+    ensure!(has_run || pre_stop.is_none_or(|hook| hook.exec.is_none()), "signalled before its preStop hook ended");
     Ok(())
 }
 
@@ -127,10 +145,12 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     registry::validation::pod_update::status_update(new, old, &mut errors);
     ensure!(errors.is_empty(), "the API server would reject the status: {errors}");
     ensure!(!has_ended(old) || phase(old) == phase(new), "the phase changed from {} to {}", phase(old), phase(new));
-    ensure!(
-        !has_ended(new) || world.running(uid).all(|it| is_late_sidecar(world, it)),
-        "reported as ended while a container runs"
-    );
+    ensure!(!has_ended(new) || world.running(uid).next().is_none(), "reported as ended while a container runs");
+    for instance in world.running(uid).filter(|it| awaits_post_start(new, it)) {
+        let id = Some(format!("containerd://{}", instance.status.id));
+        let is_started = statuses(new).any(|it| it.container_id == id && (it.ready || it.started == Some(true)));
+        ensure!(!is_started, "reported as started before its postStart hook succeeded");
+    }
     let mut pairs = statuses(old).zip(statuses(new));
     ensure!(pairs.all(|(old, new)| old.restart_count <= new.restart_count), "a restart count decreased");
     let has_succeeded = |main: &Container| runs(world, uid, &main.name).last().is_some_and(|it| it.has_succeeded());
@@ -138,7 +158,7 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     let is_rejected = statuses(new).next().is_none() && world.instances.iter().all(|it| it.uid != uid);
     let may_end =
         is_rejected || new.metadata.deletion_timestamp.is_some() || spec::restart_policy(new) == RestartPolicy::Never;
-    ensure!(phase(new) != "Failed" || may_end, "failed although its containers should restart");
+    ensure!(phase(new) != "Failed" || may_end || world.is_evicting, "failed although its containers should restart");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use client::{Change, Informer};
 use daemon::CancellationToken;
 use daemon::health::Health;
 use futures::StreamExt as _;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kubelet_common::deps::*;
 use kubelet_common::events::Events;
 use kubelet_common::keyed_mutex::KeyedMutex;
@@ -129,7 +129,8 @@ pub struct Kubelet {
     executor: tokio::runtime::Runtime,
     world: Shared,
     settings: Settings,
-    pods: Arc<Pods>,
+    deps: Arc<dyn WorkerDeps>,
+    pub pods: Arc<Pods>,
 }
 
 impl Kubelet {
@@ -142,8 +143,20 @@ impl Kubelet {
             Arc::new(Deps::new(world, settings.clone(), &health))
         };
         executor.spawn(pleg::run(deps.clone(), pods.clone(), health, CancellationToken::new()));
-        executor.spawn(inform(world.clone(), deps, pods.clone()));
-        Self { executor, world: world.clone(), settings, pods }
+        executor.spawn(inform(world.clone(), deps.clone(), pods.clone()));
+        let kubelet = Self { executor, world: world.clone(), settings, deps, pods };
+        kubelet.enter(|| kubelet.pods.resume_removals(&kubelet.deps));
+        kubelet.apply_static(world.lock().manifests.clone());
+        kubelet
+    }
+
+    fn enter(&self, work: impl FnOnce()) {
+        let _entered = self.executor.enter();
+        work();
+    }
+
+    pub fn apply_static(&self, manifests: Vec<Pod>) {
+        self.enter(|| self.pods.apply_static(&self.deps, manifests));
     }
 
     pub fn run_for(&self, mut duration: Duration) {
@@ -171,6 +184,7 @@ impl Kubelet {
             "create_container" | "start_container" => Some(Fault::RestartDuringStart),
             "stop_container" => Some(Fault::RestartDuringStop),
             "update_container_resources" => Some(Fault::RestartDuringResize),
+            "hook" => Some(Fault::RestartDuringHook),
             _ => None,
         }));
         meanwhile(&mut world);

@@ -11,6 +11,7 @@ mod api_server;
 mod faults;
 mod invariants;
 mod kubelet;
+mod restarts;
 mod runtime;
 mod world;
 
@@ -31,10 +32,14 @@ const SETTLE: Duration = Duration::from_secs(180);
 /// Includes one relist.
 const IDLE: Duration = Duration::from_secs(35);
 
+/// Prefers memory, because synced checkpoints are slow on a disk.
+fn temporary_root() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a temporary directory")
+}
+
 /// Injects faults, lets the node converge, restarts the idle kubelet, and deletes all pods.
 fn simulate(seed: u64) -> Shared {
-    // Resize checkpoints are synced, which is slow on a disk.
-    let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a temporary directory");
+    let root = temporary_root();
     let mut rng = StdRng::seed_from_u64(seed);
     let world = World::new(seed);
     faults::create_pod(&mut world.lock(), &mut rng);
@@ -46,6 +51,8 @@ fn simulate(seed: u64) -> Shared {
             kubelet = kubelet.restart(faults::pause(&mut rng), |world| {
                 if rng.random_bool(0.5) {
                     faults::inject(world, &mut rng);
+                } else if rng.random_bool(0.2) {
+                    faults::reboot(world);
                 }
             });
         } else {

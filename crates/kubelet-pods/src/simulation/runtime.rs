@@ -15,7 +15,7 @@ use tonic::{Result, Status};
 
 use super::faults::Fault;
 use super::invariants;
-use super::world::{INIT, Instance, Shared, World, now_nanos};
+use super::world::{INIT, Instance, POST_START, PRE_STOP, Shared, World, now_nanos};
 use crate::clock;
 
 /// Calls that are slow enough for other faults to interrupt.
@@ -28,12 +28,19 @@ const SLOW: [&str; 6] = [
     "update_container_resources",
 ];
 
+const HOOK_DURATION: Duration = Duration::from_millis(1200);
+
 pub struct Runtime(pub Shared);
 
 impl FakeRuntime for Runtime {
     fn call(&self, name: &'static str, request: Message) -> BoxFuture<'static, Result<Message>> {
         let world = self.0.clone();
         Box::pin(async move {
+            if let Some(exec) = request.downcast_ref::<ExecSyncRequest>().cloned()
+                && let Some(hook) = [POST_START, PRE_STOP].into_iter().find(|hook| exec.cmd == [*hook])
+            {
+                return run_hook(&world, &exec.container_id, hook).await.map(boxed);
+            }
             let _call = InFlight::new(&world, name);
             transmit(&world, name, Fault::FailedCall).await?;
             let response = match name {
@@ -249,7 +256,10 @@ fn signal(world: &mut World, request: &StopContainerRequest) -> Result<usize> {
         world.check(id, invariants::may_stop(world, &instance, request.timeout));
         world.faults.extend(invariants::is_stopped_only_to_resize(world, &instance).then_some(Fault::RestartingResize));
         world.instances[index].was_signalled = true;
-        if world.draw(id, 3) == 0 {
+        world.instances[index]
+            .deadline
+            .get_or_insert(clock::now() + Duration::from_secs(request.timeout.unsigned_abs()));
+        if world.ignores_signals.unwrap_or(world.draw(id, 3) == 0) {
             world.record(Fault::IgnoredSignal, id);
         } else {
             world.instances[index].exits_at = Some(clock::now() + world.latency("exit", 1000));
@@ -275,6 +285,7 @@ fn list_containers(world: &World, request: ListContainersRequest) -> ListContain
         pod_sandbox_id: sandbox.clone(),
         state: status.state,
         labels: status.labels.clone(),
+        annotations: status.annotations.clone(),
         ..Default::default()
     });
     ListContainersResponse { containers: containers.collect() }
@@ -290,6 +301,26 @@ fn update_resources(
     world.check(id, invariants::may_assign(world, &resources));
     world.instances[index].resources = resources;
     Ok(UpdateContainerResourcesResponse {})
+}
+
+/// As with containerd, a cancelled call kills the hook's process.
+async fn run_hook(world: &Shared, id: &str, hook: &'static str) -> Result<ExecSyncResponse> {
+    let _call = InFlight::new(world, "hook");
+    let index = find(&world.lock(), id)?;
+    let sent = transmit(world, hook, Fault::FailedHook).await;
+    world.lock().log(&format!("{hook} of {id} begins"));
+    let is_allowed = invariants::may_run_hook(&world.lock().instances[index], hook);
+    world.lock().check(id, is_allowed);
+    if sent.is_ok() {
+        sleep(HOOK_DURATION).await;
+    }
+    let mut world = world.lock();
+    let has_failed = sent.is_err() || (hook == POST_START && world.fails_post_start);
+    world.log(&format!("{hook} of {id} ends"));
+    let Instance { hooks, failed_hooks, .. } = &mut world.instances[index];
+    let results = if has_failed { failed_hooks } else { hooks };
+    results.push(hook);
+    sent.map(|()| ExecSyncResponse { exit_code: has_failed.into(), ..Default::default() })
 }
 
 fn probe(world: &mut World, request: ExecSyncRequest) -> Result<ExecSyncResponse> {

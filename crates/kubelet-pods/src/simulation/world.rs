@@ -21,6 +21,8 @@ pub const NODE_MILLI_CPU: i64 = 1500;
 pub const GRACE_SECONDS: i64 = 5;
 pub const INIT: &str = "init";
 pub const SIDECAR: &str = "sidecar";
+pub const POST_START: &str = "postStart";
+pub const PRE_STOP: &str = "preStop";
 const START: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
 pub type Shared = Arc<Mutex<World>>;
@@ -38,6 +40,11 @@ pub struct Instance {
     pub is_unhealthy: bool,
     pub was_signalled: bool,
     pub is_removed: bool,
+    /// When the first stop request would kill the process.
+    pub deadline: Option<Timestamp>,
+    /// The hooks whose success the kubelet has seen.
+    pub hooks: Vec<&'static str>,
+    pub failed_hooks: Vec<&'static str>,
 }
 
 impl Instance {
@@ -69,6 +76,17 @@ pub struct World {
     pub api_down_until: Timestamp,
     /// Whether starting, stopping or resizing a container is a violation.
     pub expects_idle: bool,
+    /// Whether the kubelet may stop and fail any pod.
+    pub is_evicting: bool,
+    /// Whether a pod may start from the beginning after its removal.
+    pub reuses_uids: bool,
+    /// `None` draws the reaction to each stop signal from the seed.
+    pub ignores_signals: Option<bool>,
+    pub fails_post_start: bool,
+    /// Static pods.
+    pub manifests: Vec<Pod>,
+    /// The times of the entries in the history.
+    pub steps: BTreeSet<Timestamp>,
     pub faults: BTreeSet<Fault>,
     pub history: Vec<String>,
     /// The first broken invariant.
@@ -102,6 +120,7 @@ impl World {
     }
 
     pub fn log(&mut self, line: &str) {
+        self.steps.insert(clock::now());
         self.history.push(format!("{:8.3} {line}", clock::now().duration_since(START).as_secs_f64()));
     }
 

@@ -3,6 +3,7 @@
 //! The worker acts on state only; what wakes it tells no more than whether the runtime is to be asked anew.
 //! It never waits for anything slow: jobs and kills are tasks of their own, whose end wakes it again.
 
+mod recovery;
 mod supervisor;
 mod teardown;
 mod termination;
@@ -22,7 +23,7 @@ use kubelet_common::{dependencies, interrupt, spans};
 use kubelet_devices::{device_manager, dra};
 use kubelet_volumes::volume;
 use kubelet_volumes::volume_manager::{self, CleanupDeps};
-use podsync::plan::{Part, deadline};
+use podsync::plan::Part;
 use podsync::{Group, Input, Job, Kill, Memory, Plan, PodRuntime, Reason, Resize, Stage, pod as spec, transitions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -31,6 +32,7 @@ use crate::admission::{self, AdmissionDeps};
 use crate::container::config;
 use crate::entry::{Entry, View};
 use crate::housekeeping::collect;
+use crate::lifecycle::LifecycleStore;
 use crate::manager::Pods;
 use crate::mirror::MirrorDeps;
 use crate::probes::{self, ProbeDeps};
@@ -54,6 +56,8 @@ const REFRESH_RETRY: Duration = Duration::from_secs(5);
 const REFRESH_RETRY_MOST: Duration = Duration::from_secs(120);
 /// After the API server did not take the deletion, or something would not go away.
 const FINISH_RETRY: Duration = Duration::from_secs(1);
+/// The pause before a failed checkpoint write is retried.
+const CHECKPOINT_RETRY: Duration = Duration::from_secs(5);
 
 enum Done {
     Job,
@@ -79,6 +83,7 @@ pub struct Worker {
     pods: Arc<Pods>,
     entry: Arc<Entry>,
     memory: Memory,
+    lifecycle: Arc<LifecycleStore>,
     observer: Observer,
     probes: probes::Manager,
     tasks: JoinSet<Done>,
@@ -125,6 +130,7 @@ impl Worker {
         Worker {
             probes: probes::Manager::new(deps.clone(), entry.clone()),
             memory: Memory { crashes, seen: pod_state::instances(deps.settings(), &entry.uid), ..Memory::default() },
+            lifecycle: Arc::new(LifecycleStore::open(deps.settings().pod_dir(&entry.uid), entry.checkpoints.clone())),
             deps,
             pods,
             entry,
@@ -154,6 +160,7 @@ impl Worker {
             told: BTreeMap::new(),
             told_lost: None,
         }
+        .restore()
     }
 
     pub async fn run(mut self) {
@@ -169,7 +176,8 @@ impl Worker {
                 Next::Gone => return,
                 Next::At(wake_at) => wake_at,
             };
-            self.wait(wake_at).await;
+            let retry_at = (!self.entry.checkpoints.flush()).then(|| clock::now() + CHECKPOINT_RETRY);
+            self.wait(wake_at.into_iter().chain(retry_at).min()).await;
         }
     }
 
@@ -298,16 +306,17 @@ impl Worker {
         let now = clock::now();
         let pod = Arc::new(self.entry.pod());
         let news = self.memory.record_instances(&pod, &runtime, now);
-        pod_state::keep_instances(self.deps.settings(), &self.entry.uid, if self.released { Vec::new() } else { news });
+        pod_state::keep_instances(self.deps.settings(), &self.entry, if self.released { Vec::new() } else { news });
         // Whatever is under way may have read what was before: the mark stays until the end of that.
         let marked = !self.refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
             // What the last job lacked may be there now.
             self.memory.retry_at = None;
         }
-        let stage = self.stage(&pod, now);
+        let stage = self.stage(&pod, &runtime, now);
         let pod = admission::granted(&*self.deps, &self.pods, &self.entry, pod, &mut self.memory.unresized);
         self.memory.record_specs(&pod);
+        self.hold_unstarted(&runtime);
         let verdicts = self.entry.probes.lock().clone();
         let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
         let mut plan = podsync::plan(&input);
@@ -318,7 +327,7 @@ impl Worker {
         device_manager::tell_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
         podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);
         self.observer.resolve_recursive_mounts(&mut status);
-        self.report_transitions(&pod, &status, &plan);
+        self.report_transitions(&pod, &runtime, &status, &plan);
         self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.shown(&status));
         self.probes.sync(&pod, &runtime, &self.memory.launching, !plan.tears_down);
@@ -335,10 +344,17 @@ impl Worker {
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
-    fn report_transitions(&self, pod: &Pod, new: &PodStatus, plan: &Plan) {
+    fn report_transitions(&self, pod: &Pod, runtime: &PodRuntime, new: &PodStatus, plan: &Plan) {
         let Some(old) = &pod.status else { return };
         for (kind, exit) in transitions::terminations(old, new) {
-            self.deps.metrics().terminated(kind, exit.exit_code, exit.reason.as_deref().unwrap_or_default());
+            let reason = exit.reason.as_deref().unwrap_or_default();
+            self.deps.metrics().terminated(kind, exit.exit_code, reason);
+            let is_failure = reason == "OOMKilled" || (exit.exit_code != 0 && self.ending.is_none());
+            let id = exit.container_id.as_deref().unwrap_or_default();
+            if let Some(container) = runtime.containers.iter().find(|it| is_failure && id.ends_with(&it.id)) {
+                let message = format!("Container exited with code {}", exit.exit_code);
+                self.deps.events().log_failure(pod, &container.name, reason, &message);
+            }
         }
         if let Some(event) = transitions::resize_event(pod, old, new).filter(|_| !plan.tears_down) {
             self.deps.events().pod(pod, Type::Normal, &event.reason, &event.message);
@@ -353,36 +369,6 @@ impl Worker {
             }
         }
         self.preempted.retain(|other| other.holds_up(&self.entry));
-    }
-
-    fn stage(&mut self, pod: &Pod, now: Timestamp) -> Stage {
-        let desired = self.entry.desired();
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-        if let Some(reason) = &self.rejected {
-            self.ending = Some(Some(reason.clone()));
-        } else if self.ending.is_none() {
-            if let Some((reason, seconds)) = self.entry.eviction() {
-                pod_state::keep_eviction(self.deps.settings(), &self.entry, &reason, seconds);
-                self.ending = Some(Some(reason));
-            } else if deadline(pod).is_some_and(|end| end <= now) {
-                let message = "Pod was active on the node longer than the specified deadline";
-                self.deps.events().pod(pod, Type::Normal, "DeadlineExceeded", message);
-                self.ending = Some(Some(Reason::new("DeadlineExceeded", message)));
-            } else if pod.metadata.deletion_timestamp.is_some()
-                || desired.removed
-                || matches!(phase, Some("Failed" | "Succeeded"))
-            {
-                self.ending = Some(None);
-            }
-        }
-        let Some(failed) = self.ending.clone() else { return Stage::Run };
-        let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
-        // An object goes only when it has no time left, whether or not the watch has told that.
-        let is_gone = desired.removed && !spec::is_static(pod);
-        let left = if is_gone { 0 } else { pod.metadata.deletion_grace_period_seconds.unwrap_or(given) };
-        let grace_seconds = given.min(left).max(1);
-        self.hurry(grace_seconds);
-        Stage::Terminate { grace_seconds, failed }
     }
 
     /// That a pod has ended frees its claims for others, so it is not said before their drivers have let go of the devices.
@@ -416,11 +402,12 @@ impl Worker {
         }
         self.memory.record_kills(plan, runtime, clock::now());
         self.memory.record_displaced(std::mem::take(&mut plan.displaced), runtime);
+        self.save(pod, runtime, plan);
         if let Some(id) = plan.lost_sandbox.take() {
             self.tell_lost(pod, id);
         }
         let ip = pod.status.as_ref().and_then(|s| s.pod_ip.clone());
-        for kill in plan.kills.drain(..) {
+        for kill in self.unfinished_kills(runtime).into_iter().chain(plan.kills.drain(..)) {
             self.kill(pod, kill, ip.clone());
         }
         if !plan.regroup && plan.resizes.is_empty() {
@@ -441,12 +428,15 @@ impl Worker {
             self.observer.forget();
             collect(self.deps.settings(), self.deps.cri(), pod, runtime, plan).await;
         }
-        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty()) {
+        if !plan.tears_down && !self.memory.busy {
+            self.resume_post_start(pod, runtime);
+        }
+        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty() && !self.memory.busy) {
             self.start(pod, runtime, job);
         }
     }
 
-    fn start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, job: Job) {
+    fn starter(&self, pod: &Arc<Pod>, runtime: &PodRuntime, job: Job) -> Starter {
         let current = runtime.current_sandbox(spec::host_network(pod));
         let ips = |s: &podsync::Sandbox| if spec::host_network(pod) { self.deps.host_ips() } else { s.ips.clone() };
         let sandbox = current.map(|s| (s.id.clone(), ips(s), s.attempt));
@@ -456,14 +446,18 @@ impl Worker {
         }
         let (deps, notes) = (self.deps.clone(), self.notes.0.clone());
         let (volumes, cancel) = (self.entry.volumes.lock().clone(), self.cancel.clone());
+        Starter { deps, pod: pod.clone(), job, sandbox, volumes, instances, notes, cancel }
+    }
+
+    fn start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, job: Job) {
         if job.create_sandbox.is_some() {
             self.memory.group = Some(Group::of(pod));
             self.weigh_class(pod);
         }
-        let starter = Starter { deps: deps.clone(), pod: pod.clone(), job, sandbox, volumes, instances, notes, cancel };
+        let (deps, starter) = (self.deps.clone(), self.starter(pod, runtime, job));
         self.memory.busy = true;
         let obsolete = self.cancel.child_token();
-        let (work, traced) = (Box::pin(starter.run_until(obsolete.clone())), pod.clone());
+        let (work, traced) = (Box::pin(starter.run_until(obsolete.clone(), self.lifecycle.clone())), pod.clone());
         let task = self.tasks.spawn(async move {
             deps.metrics().step("create", spans::pod("syncPod", &traced, work)).await;
             Done::Job

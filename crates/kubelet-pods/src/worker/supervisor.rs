@@ -25,7 +25,12 @@ impl Pods {
         if spec::is_mirror(pod) {
             return self.apply_mirror(deps, pod, deleted);
         }
+        let _starting = self.starting.lock();
+        self.table.lock().restored.remove(spec::uid(pod));
         match self.get(spec::uid(pod)) {
+            Some(entry) if entry.desired().removed && !deleted => {
+                self.table.lock().restored.insert(entry.uid.clone(), pod.clone());
+            }
             Some(entry) => {
                 let old = entry.desired().pod;
                 entry.update(|desired| {
@@ -47,12 +52,22 @@ impl Pods {
         for entry in self.all() {
             let desired = entry.desired();
             if spec::is_static(&desired.pod) && !desired.removed && !pods.iter().any(|pod| is_same(pod, &desired.pod)) {
+                pod_state::keep_removal(deps.settings(), &entry);
                 entry.update(|desired| desired.removed = true);
             }
         }
         self.table.lock().manifests = pods.into_iter().map(Arc::new).collect();
         drop(starting);
         self.start_static(deps);
+    }
+
+    /// Continues to terminate the static pods that the previous kubelet was removing. Call it before reading manifests.
+    pub(crate) fn resume_removals(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>) {
+        for pod in pod_state::unfinished_removals(deps.settings()) {
+            let entry = Arc::new(Entry::new(Arc::new(pod)));
+            entry.update(|desired| desired.removed = true);
+            self.spawn(deps, entry);
+        }
     }
 
     /// Each once nothing of its predecessor runs: they may have the same files on the host.
@@ -87,6 +102,10 @@ impl Pods {
             entry.update(|desired| desired.mirror = mirror);
             mirror::ensure(deps.clone(), &entry);
         }
+        self.spawn(deps, entry);
+    }
+
+    fn spawn(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: Arc<Entry>) {
         self.table.lock().entries.insert(entry.uid.clone(), entry.clone());
         tokio::spawn(self.clone().supervise(deps.clone(), entry));
     }
@@ -125,11 +144,17 @@ impl Pods {
 
     /// Called by the worker when nothing of the pod is left.
     pub fn forget(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, uid: &str) {
+        let starting = self.starting.lock();
         let mut table = self.table.lock();
         table.entries.remove(uid);
         table.stale.remove(uid);
         table.ended.remove(uid);
+        let restored = table.restored.remove(uid);
         drop(table);
+        if let Some(pod) = restored {
+            self.start(deps, pod);
+        }
+        drop(starting);
         // Its manifest may have come back meanwhile.
         self.start_static(deps);
     }

@@ -54,6 +54,9 @@ impl Worker {
 
     async fn release(&mut self, pod: &Pod, status: &PodStatus) -> bool {
         self.upkeep.stop().await;
+        self.entry.checkpoints.flush();
+        // Later retries would recreate the directory that is removed here.
+        self.entry.checkpoints.clear();
         match spans::pod("syncTerminatedPod", pod, Box::pin(volume_manager::remove(&*self.deps, spec::uid(pod)))).await
         {
             Ok(()) => self.released = true,

@@ -2,16 +2,58 @@
 
 use std::sync::Arc;
 
-use jiff::SignedDuration;
+use client::recorder::Type;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::spans;
-use podsync::{Kill, Plan, PodRuntime, pod as spec};
+use podsync::plan::is_past_deadline;
+use podsync::{Kill, Plan, PodRuntime, Reason, Stage, pod as spec};
 
 use super::{Done, RUNTIME_RETRY, Worker};
-use crate::clock;
 use crate::killer::{self, GracePeriod};
+use crate::{clock, pod_state};
 
 impl Worker {
+    /// Decides whether the pod runs or terminates. A termination is never taken back.
+    pub(super) fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
+        let desired = self.entry.desired();
+        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+        let is_over = pod.metadata.deletion_timestamp.is_some()
+            || desired.removed
+            || matches!(phase, Some("Failed" | "Succeeded"));
+        if let Some(reason) = &self.rejected {
+            self.ending = Some(Some(reason.clone()));
+        } else if self.ending.is_none() {
+            if let Some((reason, seconds)) = self.entry.eviction() {
+                pod_state::keep_eviction(self.deps.settings(), &self.entry, &reason, seconds);
+                self.ending = Some(Some(reason));
+            } else if is_past_deadline(pod, runtime, now) {
+                let message = "Pod was active on the node longer than the specified deadline";
+                self.deps.events().pod(pod, Type::Normal, "DeadlineExceeded", message);
+                self.ending = Some(Some(Reason::new("DeadlineExceeded", message)));
+            } else if is_over {
+                self.ending = Some(None);
+            }
+            if let Some(Some(Reason { reason, message: detail })) = &self.ending {
+                let pod = format!("{}/{}", spec::namespace(pod), spec::name(pod));
+                tracing::warn!(pod, reason, detail, uid = self.entry.uid, "terminating pod");
+            }
+        } else if self.ending == Some(None) && !is_over {
+            // A store restore undid the deletion. The pod has to fail, or its controller would never replace it.
+            self.ending =
+                Some(Some(Reason::new("DeletionReverted", "Pod was stopped for a deletion that was undone.")));
+        }
+        let Some(failed) = self.ending.clone() else { return Stage::Run };
+        let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
+        // A deletion that completes without the kubelet was forced. A pod that just vanished, as after a store restore,
+        // keeps its grace period.
+        let is_gone = desired.removed && !spec::is_static(pod) && pod.metadata.deletion_timestamp.is_some();
+        let left = if is_gone { 0 } else { pod.metadata.deletion_grace_period_seconds.unwrap_or(given) };
+        let grace_seconds = given.min(left).max(1);
+        self.hurry(grace_seconds);
+        Stage::Terminate { grace_seconds, failed }
+    }
+
     /// Applies a shorter grace period to the termination under way. No deadline moves later.
     pub(super) fn hurry(&mut self, grace_seconds: i64) {
         if self.kill_grace.is_some_and(|given| given <= grace_seconds) {
@@ -28,10 +70,14 @@ impl Worker {
         if !self.memory.killing.insert(kill.id.clone()) {
             return;
         }
-        let (deps, pod, grace) = (self.deps.clone(), pod.clone(), GracePeriod::start(kill.grace_seconds));
+        if self.memory.restarting.contains(&kill.id) && !kill.message.is_empty() {
+            self.deps.events().log_failure(pod, &kill.name, "Killing", &kill.message);
+        }
+        let (deps, pod, lifecycle) = (self.deps.clone(), pod.clone(), self.lifecycle.clone());
+        let grace = GracePeriod::resume(&kill, &lifecycle);
         self.kills.insert(kill.id.clone(), grace.clone());
         self.tasks.spawn(async move {
-            let work = Box::pin(killer::run_within(&*deps, &pod, &kill, ip.as_deref(), &grace));
+            let work = Box::pin(killer::run_within(&*deps, &pod, &kill, ip.as_deref(), &grace, &lifecycle));
             if let Err(error) = spans::pod("syncTerminatingPod", &pod, work).await {
                 tracing::warn!(%error, container = kill.id, "failed to stop container");
                 tokio::time::sleep(RUNTIME_RETRY).await;

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_common::{accessors, machine, metrics};
 use kubelet_config::fields::{Driver, KubeletConfiguration};
 use parking_lot::Mutex;
@@ -41,6 +42,21 @@ pub fn allows_swap(config: &KubeletConfiguration) -> bool {
     config.limits_swap() && matches!(Hierarchy::mounted(), Hierarchy::Unified) && Hierarchy::Unified.counts_swap()
 }
 
+/// Returns how many processes and threads the kernel allows.
+fn max_tasks() -> Option<i64> {
+    let read = |key: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{key}")).ok()?.trim().parse::<i64>().ok();
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
+}
+
+/// Returns `capacity` less the `pid` reservations, if any are enforced.
+fn allocatable_pids(config: &KubeletConfiguration, capacity: i64) -> Option<i64> {
+    let reserved = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get("pid"));
+    let reserved =
+        reserved.map(|text| podsync::quantity::value(&Quantity(text.clone()))).reduce(i64::saturating_add)?;
+    // The systemd driver treats zero as unlimited.
+    config.enforces_allocatable().then_some((capacity - reserved).max(1))
+}
+
 pub struct Cgroups {
     hierarchy: Hierarchy,
     cri: cri::Client,
@@ -54,6 +70,8 @@ pub struct Cgroups {
     kills_singly: bool,
     allows_swap: bool,
     pod_pids: Option<i64>,
+    /// The process limit of all pods together.
+    allocatable_pids: Option<i64>,
     /// Of all pods together.
     allocatable: Limits,
     /// The configured one, until the runtime has told its own.
@@ -77,6 +95,7 @@ impl Cgroups {
             kills_singly: config.single_process_oom_kill,
             allows_swap: allows_swap(config),
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
+            allocatable_pids: max_tasks().and_then(|capacity| allocatable_pids(config, capacity)),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
             driver: Mutex::new(config.cgroup_driver),
             trouble: Mutex::default(),
@@ -185,7 +204,7 @@ impl Cgroups {
                 .await
                 .context("failed to get the cgroup driver from the container runtime")?;
             told.into_iter().for_each(|told| *self.driver.lock() = told);
-            self.create(&self.class(GUARANTEED), self.allocatable, None).await?;
+            self.create(&self.class(GUARANTEED), self.allocatable, self.allocatable_pids).await?;
             self.create(&self.class(BEST_EFFORT), weighing(resources::MIN_SHARES), None).await?;
             tracing::info!(driver = ?*self.driver.lock(), "pod cgroups initialized");
         }
@@ -299,6 +318,17 @@ accessors! {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_cannot_use_reserved_pids() {
+        let mut config = KubeletConfiguration::default();
+        assert_eq!(allocatable_pids(&config, 5000), None);
+        config.kube_reserved.insert("pid".into(), "1k".into());
+        config.system_reserved.insert("pid".into(), "500".into());
+        assert_eq!([allocatable_pids(&config, 5000), allocatable_pids(&config, 100)], [Some(3500), Some(1)]);
+        config.enforce_node_allocatable.clear();
+        assert_eq!(allocatable_pids(&config, 5000), None);
+    }
 
     #[test]
     fn a_pod_with_its_own_processors_has_no_quota() {

@@ -1,12 +1,35 @@
-//! Cgroups as transient slices of systemd, asked for over the system bus with systemd's own tool.
+//! Cgroups as transient systemd slices, managed over the system D-Bus.
 //! https://www.freedesktop.org/software/systemd/man/latest/org.freedesktop.systemd1.html
 
-use anyhow::{Context, ensure};
-use podsync::resources::{self, Limits};
-use tokio::process::Command;
+use std::time::Duration;
 
-const MANAGER: [&str; 3] =
-    ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
+use anyhow::Context as _;
+use podsync::resources::{self, Limits};
+use zbus::{OwnedObjectPath, Variant};
+
+type Properties<'a> = [(&'a str, Variant<'a>)];
+
+#[zbus::proxy(
+    interface = "org.freedesktop.systemd1.Manager",
+    default_service = "org.freedesktop.systemd1",
+    default_path = "/org/freedesktop/systemd1"
+)]
+trait Systemd {
+    fn start_transient_unit(
+        &self,
+        name: &str,
+        mode: &str,
+        properties: &Properties<'_>,
+        auxiliary: &[(&str, &Properties<'_>)],
+    ) -> zbus::Result<OwnedObjectPath>;
+
+    fn set_unit_properties(&self, name: &str, runtime: bool, properties: &Properties<'_>) -> zbus::Result<()>;
+
+    fn stop_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
+}
+
+const UNIT_EXISTS: &str = "org.freedesktop.systemd1.UnitExists";
+const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// systemd keeps whole percents, and a pod's quota must not end up below those of its containers.
 const QUOTA_STEP_USEC: u64 = 10_000;
 
@@ -46,30 +69,32 @@ fn properties(limits: Limits, pids: Option<i64>, is_unified: bool) -> Vec<(&'sta
     all.into_iter().map(|(name, value)| (name, value.unwrap_or(u64::MAX))).chain(period).collect()
 }
 
-/// Or changes its limits.
+/// Creates a slice, or updates its limits if it exists.
 pub async fn create(path: &str, limits: Limits, pids: Option<i64>, is_unified: bool) -> anyhow::Result<()> {
-    let all = properties(limits, pids, is_unified);
-    let each: String = all.iter().map(|(name, value)| format!(" {name} t {value}")).collect();
-    let (name, listed) = (name(path), format!("{}{each}", all.len()));
-    match call(&format!("StartTransientUnit ssa(sv)a(sa(sv)) {name} replace {listed} 0")).await {
-        // Its words for one that is there differ between releases, and the tool tells nothing else.
-        Err(_) => call(&format!("SetUnitProperties sba(sv) {name} true {listed}")).await,
-        started => started,
-    }
+    let all =
+        Vec::from_iter(properties(limits, pids, is_unified).into_iter().map(|(key, value)| (key, Variant::new(value))));
+    let (systemd, name) = (connect().await?, name(path));
+    let result = match systemd.start_transient_unit(name, "replace", &all, &[]).await {
+        Err(zbus::Error::MethodError(error, ..)) if error.as_str() == UNIT_EXISTS => {
+            systemd.set_unit_properties(name, true, &all).await
+        }
+        started => started.map(drop),
+    };
+    result.with_context(|| format!("failed to create or update systemd unit {name}"))
 }
 
-/// It goes a moment later, and with it whatever still runs there.
+/// Queues a job that stops the slice and its processes.
 pub async fn stop(path: &str) -> anyhow::Result<()> {
-    call(&format!("StopUnit ss {} replace", name(path))).await
+    let stopped = connect().await?.stop_unit(name(path), "replace").await;
+    stopped.map(drop).with_context(|| format!("failed to stop systemd unit {}", name(path)))
 }
 
-async fn call(words: &str) -> anyhow::Result<()> {
-    let mut command = Command::new("busctl");
-    command.args(["--quiet", "call", "--"]).args(MANAGER).args(words.split(' ')).kill_on_drop(true);
-    let output = command.output().await.context("failed to run busctl")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "systemd D-Bus call failed: {}", said.trim());
-    Ok(())
+/// Each operation has its own connection, so a restart of the bus needs no handling.
+async fn connect() -> anyhow::Result<SystemdProxy<'static>> {
+    let connecting = Box::pin(zbus::connection::Builder::system().method_timeout(CALL_TIMEOUT).build());
+    let failed = "failed to connect to the system D-Bus";
+    let bus = tokio::time::timeout(CALL_TIMEOUT, connecting).await.context(failed)?.context(failed)?;
+    Ok(SystemdProxy::new(&bus).await?)
 }
 
 #[cfg(test)]

@@ -30,9 +30,12 @@ pub struct Env {
 }
 
 /// Set KUBELET_TEST_LOGS to a directory to keep the daemons' logs of a failing run.
+fn log_path(dir: &Path, name: &str) -> PathBuf {
+    std::env::var_os("KUBELET_TEST_LOGS").map_or(dir.to_owned(), PathBuf::from).join(name)
+}
+
 fn log(dir: &Path, name: &str) -> Stdio {
-    let dir = std::env::var_os("KUBELET_TEST_LOGS").map_or(dir.to_owned(), PathBuf::from);
-    let file = std::fs::OpenOptions::new().create(true).append(true).open(dir.join(name)).expect("writable");
+    let file = std::fs::OpenOptions::new().create(true).append(true).open(log_path(dir, name)).expect("writable");
     Stdio::from(file)
 }
 
@@ -201,6 +204,10 @@ authentication:
     }
 
     /// As a crash would: no chance to tidy up.
+    pub fn kubelet_log(&self) -> String {
+        std::fs::read_to_string(log_path(self.dir.path(), "kubelet.log")).expect("readable")
+    }
+
     pub fn kill_kubelet(&mut self) {
         if let Some(mut child) = self.kubelet.take() {
             let _ = child.kill();

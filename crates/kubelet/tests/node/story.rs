@@ -67,6 +67,7 @@ pub async fn run() {
     projections_follow(&api, &admin).await;
     crashes_back_off(&api).await;
     probes_decide(&api).await;
+    failures_are_logged(&env);
     a_lost_sandbox_is_replaced(&api, &env).await;
     a_pod_that_never_restarts_fails_with_its_sandbox(&api, &env).await;
     a_restart_touches_nothing(&api, &mut env, &admin).await;
@@ -277,6 +278,16 @@ async fn probes_decide(api: &Api) {
     let message = eventually("an Unhealthy event", || async { event(api, "probed", "Unhealthy") }).await;
     assert!(message.contains("probe failed:"), "{message}");
     eventually("a Killing event", || async { event(api, "probed", "Killing") }).await;
+}
+
+fn failures_are_logged(env: &Env) {
+    let log = env.kubelet_log();
+    for (pod, text) in
+        [("crash", "exited with code 3"), ("absent", "ErrImageNeverPull"), ("probed", "Liveness probe failed")]
+    {
+        let words = ["WARN", &format!("default/{pod}"), text];
+        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "no {words:?} in {log}");
+    }
 }
 
 async fn a_lost_sandbox_is_replaced(api: &Api, env: &Env) {

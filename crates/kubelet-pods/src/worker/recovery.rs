@@ -1,0 +1,97 @@
+//! Saves a worker's state, and resumes the hooks and stops that a kubelet restart or a runtime error interrupted.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use podsync::plan::Part;
+use podsync::{Container, Job, Kill, Outcome, Plan, PodRuntime, Probed, pod as spec};
+
+use super::{Done, RunningJob, Worker};
+
+impl Worker {
+    pub(super) fn restore(mut self) -> Self {
+        let mut probes = self.entry.probes.lock();
+        // A container that was reported as started is past its hook, even if the checkpoint is older than that report.
+        self.lifecycle.update(|saved| saved.post_starts.retain(|_, id| !probes.contains_key(id)));
+        let saved = self.lifecycle.get();
+        for (id, results) in saved.probes {
+            let known = probes.entry(id).or_default();
+            *known = Probed { startup: known.startup.or(results.startup), ..results };
+        }
+        drop(probes);
+        (self.memory.restarting, self.memory.displaced) = (saved.restarting, saved.displaced);
+        (self.memory.stopping_since, self.kill_grace) = saved.grace_period.unzip();
+        self
+    }
+
+    /// Must run before the plan's kills begin: afterwards only the checkpoint tells why a container exited.
+    pub(super) fn save(&self, pod: &Pod, runtime: &PodRuntime, plan: &Plan) {
+        if plan.finished {
+            return;
+        }
+        let verdicts = self.entry.probes.lock().clone();
+        let probes = runtime.containers.iter().filter(|instance| instance.is_running()).filter_map(|instance| {
+            let known = verdicts.get(&instance.id)?;
+            let has_startup = || spec::container(pod, &instance.name).is_some_and(|it| it.startup_probe.is_some());
+            let results = Probed {
+                startup: known.startup.filter(|_| has_startup()),
+                liveness: known.liveness.filter(|outcome| *outcome == Outcome::Failure),
+                ..*known
+            };
+            (results != Probed::default()).then(|| (instance.id.clone(), results))
+        });
+        self.lifecycle.update(|saved| {
+            saved.probes = probes.collect();
+            saved.restarting.clone_from(&self.memory.restarting);
+            saved.displaced.clone_from(&self.memory.displaced);
+            saved.grace_period = self.memory.stopping_since.zip(self.kill_grace).filter(|_| runtime.any_running());
+            // A job can be stopping a container that `runtime` does not list yet.
+            if !self.memory.busy {
+                saved.stops.retain(|id, stop| runtime.has(id) && (plan.tears_down || !stop.is_deferred));
+            }
+        });
+    }
+
+    /// Keeps containers from being probed or reported as started until their postStart hook has succeeded.
+    pub(super) fn hold_unstarted(&mut self, runtime: &PodRuntime) {
+        if self.job.is_none() {
+            self.memory.launching.clear();
+        }
+        let saved = self.lifecycle.get();
+        let unstarted = runtime.containers.iter().filter(|it| it.is_running() && saved.awaits_post_start(&it.id));
+        self.memory.launching.extend(unstarted.map(|instance| instance.name.clone()));
+    }
+
+    /// Returns the stops that have begun. They are completed even if their cause has gone.
+    pub(super) fn unfinished_kills(&self, runtime: &PodRuntime) -> Vec<Kill> {
+        let saved = self.lifecycle.get();
+        let is_unfinished = |instance: &&Container| {
+            let belongs_to_job = self.memory.busy && saved.awaits_post_start(&instance.id);
+            instance.may_run() && !belongs_to_job && saved.stops.get(&instance.id).is_some_and(|stop| !stop.is_deferred)
+        };
+        let kill = |instance: &Container| Kill {
+            id: instance.id.clone(),
+            name: instance.name.clone(),
+            message: String::new(),
+            grace_seconds: self.kill_grace.unwrap_or(i64::MAX),
+            part: Part::Whole,
+        };
+        runtime.containers.iter().filter(is_unfinished).map(kill).collect()
+    }
+
+    /// Reruns an interrupted postStart hook as the pod's job, so that later containers still wait for it.
+    pub(super) fn resume_post_start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime) {
+        let saved = self.lifecycle.get();
+        let is_interrupted =
+            |it: &&Container| it.is_running() && saved.awaits_post_start(&it.id) && !saved.stops.contains_key(&it.id);
+        let Some(instance) = runtime.containers.iter().rfind(is_interrupted).cloned() else { return };
+        let starter = self.starter(pod, runtime, Job { create_sandbox: None, start: Vec::new() });
+        let lifecycle = self.lifecycle.clone();
+        let task = self.tasks.spawn(async move {
+            Box::pin(starter.resume_post_start(&instance, &lifecycle)).await;
+            Done::Job
+        });
+        self.memory.busy = true;
+        self.job = Some(RunningJob { task, pod: pod.clone(), obsolete: self.cancel.child_token() });
+    }
+}
