@@ -66,6 +66,13 @@ pub fn load_any<T: DeserializeOwned>(path: &Path, versions: &[&'static str], kin
     loaded
 }
 
+/// Splits text into lines that end with LF, CRLF or CR, as YAML does.
+///
+/// Use it for files that people edit. With [`str::lines`], a leading comment hides all of a file with CR line ends.
+pub fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
+    text.split_terminator('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
+}
+
 /// YAML as Kubernetes reads it: YAML 1.1 booleans and octal numbers, duplicate keys refused.
 pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
@@ -129,5 +136,14 @@ mod tests {
         check("apiVersion: x/v1\nkind: Example\nport: 80\nprot: 1\n", Err("prot"));
         check("apiVersion: x/v1\nkind: Other\nport: 80\n\n", Err("expected apiVersion x/v1 and kind Example"));
         check("apiVersion: x/v1\nkind: Example\nport: many\n", Err("line 3"));
+    }
+
+    #[test]
+    fn every_mix_of_line_ends_gives_the_same_lines() {
+        for number in 0..3_usize.pow(7) {
+            let text: String = (0..7).map(|place| ['a', '\r', '\n'][number / 3_usize.pow(place) % 3]).collect();
+            assert!(lines(&text).eq(text.replace("\r\n", "\n").replace('\r', "\n").lines()), "{text:?}");
+        }
+        check("# a comment\rapiVersion: x/v1\rkind: Example\rport: 80\r", Ok(80));
     }
 }

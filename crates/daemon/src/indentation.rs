@@ -33,8 +33,10 @@ pub fn check(yaml: &str) -> Result<(), String> {
 
 /// The line number, byte offset and value of the first non-ASCII space in each line's indentation.
 fn unicode_indents(yaml: &str) -> impl Iterator<Item = (usize, usize, char)> {
-    let mut end = 0;
-    yaml.split_inclusive('\n').zip(1..).filter_map(move |(line, number)| {
+    let (mut end, mut number) = (0, 0);
+    yaml.split_inclusive(['\n', '\r']).filter_map(move |line| {
+        let completes_crlf = line == "\n" && yaml[..end].ends_with('\r');
+        number += usize::from(!completes_crlf);
         end += line.len();
         let rest = line.trim_start_matches([' ', '\t']);
         let space = rest.chars().next().filter(|c| c.is_whitespace() && !c.is_ascii())?;
@@ -51,6 +53,7 @@ mod tests {
         for (yaml, line) in [
             ("metadata:\n~~name: a\n", 2),
             ("kind: Pod\r\nmetadata:\r\n~ name: a\r\n", 3),
+            ("kind: Pod\rmetadata:\r~ name: a\r", 3),
             ("a:\n  b: c\n   ~d: e\n", 3),
             ("a: |\n~~text\n", 2),
             ("é: |\n  ~text\nb:\n~~- c\n", 4),

@@ -1,7 +1,4 @@
-//! Who may ask: networks that the internet does not route, those of `--allow-from`, and the Nodes with their pods.
-//!
-//! Until the Nodes are known nobody is a stranger: an upgrade starts this program before it grants the right to list them,
-//! and a node may need a name to bring the API server back.
+//! The clients that may query: private networks, those of `--allow-from`, and the listed Nodes with their pods.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -60,13 +57,13 @@ impl Clients {
 
     /// Refusals are logged ever more rarely: anybody can cause them.
     pub fn admit(&self, ip: IpAddr) -> bool {
-        if !self.knows_nodes.load(Ordering::Acquire) || self.contains(ip.to_canonical()) {
+        if self.contains(ip.to_canonical()) {
             return true;
         }
         let refusals = self.refusals.fetch_add(1, Ordering::Relaxed) + 1;
         if refusals.is_power_of_two() {
             tracing::warn!(
-                %ip, refusals,
+                %ip, refusals, nodes_synced = self.knows_nodes.load(Ordering::Acquire),
                 "refused DNS query from outside the cluster; add the client's CIDR to --allow-from to allow it"
             );
         }
@@ -110,9 +107,10 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_refused_once_the_nodes_are_known() {
+    fn outside_clients_are_refused_from_the_start() {
         let clients = Clients::new(&["198.51.100.0/24".parse().expect("a network")]);
-        check(&clients, "192.0.2.2", true);
+        check(&clients, "192.0.2.2", false);
+        check(&clients, "10.244.0.5 198.51.100.7", true);
         clients.apply(&Change::Added(node("192.0.2.1", "203.0.113.0/25")));
         clients.apply(&Change::Added(node("2001:db8::1", "2001:db8:1::/80")));
         clients.set_synced();

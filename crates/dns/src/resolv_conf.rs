@@ -12,12 +12,13 @@ pub fn name_servers(text: &str) -> Vec<IpAddr> {
         let mut words = line.split_whitespace();
         (words.next() == Some("nameserver")).then(|| words.next()?.parse().ok())?
     };
-    text.lines().filter_map(server).take(MAX_NAME_SERVERS).collect()
+    daemon::config::lines(text).filter_map(server).take(MAX_NAME_SERVERS).collect()
 }
 
 /// The last line of them counts.
 pub fn searches(text: &str) -> Vec<Name> {
-    let last = text.lines().map(str::split_whitespace).rfind(|words| words.clone().next() == Some("search"));
+    let last =
+        daemon::config::lines(text).map(str::split_whitespace).rfind(|words| words.clone().next() == Some("search"));
     let names = last.into_iter().flatten().skip(1).filter_map(|word| Name::parse(word, Some(&Name::root())).ok());
     names.filter(|name| !name.is_root()).collect()
 }

@@ -102,7 +102,7 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
         .start(token);
     nodes.synced().await;
     clients.set_synced();
-    tracing::info!(nodes = nodes.len(), "synced Nodes; refusing DNS queries from outside the cluster and --allow-from");
+    tracing::info!(nodes = nodes.len(), "synced Nodes; accepting DNS queries from their addresses and pod CIDRs");
 }
 
 /// Nothing waits for them: a pod that is not known walks its path by itself.

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
+use crate::lenient;
 use crate::overrides::{FLAGS, Shape};
 use crate::unsupported::{self, Field};
 
@@ -32,7 +33,7 @@ struct Layers {
     refused: BTreeMap<String, anyhow::Error>,
 }
 
-/// With the fields that were given and change nothing.
+/// Returns the merged configuration, and the fields that were given but are ignored.
 pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
     let mut all = Layers::default();
     let drop_ins = flags.config_dir.as_deref().map(drop_ins).transpose().context("--config-dir")?.unwrap_or_default();
@@ -52,7 +53,14 @@ pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)
     if let Some((_, error)) = all.refused.pop_first() {
         return Err(error);
     }
-    Ok((serde_json::from_value(all.fields.into())?, all.idle))
+    lenient::remove_invalid(&mut all.fields, &mut all.idle)?;
+    let mut config: KubeletConfiguration = serde_json::from_value(all.fields.into())?;
+    lenient::remove_unsupported_gates(&mut config, &mut all.idle)?;
+    if config.node_status_update_frequency.is_zero() {
+        config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
+        all.idle.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
+    }
+    Ok((config, all.idle))
 }
 
 /// In the order of their paths, from directories below as well.
@@ -79,7 +87,13 @@ impl Layers {
         }
         for (field, value) in file.as_object().into_iter().flatten() {
             let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
-            let place = || format!("{}:{}: {field}", path.display(), text.lines().position(names_it).unwrap_or(0) + 1);
+            let place = || {
+                format!(
+                    "{}:{}: {field}",
+                    path.display(),
+                    daemon::config::lines(&text).position(names_it).unwrap_or(0) + 1
+                )
+            };
             match unsupported::judge(field, value) {
                 Ok(_) => self.add(field, unset_zeros(field, value)).with_context(place)?,
                 Err(error) => drop(self.refused.insert(field.clone(), error.context(place()))),
@@ -95,9 +109,13 @@ impl Layers {
             Field::Idle if self.idle.iter().any(|known| known == field) => {}
             Field::Idle => self.idle.push(field.to_owned()),
             Field::Ours => {
-                quote_amounts(field, &mut value);
+                if value.is_object() || !lenient::covers(field, &value) {
+                    quote_amounts(field, &mut value);
+                }
                 merge(&mut self.fields, field, value);
-                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(self.fields.clone().into()) {
+                let mut strict = self.fields.clone();
+                strict.retain(|field, value| !lenient::covers(field, value));
+                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(strict.into()) {
                     // The list of all fields helps nobody.
                     bail!("{}", error.to_string().split(", expected one of").next().unwrap_or_default());
                 }
@@ -145,6 +163,9 @@ fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
     let may_be_nothing = field == "resolvConf" || field.contains('.');
     match value {
         Value::Object(members) => {
+            if fields.get(field).is_some_and(|old| !old.is_object() && lenient::covers(field, old)) {
+                fields.remove(field);
+            }
             if let Value::Object(within) = fields.entry(field).or_insert_with(|| json!({})) {
                 members.into_iter().for_each(|(name, member)| merge(within, &name, member));
             }

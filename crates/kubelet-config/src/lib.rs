@@ -7,6 +7,7 @@ pub mod fields;
 pub mod flags;
 pub mod keyring;
 mod layers;
+mod lenient;
 pub mod overrides;
 pub mod resource_managers;
 pub mod settings;

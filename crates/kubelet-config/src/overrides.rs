@@ -32,7 +32,7 @@ impl Shape {
             Switches => items
                 .map(|item| {
                     let pair = item.split_once('=');
-                    pair.and_then(|(name, value)| Some((name.trim(), gosyntax::boolean(value.trim())?)))
+                    pair.map(|(name, value)| (name.trim(), value.trim()))
                         .with_context(|| format!("{item:?} must have the form Name=true or Name=false"))
                 })
                 .collect(),

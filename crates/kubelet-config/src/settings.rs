@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
-use daemon::gates::Gates;
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::{self, Thresholds};
@@ -17,7 +16,7 @@ use crate::credential_provider::{self, Provider};
 use crate::fields::KubeletConfiguration;
 use crate::flags::Flags;
 use crate::layers;
-use crate::resource_managers::{CpuOptions, TopologyOptions, validate_reservations};
+use crate::resource_managers::{CpuOptions, validate_reservations};
 
 /// Everything the daemon is told, checked.
 #[derive(Debug, Clone)]
@@ -133,21 +132,15 @@ fn remove_containerfs_thresholds(config: &mut KubeletConfiguration) -> Vec<Strin
 }
 
 fn validate_features(config: &KubeletConfiguration) -> anyhow::Result<()> {
-    for (name, enabled) in &config.feature_gates {
-        // Old files enable gates that upstream has since removed. A misspelled `false` would leave a feature on.
-        let parse = if *enabled { Gates::kubernetes_lenient } else { Gates::kubernetes };
-        parse(&format!("{name}={enabled}"), &[]).map_err(|why| anyhow!("featureGates: {why}"))?;
-    }
     ensure!(
         config.cpu_manager_policy == "static" || config.cpu_manager_policy_options.is_empty(),
         "cpuManagerPolicyOptions: requires cpuManagerPolicy: static"
     );
     CpuOptions::parse(&config.cpu_manager_policy_options).context("cpuManagerPolicyOptions")?;
-    TopologyOptions::parse(&config.topology_manager_policy_options).context("topologyManagerPolicyOptions")?;
     validate_reservations(&config.reserved_memory).context("reservedMemory")?;
     let period = config.cpu_cfs_quota_period.as_micros();
     ensure!((1_000..=1_000_000).contains(&period), "cpuCFSQuotaPeriod: must be between 1ms and 1s");
-    config.tracing.iter().try_for_each(traces::Config::validate).context("tracing")
+    Ok(())
 }
 
 fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
@@ -165,7 +158,6 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     ensure!(policy == "none" || policy == "static", "cpuManagerPolicy: {policy:?}: must be none or static");
     ensure!(config.container_log_max_files >= 2, "containerLogMaxFiles: must be at least 2");
     ensure!(config.node_lease_duration_seconds > 0, "nodeLeaseDurationSeconds: must be positive");
-    ensure!(!config.node_status_update_frequency.is_zero(), "nodeStatusUpdateFrequency: must be positive");
     for pattern in &config.allowed_unsafe_sysctls {
         podsync::sysctl::validate_pattern(pattern).map_err(|e| anyhow!("allowedUnsafeSysctls: {e}"))?;
     }

@@ -172,17 +172,50 @@ fn invalid_and_unsupported_values_are_refused_by_name() {
         ("", "--feature-gates=NodeSwap", "Name=true"),
         ("featureGates: {ContainerCheckpoint: false}", "", "ContainerCheckpoint"),
         ("featureGates: {ContainerCheckPoint: false}", "", "unrecognized feature gate"),
-        ("", "--node-status-update-frequency=0s", "must be positive"),
+        ("", "--feature-gates=ProcMountType=off", "weaken security"),
+        ("featureGates: 1", "--feature-gates=AllBeta=false", "weaken security"),
+        ("enableSystemLogQuery: true", "--feature-gates=NodeLogQuery=false", "weaken security"),
+        ("memorySwap: {swapBehavior: LimitedSwap}", "--feature-gates=NodeSwap=false", "weaken security"),
         ("memoryReservationPolicy: TieredReservation", "", "MemoryQoS"),
         ("topologyManagerPolicy: strict", "", "topologyManagerPolicy"),
-        ("topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}", "", "at least 8"),
+        (
+            "topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}",
+            "--topology-manager-policy=restricted",
+            "at least 8",
+        ),
         ("cpuManagerPolicyOptions: {full-pcpus-only: true}", "", "requires cpuManagerPolicy"),
         ("cpuManagerPolicyOptions: {align-by-socket: true}", "--cpu-manager-policy=static", "alpha option"),
         ("cpuCFSQuotaPeriod: 2s", "", "between 1ms and 1s"),
         ("tlsCurvePreferences: [1]", "", "tlsCurvePreferences"),
-        ("tracing: {samplingRatePerMillion: -1}", "", "samplingRatePerMillion"),
     ] {
         let error = load(fields, flags).expect_err(expected);
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn values_that_the_first_release_ignored_only_cause_a_warning() {
+    for (fields, flags, expected) in [
+        ("featureGates: {ClusterTrustBundle: true}", "", "ClusterTrustBundle"),
+        ("featureGates: {MemoryQoS: 'true'}", "", "not implemented"),
+        ("featureGates: {Removed: false}", "", "unrecognized"),
+        ("featureGates: {NodeSwap: false, NodeLogQuery: false}", "", "always enabled"),
+        ("featureGates: []", "", "featureGates"),
+        ("", "--feature-gates=AllAlpha=true,AllBeta=true", "AllBeta"),
+        ("", "--feature-gates=MemoryQoS=yes", "not a boolean"),
+        ("", "--node-status-update-frequency=0s", "must be positive"),
+        ("tracing: {samplingRatePerMillion: -1}", "", "samplingRatePerMillion"),
+        ("tracing: {other: 1}", "", "tracing"),
+        ("topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}", "", "at least 8"),
+        ("topologyManagerScope: Pod", "", "topologyManagerScope"),
+        ("makeIPTablesUtilChains: 1", "", "makeIPTablesUtilChains"),
+        ("enableSystemLogQuery: 0", "", "enableSystemLogQuery"),
+        ("cpuCFSQuotaPeriod: 0", "", "cpuCFSQuotaPeriod"),
+        ("cpuManagerPolicyOptions: 0", "", "cpuManagerPolicyOptions"),
+        ("reservedMemory: {}", "", "reservedMemory"),
+    ] {
+        let Settings { config, idle, .. } = load(fields, flags).expect(expected);
+        assert!(idle.concat().contains(expected), "{idle:?}");
+        assert!(config.tracing.is_none() && !config.node_status_update_frequency.is_zero());
     }
 }

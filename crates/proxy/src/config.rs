@@ -113,7 +113,7 @@ struct File {
     conntrack: Conntrack,
     detect_local_mode: String,
     detect_local: DetectLocal,
-    feature_gates: Option<BTreeMap<String, bool>>,
+    feature_gates: Value,
     healthz_bind_address: Option<String>,
     hostname_override: String,
     iptables: Section,
@@ -281,9 +281,14 @@ pub const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
 
 fn gates(file: &File, flag: &str) -> anyhow::Result<Gates> {
     let mut external_ips = true;
-    for (name, &value) in file.feature_gates.iter().flatten() {
+    if !file.feature_gates.is_object() && !file.feature_gates.is_null() {
+        tracing::warn!("ignoring featureGates in the configuration file, because it is not a map");
+    }
+    for (name, value) in file.feature_gates.as_object().into_iter().flatten() {
+        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         if name == EXTERNAL_IPS {
-            external_ips = value;
+            external_ips =
+                gosyntax::boolean(&value).with_context(|| format!("featureGates: {name}: use true or false"))?;
         } else if let Err(error) = Gates::kubernetes(&format!("{name}={value}"), &[]) {
             // No other gate concerns kube-proxy.
             tracing::warn!(%error, "ignoring a feature gate in the configuration file");
@@ -496,6 +501,7 @@ mod tests {
         let allowed =
             |yaml, flag| gates(&daemon::config::yaml(yaml).expect("valid"), flag).expect("valid").is_on(EXTERNAL_IPS);
         assert!(allowed("featureGates: {Removed: true}", ""));
+        assert!(allowed("featureGates: {NFTablesProxyMode: enabled}", "") && allowed("featureGates: []", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: false}", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: true}", "AllowServiceExternalIPs=false"));
     }

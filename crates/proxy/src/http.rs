@@ -1,6 +1,7 @@
 //! A small HTTP server for pages that answer with a status of their own: load balancers look at the code.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,16 @@ pub type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
 
 /// Serves until the token is cancelled.
 pub async fn serve(listener: TcpListener, handler: Handler, token: CancellationToken) {
+    serve_on(listener, |_| true, handler, token).await;
+}
+
+/// Like [`serve`], but closes connections to local addresses that `is_served` rejects.
+pub(crate) async fn serve_on(
+    listener: TcpListener,
+    is_served: impl Fn(IpAddr) -> bool,
+    handler: Handler,
+    token: CancellationToken,
+) {
     let mut places = Places::new(MAX_CONNECTIONS);
     loop {
         let accepted = tokio::select! {
@@ -44,7 +55,9 @@ pub async fn serve(listener: TcpListener, handler: Handler, token: CancellationT
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        places.seat(peer.ip(), connection(stream, handler.clone()));
+        if stream.local_addr().is_ok_and(|local| is_served(local.ip().to_canonical())) {
+            places.seat(peer.ip(), connection(stream, handler.clone()));
+        }
     }
 }
 

@@ -219,6 +219,7 @@ impl Proxier {
         self.report(&sync, started.elapsed(), full, now, &triggers);
         let ports: Vec<_> = {
             let model = self.model.lock();
+            service_health.set_addresses(model.config().family, model.config().node_port_addresses.clone());
             model.health_check_ports().map(|(key, check)| (key.clone(), check.clone())).collect()
         };
         service_health.sync(self.family(), ports).await;

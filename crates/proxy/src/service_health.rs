@@ -2,25 +2,27 @@
 //! `externalTrafficPolicy: Local`.
 
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::StatusCode;
 use jiff::Timestamp;
-use proxyrules::{Family, HealthCheckPort, ServiceKey};
+use proxyrules::{Family, HealthCheckPort, NodePortAddresses, ServiceKey};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::health::ProxyHealth;
-use crate::http::{Handler, Page, serve};
+use crate::http::{Handler, Page, serve_on};
 
 /// One server per Service, whatever its families; shared by the sync loops.
 pub struct ServiceHealth {
     proxy: Arc<ProxyHealth>,
     state: Mutex<State>,
+    /// The `nodePortAddresses` of each family that is proxied.
+    addresses: Arc<parking_lot::Mutex<[Option<NodePortAddresses>; 2]>>,
 }
 
 #[derive(Default)]
@@ -45,7 +47,12 @@ impl Drop for Server {
 
 impl ServiceHealth {
     pub fn new(proxy: Arc<ProxyHealth>) -> Self {
-        Self { proxy, state: Mutex::default() }
+        Self { proxy, state: Mutex::default(), addresses: Arc::default() }
+    }
+
+    /// Restricts the servers to the addresses on which node ports are open.
+    pub(crate) fn set_addresses(&self, family: Family, addresses: NodePortAddresses) {
+        self.addresses.lock()[family as usize] = Some(addresses);
     }
 
     /// Takes the health checks that one family's rules have now.
@@ -98,8 +105,18 @@ impl ServiceHealth {
         let local_endpoints = Arc::new(AtomicUsize::new(check.local_endpoints));
         let stop = CancellationToken::new();
         let handler = handler(self.proxy.clone(), key.clone(), local_endpoints.clone());
-        let task = tokio::spawn(serve(listener, handler, stop.clone()));
+        let addresses = self.addresses.clone();
+        let task = tokio::spawn(serve_on(listener, move |ip| is_served(&addresses.lock(), ip), handler, stop.clone()));
         Ok(Server { port: check.port, local_endpoints, stop, task })
+    }
+}
+
+/// A family that is not proxied is served only if the other is unrestricted.
+fn is_served(addresses: &[Option<NodePortAddresses>; 2], ip: IpAddr) -> bool {
+    let family = if ip.is_ipv4() { Family::V4 } else { Family::V6 };
+    match addresses[family as usize].as_ref().or(addresses.iter().flatten().next()) {
+        Some(NodePortAddresses::Only(ips)) => ips.contains(&ip),
+        Some(NodePortAddresses::All) | None => true,
     }
 }
 
@@ -127,6 +144,16 @@ fn page(key: &ServiceKey, local_endpoints: usize, healthy: bool) -> Page {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn health_checks_follow_node_port_addresses() {
+        let ips = ["10.0.0.1", "192.0.2.1", "2001:db8::1"].map(|ip| ip.parse::<IpAddr>().expect("an address"));
+        let served = |addresses: [Option<NodePortAddresses>; 2]| ips.map(|ip| is_served(&addresses, ip));
+        let (first, all) = (Some(NodePortAddresses::Only([ips[0]].into())), Some(NodePortAddresses::All));
+        assert_eq!(served([first.clone(), None]), [true, false, false]);
+        assert_eq!(served([first, all.clone()]), [true, false, true]);
+        assert_eq!(served([all, None]), [true; 3]);
+    }
 
     #[test]
     fn only_a_healthy_node_with_endpoints_takes_traffic() {

@@ -30,7 +30,7 @@ pub fn warning(repeated: &str) -> &str {
 /// Upstream reads no further. YAML allows a line that begins with the marker nowhere else.
 fn first_document(text: &str) -> &str {
     let (mut length, mut begun) = (0, false);
-    for line in text.split_inclusive('\n') {
+    for line in text.split_inclusive(['\n', '\r']) {
         if begun
             && line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(|c| c.is_ascii_whitespace()))
         {

@@ -55,7 +55,7 @@ fn without_nothing(text: &str) -> String {
     let (kept, blank): (BTreeMap<String, Value>, BTreeMap<String, Value>) =
         keys.into_iter().partition(|(key, value)| asks(key, &mut value.clone()));
     let key_of = |line: &str| line.split_once(':').map(|(key, _)| key.trim_end().trim_matches(['"', '\'']).to_owned());
-    let lines = text.split('\n').map(|line| match key_of(line) {
+    let lines = daemon::config::lines(text).chain([""]).map(|line| match key_of(line) {
         Some(key) if blank.contains_key(&key) => "",
         _ => line,
     });
