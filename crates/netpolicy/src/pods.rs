@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use controllers::selector::{self, Labels};
-use k8s_openapi::api::core::v1::{Container, ContainerPort, Namespace, Pod, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{Container, ContainerPort, Namespace, Pod, PodCondition, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 /// A pod that has addresses of its own.
@@ -77,7 +77,8 @@ pub fn trim(pod: &mut Pod) {
         let containers = holder.into_iter().collect();
         PodSpec { containers, node_name: spec.node_name, host_network: spec.host_network, ..PodSpec::default() }
     });
-    let status = |PodStatus { phase, pod_ips, .. }| PodStatus { phase, pod_ips, ..PodStatus::default() };
+    let conditions = missing_sandbox(pod).map(|condition| vec![condition.clone()]);
+    let status = |PodStatus { phase, pod_ips, .. }| PodStatus { phase, pod_ips, conditions, ..PodStatus::default() };
     pod.status = pod.status.take().map(status);
 }
 
@@ -92,7 +93,7 @@ pub fn trim_metadata(metadata: &mut ObjectMeta) {
 /// What of a trimmed pod a plan depends on.
 pub fn relevant(pod: &Pod) -> impl PartialEq {
     let deleted = pod.metadata.deletion_timestamp.is_some();
-    (&pod.metadata.labels, &pod.spec, deleted, addresses(pod).collect::<Vec<_>>())
+    (&pod.metadata.labels, &pod.spec, deleted, missing_sandbox(pod).is_some(), addresses(pod).collect::<Vec<_>>())
 }
 
 pub fn namespace(metadata: &ObjectMeta) -> &str {
@@ -111,10 +112,19 @@ fn addresses(pod: &Pod) -> impl Iterator<Item = IpAddr> {
     status.flat_map(|status| status.pod_ips.iter().flatten()).filter_map(|ip| ip.ip.parse().ok())
 }
 
-/// An address may be given out again while its last owner still shows it: it is the pod's that stays, or the younger's.
+/// Returns the condition that says that the pod has no sandbox, as after a reboot. Its addresses are then stale.
+fn missing_sandbox(pod: &Pod) -> Option<&PodCondition> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == "PodReadyToStartContainers" && condition.status == "False")
+}
+
+/// An address may be reused while its last owner still shows it. It belongs to the pod that has a sandbox, then to the
+/// one that is not being deleted, then to the younger one.
 fn owners<'a>(pods: &[&'a Pod]) -> BTreeMap<IpAddr, &'a Pod> {
     let mut pods = pods.to_vec();
-    pods.sort_by_key(|pod| (pod.metadata.deletion_timestamp.is_none(), &pod.metadata.creation_timestamp));
+    pods.sort_by_key(|pod| {
+        (missing_sandbox(pod).is_none(), pod.metadata.deletion_timestamp.is_none(), &pod.metadata.creation_timestamp)
+    });
     pods.into_iter().flat_map(|pod| addresses(pod).map(move |ip| (ip, pod))).collect()
 }
 

@@ -7,6 +7,8 @@ use anyhow::Context;
 use futures::TryStreamExt;
 use ipnet::IpNet;
 use netlink_packet_route::address::{AddressMessage, AddressScope};
+use netlink_packet_route::link::LinkAttribute;
+use rtnetlink::{Handle, LinkUnspec};
 
 use crate::addresses::address;
 use crate::routes::Netlink;
@@ -38,6 +40,22 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
         }
     }
     Ok(())
+}
+
+/// Makes the bridge's MAC address permanent.
+///
+/// A new bridge borrows the address of a port. If the first CNI ADD fails, it is left with zeros, and version 1.1 of
+/// the bridge plugin then fails every later ADD.
+pub async fn pin_mac(handle: &Handle, index: u32) -> Result<(), rtnetlink::Error> {
+    /// Locally administered. It is never seen outside the node.
+    const FALLBACK: [u8; 6] = [0x02, 0x63, 0x6f, 0x78, 0x00, 0x01];
+    let link = handle.link().get().match_index(index).execute().try_next().await?;
+    let current = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
+        LinkAttribute::Address(mac) if mac != [0; 6] => Some(mac),
+        _ => None,
+    });
+    let mac = current.unwrap_or_else(|| FALLBACK.to_vec());
+    handle.link().set(LinkUnspec::new_with_index(index).address(mac).build()).execute().await
 }
 
 /// The MTU of the links that have the node's addresses; none if no link has one, as behind NAT.

@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 
 use crate::cni;
 use crate::config::Flags;
+use crate::policy::marks;
 use crate::policy::table::Table;
 use crate::routes::{Netlink, Routes};
 use crate::rules;
@@ -31,6 +32,7 @@ pub async fn run(flags: &Flags) -> anyhow::Result<()> {
             iptables.restore(&text).await.context("failed to remove pod network iptables rules")?;
         }
     }
+    marks::remove().await?;
     Table::default().sync(None).await?;
     let netlink = Netlink::connect(Arc::new(Notify::new()))?;
     netlink.sync(&Routes::new()).await?;

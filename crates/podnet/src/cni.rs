@@ -13,12 +13,20 @@ use serde_json::{Value, json};
 
 use crate::config::Config;
 
-/// Sorts before what other software installs, and the runtime takes the first.
+/// The name of the configuration file. The runtime uses the file that sorts first.
 pub const FILE_NAME: &str = "10-coxswain.conflist";
+/// A symlink to our file that sorts before digits and letters. See [`crate::precedence`].
+pub(crate) const OVERRIDE_NAME: &str = "+coxswain.conflist";
+pub(crate) const NETWORK_NAME: &str = "coxswain";
 const CNI_VERSION: &str = "1.0.0";
 
 /// The configuration list, as the file's text.
 pub fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>) -> String {
+    render_gated(config, pod_cidrs, link_mtu, None)
+}
+
+/// Like [`render`], but pods get no address while the file `gate` is missing.
+pub(crate) fn render_gated(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>, gate: Option<&Path>) -> String {
     let ranges: Vec<Value> = pod_cidrs.iter().map(|cidr| json!([{ "subnet": cidr.to_string() }])).collect();
     let default = |cidr: &IpNet| json!({"dst": if cidr.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" }});
     let mut bridge = json!({
@@ -37,8 +45,11 @@ pub fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>) -> St
     if let Some(mtu) = Some(config.mtu).filter(|mtu| *mtu > 0).or(link_mtu) {
         bridge["mtu"] = mtu.into();
     }
+    if let Some(gate) = gate {
+        bridge["ipam"]["resolvConf"] = json!(gate);
+    }
     let host_ports = json!({"type": "portmap", "capabilities": {"portMappings": true}});
-    let list = json!({"cniVersion": CNI_VERSION, "name": "coxswain", "plugins": [bridge, host_ports]});
+    let list = json!({"cniVersion": CNI_VERSION, "name": NETWORK_NAME, "plugins": [bridge, host_ports]});
     format!("{list:#}\n")
 }
 
@@ -71,13 +82,25 @@ pub fn write(dir: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 pub fn remove(dir: &Path) -> anyhow::Result<()> {
-    let path = dir.join(FILE_NAME);
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", path.display()))
-        }
-        _ => Ok(()),
+    for path in [OVERRIDE_NAME, FILE_NAME].map(|name| dir.join(name)) {
+        remove_if_present(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     }
+    Ok(())
+}
+
+pub(crate) fn remove_if_present(path: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+/// Renames a new symlink into place. containerd reloads its CNI configuration on a rename, but not on a creation.
+pub(crate) fn replace_symlink(target: &Path, link: &Path) -> std::io::Result<()> {
+    let temporary = link.with_extension("tmp");
+    remove_if_present(&temporary)?;
+    std::os::unix::fs::symlink(target, &temporary)?;
+    std::fs::rename(temporary, link)
 }
 
 #[cfg(test)]

@@ -45,7 +45,8 @@ pub struct Flags {
     /// announced by one node. Must match the same flag of kube-controller-manager
     #[arg(long, value_delimiter = ',')]
     pub load_balancer_addresses: Vec<Range>,
-    /// Enforce NetworkPolicies (requires `nft`). If false, existing NetworkPolicy rules are removed from the node
+    /// Enforce NetworkPolicies (requires `nft`) and drop spoofed traffic from pods. If false, existing rules for both
+    /// are removed from the node
     #[arg(long, default_value_t = true, boolean())]
     pub network_policy: bool,
     /// IP address and port of the metrics and health server; empty to disable

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -15,6 +16,16 @@ pub struct Plan {
     pub addresses: BTreeSet<IpAddr>,
     /// The other nodes' pod networks and the address each is reached by.
     pub routes: BTreeMap<IpNet, IpAddr>,
+}
+
+impl Plan {
+    /// Removes and returns the destinations outside the cluster's range, with which a Node could attract any traffic.
+    /// A range that does not contain this node's pods is misconfigured, and is ignored.
+    pub(crate) fn remove_foreign_routes(&mut self, cluster_cidrs: &[IpNet]) -> Vec<IpNet> {
+        let is_inside = |cidr: &IpNet| cluster_cidrs.iter().any(|cluster| cluster.contains(cidr));
+        let is_configured = self.pod_cidrs.iter().all(is_inside);
+        self.routes.extract_if(.., |cidr, _| is_configured && !is_inside(cidr)).map(|(cidr, _)| cidr).collect()
+    }
 }
 
 /// None when this node does not exist or has no pod network yet.
@@ -59,6 +70,12 @@ pub(crate) fn internal_ips(node: &Node) -> Vec<IpAddr> {
     let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
     let internal = addresses.into_iter().flatten().filter(|address| address.type_ == "InternalIP");
     internal.filter_map(|address| address.address.parse().ok()).collect()
+}
+
+/// Returns the internal and external addresses of all nodes.
+pub(crate) fn node_addresses(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
+    let addresses = nodes.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+    addresses.filter_map(|address| address.address.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -106,6 +123,19 @@ mod tests {
         let part = node("e", "192.168.0.5", &["10.244.0.0/25"]);
         let all = node("f", "192.168.0.6", &["0.0.0.0/0"]);
         check(&[own, impostor, thief, part, all], Some((&["10.244.0.0/24"], &[])));
+    }
+
+    #[test]
+    fn pod_cidrs_outside_the_cluster_cidr_are_not_routed() {
+        let nodes = [
+            node("a", "192.168.0.1", &["10.244.0.0/24"]),
+            node("b", "192.168.0.2", &["10.244.1.0/24"]),
+            node("c", "192.168.0.3", &["192.0.2.0/24"]),
+        ];
+        let (mut plan, net) = (plan("a", &nodes).expect("a plan"), |text: &str| text.parse::<IpNet>().expect("a CIDR"));
+        assert!(plan.remove_foreign_routes(&[net("10.9.0.0/16")]).is_empty());
+        assert_eq!(plan.remove_foreign_routes(&[net("10.244.0.0/16")]), [net("192.0.2.0/24")]);
+        assert_eq!(Vec::from_iter(plan.routes.into_keys()), [net("10.244.1.0/24")]);
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::informer::{Informer, Key};
+use client::recorder::Recorder;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::runtime::watcher;
@@ -14,11 +16,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::balancers::Balancers;
 use crate::config::Config;
+use crate::gate::Gate;
 use crate::metrics::Metrics;
 use crate::plan::plan;
-use crate::policy::run::Enforcer;
-use crate::status;
+use crate::policy::marks;
+use crate::policy::run::{Enforcer, restrict_vxlan_only};
+use crate::ports::Ports;
 use crate::sync::Network;
+use crate::warning::Warning;
+use crate::{cni, precedence, status};
 
 /// How often to look whether somebody flushed the rules or changed a setting; the kernel does not tell.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
@@ -37,16 +43,27 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     health.ready("network", move || {
         if ready.load(Ordering::Relaxed) { Ok(()) } else { Err("the pod network is not set up".into()) }
     });
-    let policies = Enforcer::build(&config, &client, &health, &token).await;
+    let mut policies = Enforcer::build(&config, &client, &health, &token).await;
     if let Some(address) = config.metrics_address {
         let listener = daemon::health::bind(address).await?;
         tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));
     }
     let wake = Arc::new(Notify::new());
-    let network = Network::new(config.clone(), wake.clone()).await?;
+    let mut network = Network::new(config.clone(), wake.clone()).await?;
     let api = Api::<Node>::all(client.clone());
     let balancing = Arc::new(Notify::new());
-    let nodes = watch(&api, &wake, &balancing, &token);
+    let filtering = policies.as_ref().map(Enforcer::waker).unwrap_or_default();
+    let nodes = watch(&api, [wake.clone(), filtering.clone()], &balancing, &token);
+    if netfilter::nft::finds("").await.is_err_and(|error| error.is_not_installed()) {
+        tracing::warn!("nft is not installed, so VXLAN is accepted from any host");
+    } else if let Some(policies) = &mut policies {
+        policies.restrict_vxlan(nodes.clone());
+        if let Err(error) = policies.block_after_boot().await {
+            tracing::error!(error = format!("{error:#}"), "failed to block pods until NetworkPolicies are listed");
+        }
+    } else {
+        tokio::spawn(restrict_vxlan_only(config.bridge_name.clone(), nodes.clone(), filtering, token.clone()));
+    }
     let pool = config.load_balancer_addresses.clone();
     let balancers = if pool.is_empty() {
         None
@@ -54,20 +71,41 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         Some(Balancers::new(&client, &config.node_name, pool, nodes.clone(), balancing, &token)?)
     };
     // A new node takes no pods before it can keep them apart. One that has pods keeps its routes whatever happens.
-    let enforced =
-        policies.as_ref().map(Enforcer::is_enforced).filter(|_| !crate::cni::is_written(&config.cni_conf_dir));
+    let enforced = policies.as_ref().map(Enforcer::is_enforced).filter(|_| !cni::is_written(&config.cni_conf_dir));
     let as_node = config.node_kubeconfig.as_ref().map(|path| client::connect(path, "kube-podnet")).transpose()?;
-    let api = as_node.map_or(api, Api::all);
-    let network = Loop { node_name: config.node_name, network, nodes, api, wake, metrics, synced };
+    let as_node = as_node.unwrap_or(client);
+    let recorder = Recorder::new(as_node.clone(), "kube-podnet", Some(&config.node_name));
+    let warning = |reason| Warning::new(&recorder, &config.node_name, reason);
+    // Separate tasks, so that a long sync does not delay a new pod's filters. Dropping the set stops them.
+    let mut guards = tokio::task::JoinSet::new();
+    if let Some(policies) = &policies {
+        network.require_gate();
+        let gate = Gate::closed(&config.cni_state_dir);
+        guards.spawn(Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed")));
+        guards.spawn(precedence::run(config.cni_conf_dir.clone(), warning("CNIConfigConflict")));
+    } else if let Err(error) = remove_guards(&config).await {
+        tracing::warn!(error = format!("{error:#}"), "failed to clean up after NetworkPolicy enforcement");
+    }
+    let (api, foreign_routes) = (Api::all(as_node), warning("PodCIDRNotRouted"));
+    let Config { node_name, cluster_cidrs, .. } = config;
+    let network = Loop { node_name, cluster_cidrs, foreign_routes, network, nodes, api, wake, metrics, synced };
     daemon::notify::ready();
     tokio::select! {
         () = token.cancelled() => {}
         Some(()) = balance(balancers) => {}
         Some(()) = enforce(policies) => {}
+        Some(stopped) = guards.join_next() => stopped?,
         () = network.run(enforced) => {}
     }
     daemon::notify::stopping();
     Ok(())
+}
+
+/// Undoes what an earlier run with `--network-policy` set up, apart from the policy table.
+async fn remove_guards(config: &Config) -> anyhow::Result<()> {
+    Ports::new(config)?.detach_all().await?;
+    cni::remove_if_present(&config.cni_conf_dir.join(cni::OVERRIDE_NAME))?;
+    marks::remove().await
 }
 
 async fn balance(balancers: Option<Balancers>) -> Option<()> {
@@ -80,8 +118,13 @@ async fn enforce(policies: Option<Enforcer>) -> Option<()> {
     Some(())
 }
 
-fn watch(api: &Api<Node>, wake: &Arc<Notify>, balancing: &Arc<Notify>, token: &CancellationToken) -> Informer<Node> {
-    let (wake, balancing) = (wake.clone(), balancing.clone());
+fn watch(
+    api: &Api<Node>,
+    wake: [Arc<Notify>; 2],
+    balancing: &Arc<Notify>,
+    token: &CancellationToken,
+) -> Informer<Node> {
+    let balancing = balancing.clone();
     let trim = |node: &mut Node| {
         node.metadata.managed_fields = None;
         if let Some(status) = &mut node.status {
@@ -98,7 +141,7 @@ fn watch(api: &Api<Node>, wake: &Arc<Notify>, balancing: &Arc<Notify>, token: &C
                 _ => true,
             };
             if relevant {
-                wake.notify_one();
+                wake.iter().for_each(|wake| wake.notify_one());
             }
             let balances = |node: &Node| (controllers::balancer::is_able(node), crate::plan::internal_ips(node));
             if !matches!(change, Change::Updated { old, new } if balances(old) == balances(new)) {
@@ -119,6 +162,8 @@ fn relevant(node: &Node) -> impl PartialEq {
 
 struct Loop {
     node_name: String,
+    cluster_cidrs: Vec<IpNet>,
+    foreign_routes: Warning,
     network: Network,
     nodes: Informer<Node>,
     api: Api<Node>,
@@ -155,10 +200,13 @@ impl Loop {
     async fn sync(&mut self) -> anyhow::Result<()> {
         let started = Instant::now();
         let nodes = self.nodes.list();
-        let Some(plan) = plan(&self.node_name, nodes.iter().map(AsRef::as_ref)) else {
+        let Some(mut plan) = plan(&self.node_name, nodes.iter().map(AsRef::as_ref)) else {
             tracing::info!(node = self.node_name, "waiting for spec.podCIDR to be assigned to this node");
             return Ok(());
         };
+        let foreign = plan.remove_foreign_routes(&self.cluster_cidrs);
+        let describe = || format!("pod CIDRs {foreign:?} are outside --cluster-cidr and are not routed");
+        self.foreign_routes.set((!foreign.is_empty()).then(describe));
         self.metrics.routes.set(i64::try_from(plan.routes.len()).unwrap_or(i64::MAX));
         self.network.sync(&plan).await?;
         self.metrics.sync_duration.observe(started.elapsed().as_secs_f64());

@@ -1,5 +1,6 @@
 //! Carries a plan out. Every step compares before it changes, so a sync that finds all in place changes nothing.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -24,6 +25,7 @@ pub struct Network {
     pod_cidrs: Vec<ipnet::IpNet>,
     /// That of the node's link at the last sync.
     link_mtu: Option<u32>,
+    gate: Option<PathBuf>,
     random_fully: bool,
     /// The rules as last written, per IP family: rewritten when the plan changes, or when they are gone.
     written: [Option<String>; 2],
@@ -44,9 +46,15 @@ impl Network {
             changes,
             pod_cidrs: Vec::new(),
             link_mtu: None,
+            gate: None,
             random_fully,
             written: [None, None],
         })
+    }
+
+    /// Makes new pods depend on the [gate](crate::gate), which the caller must open.
+    pub(crate) fn require_gate(&mut self) {
+        self.gate = Some(crate::gate::path(&self.config.cni_state_dir));
     }
 
     pub async fn sync(&mut self, plan: &Plan) -> anyhow::Result<()> {
@@ -80,7 +88,8 @@ impl Network {
     }
 
     fn write_cni(&self) -> anyhow::Result<()> {
-        cni::write(&self.config.cni_conf_dir, &cni::render(&self.config, &self.pod_cidrs, self.link_mtu))
+        let text = cni::render_gated(&self.config, &self.pod_cidrs, self.link_mtu, self.gate.as_deref());
+        cni::write(&self.config.cni_conf_dir, &text)
     }
 
     async fn sync_rules(&mut self, plan: &Plan) -> anyhow::Result<()> {

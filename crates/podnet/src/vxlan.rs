@@ -10,13 +10,13 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::Context;
 use futures::TryStreamExt;
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
@@ -57,7 +57,10 @@ pub async fn sync(netlink: &Netlink, plan: &Plan) -> (Routes, anyhow::Result<()>
     for (family, remotes) in remotes.iter().enumerate() {
         let own = plan.pod_cidrs.iter().find(|cidr| usize::from(cidr.addr().is_ipv6()) == family);
         let synced = match own.filter(|_| !remotes.is_empty()) {
-            Some(own) => tunnel(netlink, family, *own, remotes, &mut routes).await,
+            Some(own) => {
+                let created = tunnel(netlink, family, *own, remotes, &mut routes).await;
+                created.and(set_source(netlink, family, &plan.addresses).await)
+            }
             None => netlink.delete_link(DEVICES[family]).await.map_err(anyhow::Error::from),
         };
         result = result.and(synced.with_context(|| format!("failed to set up VXLAN interface {}", DEVICES[family])));
@@ -99,6 +102,37 @@ async fn tunnel(
     let neighbours = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.pods.network()));
     let table = [AddressFamily::Inet, AddressFamily::Inet6][family];
     entries(handle, index, table, neighbours.collect()).await.context("failed to set neighbor entries")
+}
+
+/// Sends from the Node's address, because other nodes drop VXLAN from the host's other addresses. Behind NAT, where
+/// the host does not have that address, the kernel chooses.
+async fn set_source(netlink: &Netlink, family: usize, addresses: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+    let assigned: Vec<_> = netlink.handle().address().get().execute().try_collect().await?;
+    let usable = |ip: &IpAddr| usize::from(ip.is_ipv6()) == family && addresses.contains(ip);
+    let any = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)][family];
+    let wanted = assigned.iter().filter_map(crate::addresses::address).find(usable).unwrap_or(any);
+    let Some(link) = netlink.link(DEVICES[family]).await? else { return Ok(()) };
+    if source(&link).unwrap_or(any) == wanted {
+        return Ok(());
+    }
+    let change = LinkVxlan::new(DEVICES[family], VNI);
+    let change = match wanted {
+        IpAddr::V4(ip) => change.local(ip),
+        IpAddr::V6(ip) => change.local6(ip),
+    };
+    netlink.handle().link().change(change.build()).execute().await.context("failed to set the source address")
+}
+
+fn source(link: &LinkMessage) -> Option<IpAddr> {
+    let info =
+        link.attributes.iter().find_map(|a| if let LinkAttribute::LinkInfo(info) = a { Some(info) } else { None });
+    let settings =
+        info?.iter().find_map(|i| if let LinkInfo::Data(InfoData::Vxlan(all)) = i { Some(all) } else { None });
+    settings?.iter().find_map(|setting| match setting {
+        InfoVxlan::Local(ip) => Some(IpAddr::from(*ip)),
+        InfoVxlan::Local6(ip) => Some(IpAddr::from(*ip)),
+        _ => None,
+    })
 }
 
 /// Returns its index.

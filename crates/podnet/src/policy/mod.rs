@@ -4,6 +4,7 @@
 //! are pure. [`table`] writes it, and [`run`] says when. Each node filters what its own pods send and receive, so a
 //! connection between two nodes is judged twice: as egress on one, as ingress on the other.
 
+pub(crate) mod marks;
 pub mod render;
 pub mod run;
 pub mod table;

@@ -12,6 +12,7 @@
 //!                                        └─> drop                 no pod is known to have it
 //! ```
 
+use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
@@ -44,14 +45,37 @@ impl Family {
 
 /// None when nothing is restricted: then there shall be no table.
 pub fn render(plan: &Plan, bridge: &str) -> Option<String> {
-    if plan.is_empty() {
+    render_with_nodes(plan, bridge, None)
+}
+
+/// Like [`render`]. If the addresses of the `nodes` are given, there is always a table, and only they may send VXLAN.
+pub(crate) fn render_with_nodes(plan: &Plan, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Option<String> {
+    if plan.is_empty() && nodes.is_none() {
         return None;
     }
     let mut text = format!("table {FAMILY} {TABLE} {{\n\tcounter denied {{\n\t}}\n\tcounter unknown {{\n\t}}\n");
     for (direction, filter) in plan {
         Side::new(*direction, &mut text).filter(filter, bridge);
     }
+    text.extend(nodes.map(tunnel_sources));
     Some(text + &tunnel_guard(bridge) + "}\n")
+}
+
+/// Drops our VXLAN unless a node sent it. This is part of the policy table so that a rollback removes it.
+fn tunnel_sources(nodes: &BTreeSet<IpAddr>) -> String {
+    let (mut text, vxlan) = (String::new(), format!("udp dport {PORT} @th,96,24 {VNI}"));
+    let mut lines = vec!["type filter hook input priority filter - 1; policy accept;".to_owned()];
+    for family in FAMILIES {
+        let addresses = Vec::from_iter(nodes.iter().filter(|ip| family.has(**ip)));
+        if !addresses.is_empty() {
+            let set = format!("nodes-{}", family.header);
+            block(&mut text, "set", &set, &[format!("type {}", family.address_type), elements(&addresses)]);
+            lines.push(format!("{vxlan} {} saddr @{set} accept", family.header));
+        }
+    }
+    lines.push(format!("{vxlan} counter name \"denied\" drop"));
+    block(&mut text, "chain", "filter-tunnel-sources", &lines);
+    text
 }
 
 /// A node unwraps whatever comes to its tunnel, so any pod could send packets of any source that way, also by a Service that
@@ -98,10 +122,9 @@ impl<'a> Side<'a> {
     fn base(&mut self, filter: &Filter, bridge: &str) {
         let mut lines = vec![
             "type filter hook forward priority filter - 1; policy accept;".to_owned(),
-            format!("{} != \"{bridge}\" accept", self.interface),
             "ct state established,related accept".to_owned(),
             // What ARP is to IPv4, which does not come by here.
-            "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept".to_owned(),
+            "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept".to_owned(),
         ];
         for family in FAMILIES {
             let map = format!("{}-pods-{}", self.name, family.header);
@@ -111,6 +134,8 @@ impl<'a> Side<'a> {
                 lines.push(format!("{} {} vmap @{map}", family.header, self.own));
             }
         }
+        // After the maps, so that policies also cover a pod that another CNI plugin attached elsewhere.
+        lines.push(format!("{} != \"{bridge}\" accept", self.interface));
         lines.push("counter name \"unknown\" drop".to_owned());
         self.block("chain", &format!("filter-{}", self.name), &lines);
     }
@@ -191,12 +216,16 @@ impl<'a> Side<'a> {
     }
 
     fn block(&mut self, kind: &str, name: &str, lines: &[String]) {
-        let _ = writeln!(self.text, "\t{kind} {name} {{");
-        for line in lines {
-            let _ = writeln!(self.text, "\t\t{line}");
-        }
-        self.text.push_str("\t}\n");
+        block(self.text, kind, name, lines);
     }
+}
+
+fn block(text: &mut String, kind: &str, name: &str, lines: &[String]) {
+    let _ = writeln!(text, "\t{kind} {name} {{");
+    for line in lines {
+        let _ = writeln!(text, "\t\t{line}");
+    }
+    text.push_str("\t}\n");
 }
 
 /// Neighbours are one element: an exception takes up to 128 prefixes, of which nft would choke on some thousand times as many.

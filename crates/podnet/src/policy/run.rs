@@ -2,13 +2,14 @@
 //!
 //! The table is left alone until all of them are listed, so what was enforced before a restart stays so meanwhile.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Informer};
 use daemon::health::Health;
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::runtime::watcher;
@@ -19,14 +20,16 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::dns;
+use super::marks::Marks;
 use super::plan::{Direction, Filter, Plan, plan};
 use super::pods::{self, Pods};
-use super::render::render;
-use super::table::Table;
+use super::render::render_with_nodes;
+use super::table::{self, Table};
 use crate::config::Config;
 use crate::metrics::PolicyMetrics;
+use crate::plan::node_addresses;
 
-/// How long a flushed table may go unnoticed, with all pods open.
+/// How long a flushed table may go unnoticed, with isolated pods cut off.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
 /// The rest after a sync, in which changes gather. It comes after and not before, as a new pod waits for its sync.
@@ -38,7 +41,11 @@ pub struct Enforcer {
     watcher: Watcher,
     policies: Informer<NetworkPolicy>,
     subjects: Option<Subjects>,
+    /// The senders that VXLAN is accepted from.
+    nodes: Option<Informer<Node>>,
     table: Table,
+    marks: Marks,
+    applied: watch::Sender<Option<Plan>>,
     metrics: PolicyMetrics,
     enforced: watch::Sender<bool>,
 }
@@ -82,11 +89,50 @@ impl Enforcer {
         let policies = watcher.watch(trim, |old, new| old.spec == new.spec, token);
         let metrics = health.metrics().register(PolicyMetrics::register);
         let (node_name, bridge_name) = (config.node_name.clone(), config.bridge_name.clone());
-        Some(Self { node_name, bridge_name, watcher, policies, subjects: None, table, metrics, enforced })
+        Some(Self {
+            node_name,
+            bridge_name,
+            watcher,
+            policies,
+            subjects: None,
+            nodes: None,
+            table,
+            marks: Marks::default(),
+            applied: watch::Sender::new(None),
+            metrics,
+            enforced,
+        })
     }
 
     pub fn is_enforced(&self) -> watch::Receiver<bool> {
         self.enforced.subscribe()
+    }
+
+    /// Returns the plan that is in the kernel: `None` before the first sync and after a failed one.
+    pub(crate) fn applied(&self) -> watch::Receiver<Option<Plan>> {
+        self.applied.subscribe()
+    }
+
+    /// Returns the handle that triggers a sync.
+    pub(crate) fn waker(&self) -> Arc<Notify> {
+        self.watcher.wake.clone()
+    }
+
+    /// Accepts VXLAN only from `nodes`. The caller triggers a sync when their addresses change.
+    pub(crate) fn restrict_vxlan(&mut self, nodes: Informer<Node>) {
+        self.nodes = Some(nodes);
+    }
+
+    /// After a reboot, blocks all pods until the first sync. An older release's CNI configuration, or a copy of it,
+    /// has no [gate](crate::gate) and lets them start.
+    pub(crate) async fn block_after_boot(&mut self) -> anyhow::Result<()> {
+        let has_pods = nix::net::if_::if_nametoindex(self.bridge_name.as_str()).is_ok();
+        if !has_pods && table::outline().await?.is_none() {
+            let closed = |direction| (direction, Filter { pods: Vec::new(), policies: Vec::new() });
+            let plan = Plan::from([Direction::Egress, Direction::Ingress].map(closed));
+            self.table.sync(render_with_nodes(&plan, &self.bridge_name, Some(&BTreeSet::new()))).await?;
+        }
+        Ok(())
     }
 
     /// Returns when the daemon stops.
@@ -96,6 +142,9 @@ impl Enforcer {
                 "timed out listing NetworkPolicies; check API server connectivity and kube-podnet's RBAC \
                      permissions"
             );
+        }
+        if let Some(nodes) = &self.nodes {
+            nodes.synced().await;
         }
         let mut checks = tokio::time::interval(CHECK_PERIOD);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -108,6 +157,9 @@ impl Enforcer {
             let result = self.sync().await;
             self.enforced.send_replace(result.is_ok());
             if let Err(error) = result {
+                // The cause may be a flush, so the next attempt writes both tables.
+                (self.table, self.marks) = Default::default();
+                self.applied.send_replace(None);
                 self.metrics.sync_errors.inc();
                 tracing::error!(error = format!("{error:#}"), "failed to enforce NetworkPolicies; will retry");
                 tokio::time::sleep(RETRY).await;
@@ -121,14 +173,26 @@ impl Enforcer {
     async fn sync(&mut self) -> anyhow::Result<()> {
         let started = Instant::now();
         let plan = self.plan();
-        if self.table.sync(render(&plan, &self.bridge_name)).await? {
+        let nodes = self.nodes.as_ref().map(|nodes| node_addresses(&nodes.list()));
+        if self.table.sync(render_with_nodes(&plan, &self.bridge_name, nodes.as_ref())).await? {
             self.metrics.writes.inc();
+        }
+        if !plan.is_empty() {
+            self.marks.ensure(&self.bridge_name).await?;
         }
         self.metrics.sync_duration.observe(started.elapsed().as_secs_f64());
         let isolated = |direction| plan.get(&direction).map_or(0, Filter::isolated).try_into().unwrap_or(i64::MAX);
         self.metrics.ingress_isolated.set(isolated(Direction::Ingress));
         self.metrics.egress_isolated.set(isolated(Direction::Egress));
+        if self.applied.borrow().as_ref() != Some(&plan) {
+            self.applied.send_replace(Some(plan));
+        }
         Ok(())
+    }
+
+    async fn is_intact(&mut self) -> anyhow::Result<bool> {
+        let has_marks = self.marks.is_intact().await?;
+        Ok(self.table.is_intact().await? && has_marks)
     }
 
     async fn watch_subjects(&mut self) {
@@ -154,7 +218,7 @@ impl Enforcer {
                 () = self.watcher.wake.notified() => return,
                 _ = checks.tick() => {}
             }
-            match self.table.is_intact().await {
+            match self.is_intact().await {
                 Ok(true) => {}
                 Ok(false) => {
                     self.metrics.repairs.inc();
@@ -163,10 +227,31 @@ impl Enforcer {
                     );
                 }
                 Err(error) => {
-                    tracing::warn!(error = format!("{error:#}"), "failed to check the NetworkPolicy nftables table");
+                    return tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to check the NetworkPolicy nftables table"
+                    );
                 }
             }
         }
+    }
+}
+
+/// Accepts VXLAN only from `nodes`, on a node that does not enforce policies. Returns when the daemon stops.
+pub(crate) async fn restrict_vxlan_only(
+    bridge: String,
+    nodes: Informer<Node>,
+    wake: Arc<Notify>,
+    token: CancellationToken,
+) {
+    nodes.synced().await;
+    let mut table = Table::default();
+    while !token.is_cancelled() {
+        let wanted = render_with_nodes(&Plan::new(), &bridge, Some(&node_addresses(&nodes.list())));
+        if let Err(error) = table.is_intact().await.and(table.sync(wanted).await) {
+            tracing::error!(error = format!("{error:#}"), "failed to restrict VXLAN to nodes; will retry");
+        }
+        let _ = tokio::time::timeout(CHECK_PERIOD, wake.notified()).await;
     }
 }
 

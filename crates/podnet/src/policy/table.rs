@@ -43,14 +43,15 @@ impl Table {
     /// Is it as it was written? If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
         let Some(Known { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
-        if outline().await?.as_ref() != Some(written) || !nft::finds(&probe(text)).await? {
+        let probe = probe(text);
+        if outline().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::finds(&probe).await?) {
             self.known = None;
         }
         Ok(self.known.is_some())
     }
 }
 
-async fn outline() -> anyhow::Result<Option<String>> {
+pub(super) async fn outline() -> anyhow::Result<Option<String>> {
     nft::outline(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
 }
 

@@ -1,6 +1,9 @@
 //! Routes, rules and configuration in a real kernel, inside network namespaces made for the test.
 
+mod fail_closed;
 mod kernel;
+mod mock_api;
+mod node;
 mod policies;
 mod vxlan;
 mod wire;

@@ -78,6 +78,8 @@ fn pods_reach_each_other_across_a_router() {
         assert_eq!(transfer(&one_pod, &two_pod, "10.244.2.2"), "10.244.1.2");
         assert_eq!(transfer(&one_pod, &two_pod, "fd00:2::2"), "fd00:1::2");
         assert_eq!(transfer(&two, &one_pod, "10.244.1.2"), "10.244.2.0");
+        let links = one.command("ip -details link show type vxlan");
+        assert!(links.contains("local 172.16.1.2 ") && links.contains("local fd01:1::2 "), "{links}");
         for (device, mtu) in [("cox-vxlan4", "mtu 1450"), ("cox-vxlan6", "mtu 1430")] {
             assert!(one.command(&format!("ip link show {device}")).contains(mtu));
             assert_eq!(one.command(&format!("bridge fdb show dev {device}")).lines().count(), 1);

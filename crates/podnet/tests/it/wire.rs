@@ -10,7 +10,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 pub const DEADLINE: Duration = Duration::from_secs(10);
 const SCTP: i32 = 132;
 /// What datagrams hold: to the port of the tunnel it is a forgery, to any other it is eight bytes.
-const VXLAN_HEADER: [u8; 8] = [8, 0, 0, 0, 0, 0, 244, 0];
+pub const VXLAN_HEADER: [u8; 8] = [8, 0, 0, 0, 0, 0, 244, 0];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {

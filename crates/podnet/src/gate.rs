@@ -1,0 +1,53 @@
+//! Makes the creation of pod sandboxes fail unless kube-podnet is running and enforces policies.
+//!
+//! The CNI configuration outlasts the daemon and a reboot. It therefore names a `resolvConf` file, without which the
+//! host-local plugin fails ADD but not DEL. That file is empty, and is reached by a symlink through a file descriptor
+//! of this process, so the kernel closes the gate however the process exits.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+/// Users see this name in the `FailedCreatePodSandBox` Event.
+const LINK: &str = "kube-podnet-is-ready";
+const EMPTY_FILE: &str = ".kube-podnet-gate";
+
+/// The path for the CNI configuration.
+pub fn path(state_dir: &Path) -> PathBuf {
+    state_dir.join(LINK)
+}
+
+pub struct Gate {
+    state_dir: PathBuf,
+    /// The directory rather than the file, so that the link does not resolve for a process that reuses our PID.
+    held: Option<File>,
+}
+
+impl Gate {
+    pub fn closed(state_dir: &Path) -> Self {
+        Self { state_dir: state_dir.to_owned(), held: None }
+    }
+
+    pub fn set_open(&mut self, is_open: bool) -> anyhow::Result<()> {
+        let link = path(&self.state_dir);
+        if !is_open {
+            self.held = None;
+        } else if self.held.is_none() || !link.exists() {
+            let failed = || format!("cannot create {}, so new pods cannot start", link.display());
+            self.held = Some(self.open(&link).with_context(failed)?);
+        }
+        Ok(())
+    }
+
+    fn open(&self, link: &Path) -> io::Result<File> {
+        std::fs::create_dir_all(&self.state_dir)?;
+        File::create(self.state_dir.join(EMPTY_FILE))?;
+        let dir = File::open(&self.state_dir)?;
+        let target = std::fs::canonicalize("/proc/self")?.join(format!("fd/{}/{EMPTY_FILE}", dir.as_raw_fd()));
+        crate::cni::replace_symlink(&target, link)?;
+        Ok(dir)
+    }
+}

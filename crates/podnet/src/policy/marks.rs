@@ -1,0 +1,67 @@
+//! Packet marks that prove that the nftables ruleset has not been flushed.
+//!
+//! The tc filters in [`crate::ports`] drop the unmarked traffic of isolated pods. The marks have their own table
+//! because those filters outlast a rollback, and older releases rewrite the policy table.
+
+use anyhow::Context;
+use netfilter::nft;
+
+use super::render::{FAMILY, TABLE as POLICY_TABLE};
+
+const TABLE: &str = "coxswain-marks";
+/// Set on packets that enter the bridge.
+pub const FROM_POD: u32 = 0x20;
+/// Set on packets that leave the bridge, after the policy table has accepted them.
+pub const TO_POD: u32 = 0x40;
+
+#[derive(Default)]
+pub struct Marks {
+    /// The table as nft listed it after it was written.
+    outline: Option<String>,
+}
+
+impl Marks {
+    /// Writes the table unless it is known to exist. Fails if the policy table is missing.
+    pub async fn ensure(&mut self, bridge: &str) -> anyhow::Result<()> {
+        if self.outline.is_none() {
+            nft::apply(&script(bridge)).await.with_context(|| format!("failed to write nftables table {TABLE}"))?;
+            let outline = nft::outline(FAMILY, TABLE).await?;
+            self.outline = Some(outline.context("another process is flushing the nftables ruleset")?);
+        }
+        Ok(())
+    }
+
+    /// Checks the table. If it has changed, the next [`Self::ensure`] writes it again.
+    pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
+        let is_intact = self.outline.is_none() || nft::outline(FAMILY, TABLE).await? == self.outline;
+        self.outline.take_if(|_| !is_intact);
+        Ok(is_intact)
+    }
+}
+
+pub async fn remove() -> anyhow::Result<()> {
+    if nft::outline(FAMILY, TABLE).await?.is_some() {
+        nft::apply(&format!("delete table {FAMILY} {TABLE}\n")).await?;
+    }
+    Ok(())
+}
+
+fn script(bridge: &str) -> String {
+    // The first command changes nothing, but aborts the transaction if the policy table was flushed meanwhile.
+    format!(
+        r#"add counter {FAMILY} {POLICY_TABLE} denied
+add table {FAMILY} {TABLE}
+flush table {FAMILY} {TABLE}
+table {FAMILY} {TABLE} {{
+    chain from-pod {{
+        type filter hook prerouting priority 200; policy accept;
+        iifname "{bridge}" meta mark set meta mark | {FROM_POD}
+    }}
+    chain to-pod {{
+        type filter hook postrouting priority 200; policy accept;
+        oifname "{bridge}" meta mark set meta mark | {TO_POD}
+    }}
+}}
+"#
+    )
+}
