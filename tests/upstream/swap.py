@@ -12,7 +12,7 @@ from recording import merged
 from servers import arguments, running
 from walk import HERE, MERGE, PLAN, Walk, stored_kinds, version_of
 
-# docs/limitations.md has the reasons.
+# docs/differences.md has the reasons.
 INTENDED = r"Policy, by upstream: rewritten\.status\.|imagePullSecrets\[0\]\.name: "
 
 

@@ -1,6 +1,6 @@
 # What walk.py needs besides samples.yaml. After a change of either's samples: hack/compare BIN --record.
 
-# Patterns of the lines that walk.py prints, each with its reason: a change since 1.34, or docs/limitations.md.
+# Patterns of the lines that walk.py prints, each with its reason: a change since 1.34, or docs/differences.md.
 exceptions:
 # Until 1.36 (ServiceCIDRStatusFieldWiping) an update wrote the status too, which left nothing for the next step to change.
 - 'ServiceCIDR, update: \.object\.(status\.conditions|.*\.f:status): .*, ours has none$'
@@ -11,7 +11,7 @@ exceptions:
 - 'CSIDriver, .*\.warnings: \[\], ours \["299 - ..spec\.serviceAccountTokenInSecrets is unset.*attributes\W*\]$'
 # 1.35 took the column of Secrets away.
 - 'ServiceAccount, table: .*, ours (\["Name[^,]*, "Age[^,]*|\["w", "AGE")\]$'
-# docs/limitations.md.
+# docs/differences.md.
 - '^autoscaling/v1 .*(/current-metrics|currentAverageValue|\.f:targetCPUUtilizationPercentage: )'
 - 'FlowSchema, .*managedFields\.(api-priority-and-fairness-config-consumer-v1 Apply|kube-apiserver Update) status: '
 - 'ValidatingAdmissionPolicy, .*((status\.(observedGeneration|typeChecking)|\.3\[0\]\.1): none|f:typeChecking\.\.: )'

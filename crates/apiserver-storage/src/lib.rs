@@ -4,6 +4,7 @@
 
 pub mod cache;
 pub mod conversion;
+pub mod gated_fields;
 pub mod keyed_mutex;
 pub mod listers;
 pub mod objects;

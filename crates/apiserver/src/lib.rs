@@ -11,6 +11,7 @@ pub mod memory_limit;
 mod peers;
 pub mod preauth;
 mod request_tracing;
+mod revocation;
 pub mod routes;
 pub mod serve;
 pub mod server;

@@ -36,6 +36,7 @@ use crate::config::{Config, Options};
 use crate::filters::Chain;
 use crate::memory_limit::MemoryLimit;
 use crate::preauth::PreAuth;
+use crate::revocation::Revocations;
 use crate::server_metrics::Metrics;
 use crate::startup::Startup;
 use crate::state::Api;
@@ -103,6 +104,9 @@ impl Server {
         let history = Recorder::new(options.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
+        let config_maps = caches.get("configmaps").context("internal error: ConfigMaps are not registered")?;
+        let revocations = Revocations::new(config_maps.clone());
+        tasks.spawn(revocations.clone().run());
         // Requests that are drained need the caches to the last.
         tasks.spawn(caches.clone().feed(store.clone()));
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
@@ -121,6 +125,7 @@ impl Server {
             history,
             auditor,
             authenticator,
+            revocations,
             memory: MemoryLimit::new(config.memory_ceiling_mib),
             config,
             options,

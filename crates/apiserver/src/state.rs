@@ -45,6 +45,7 @@ use serde_json::Value;
 
 use crate::config::{Config, Options};
 use crate::memory_limit::MemoryLimit;
+use crate::revocation::Revocations;
 use crate::server_metrics::Metrics;
 
 /// The parts of a running API server.
@@ -62,6 +63,7 @@ pub struct Api {
     pub(crate) history: Option<Arc<Recorder>>,
     pub auditor: Option<Arc<Auditor>>,
     pub authenticator: Authenticator,
+    pub(crate) revocations: Arc<Revocations>,
     pub authorizer: Authorizer,
     pub tokens: Arc<Tokens>,
     pub services: ServiceAllocator,

@@ -10,6 +10,10 @@ use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+/// Add-ons such as metrics-server create this ClusterRole, and so did release 0.1.0.
+const METRICS_READER: &str = "system:aggregated-metrics-reader";
+const BUILT_IN_METRICS_READER: &str = "coxswain:aggregated-metrics-reader";
+
 pub struct Sources {
     pub roles: Arc<Cache>,
     pub cluster_roles: Arc<Cache>,
@@ -125,9 +129,12 @@ impl Index {
         }
     }
 
+    /// Returns the rules of a role. While `system:aggregated-metrics-reader` is absent, the built-in role stands in.
     pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<&Arc<Vec<PolicyRule>>> {
         let scope = if kind == "ClusterRole" { &self.cluster } else { self.namespaced.get(namespace)? };
-        scope.roles.get(name).map(|(_, rules)| rules)
+        let has_fallback = kind == "ClusterRole" && name == METRICS_READER;
+        let fallback = || scope.roles.get(BUILT_IN_METRICS_READER).filter(|_| has_fallback);
+        scope.roles.get(name).or_else(fallback).map(|(_, rules)| rules)
     }
 
     /// `None`: the role that the binding names does not exist.

@@ -131,12 +131,12 @@ impl Nodes {
         let on_node = |cache: &Cache| cache.get(name).is_some_and(|entry| entry.value()["spec"]["nodeName"] == node);
         let found = match &*asked.resource {
             "pods" => self.pods.get(&format!("{namespace}/{name}")).is_some_and(|pod| self.runs_on(&pod, node)),
-            // A node that made a volume's directory removes it when it hears that the volume is no more, unless it was to be retained.
+            // A missing PV must be denied: on a 404, kubelets up to release 25aef262 delete the volume's directory.
             "persistentvolumes" => self
                 .volumes
                 .get(name)
                 .map(|volume| volume.value())
-                .is_none_or(|volume| is_made_by(node, &volume) || self.is_mounted(node, &volume)),
+                .is_some_and(|volume| is_made_by(node, &volume) || self.is_mounted(node, &volume)),
             "volumeattachments" => on_node(&self.attachments),
             "resourceslices" => on_node(&self.slices),
             "secrets" => self.is_used(node, namespace, "secrets", name) || self.opens_volume(node, namespace, name),
@@ -349,7 +349,7 @@ mod tests {
         check(false, "update", "secrets", "a", "own-all");
         check(false, "list", "secrets", "a", "");
         check(true, "get", "persistentvolumes", "", "disk");
-        check(true, "get", "persistentvolumes", "", "gone");
+        check(false, "get", "persistentvolumes", "", "gone");
         check(false, "get", "persistentvolumes", "", "foreign");
         check(true, "get", "secrets", "keys", "disk-key");
         check(false, "get", "secrets", "keys", "master-key");

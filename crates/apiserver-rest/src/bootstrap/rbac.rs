@@ -11,7 +11,7 @@ use apiserver_request::request::Writer;
 use apiserver_storage::objects;
 use futures::future::{BoxFuture, FutureExt as _};
 use jiff::Timestamp;
-use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -19,12 +19,14 @@ use crate::write::update::{self, Owns, Rules, Target};
 use crate::write::{WriteContext, create, delete, loopback};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
+/// Set on the `cluster-admin` binding after the bindings without autoupdate have been created.
+const INITIALIZED: &str = "coxswain.io/initial-bindings-created";
 
 pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
         let policy = bootstrap::policy();
         ensure_all(api, "clusterroles", &policy.cluster_roles).await?;
-        ensure_all(api, "clusterrolebindings", &policy.cluster_role_bindings).await?;
+        ensure_cluster_bindings(api, &policy.cluster_role_bindings).await?;
         ensure_all(api, "roles", &policy.roles).await?;
         ensure_all(api, "rolebindings", &policy.role_bindings).await?;
         api.caches().fresh().await?;
@@ -32,6 +34,20 @@ pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> 
         api.caches().fresh().await?;
         Ok(())
     })
+}
+
+/// Creates bindings without autoupdate only once: deleting `kubeadm:cluster-admins` is how `admin.conf` is revoked.
+async fn ensure_cluster_bindings(api: &dyn WriteContext, all: &[ClusterRoleBinding]) -> Result<(), ApiError> {
+    let (plural, marked) = ("clusterrolebindings", "cluster-admin");
+    let (initial, mut others): (Vec<_>, Vec<_>) = all.iter().map(|binding| json!(binding)).partition(is_left_alone);
+    let current = objects::current(api, api.kind(GROUP, "v1", plural), "", marked).await?;
+    if current.is_none_or(|it| meta::annotation(&it.value, INITIALIZED).is_none() && !is_left_alone(&it.value)) {
+        ensure_all(api, plural, &initial).await?;
+    }
+    for binding in others.iter_mut().filter(|binding| meta::name(binding) == marked) {
+        binding["metadata"]["annotations"][INITIALIZED] = "true".into();
+    }
+    ensure_all(api, plural, &others).await
 }
 
 async fn ensure_all<T: Serialize + Sync>(api: &dyn WriteContext, plural: &str, wanted: &[T]) -> Result<(), ApiError> {

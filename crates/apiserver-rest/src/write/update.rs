@@ -10,6 +10,7 @@ use apiserver_model::object::{self, names_version};
 use apiserver_model::validation;
 use apiserver_request::request::{Writer, conversions};
 use apiserver_storage::conversion;
+use apiserver_storage::gated_fields::GatedFields;
 use apiserver_storage::objects::{self, Current, Encoded, Swapped};
 use bytes::Bytes;
 use registry::Context;
@@ -261,6 +262,7 @@ async fn prepare(
         keep(meta::metadata_mut(new), &mutated["metadata"], "managedFields");
         (part.check)(&old.value, new)?;
     }
+    GatedFields::carry_over(&kind.row, &old.value, new).into_iter().for_each(|warning| writer.warn(warning));
     apply_strategy(target, new, &old.value, ctx)?;
     super::drop_gated(api.generic_workload(), kind, new, Some(&old.value));
     if target.owns == Owns::Settled

@@ -34,6 +34,7 @@ use self::undecryptable::Undecryptable;
 use self::upstream_format::UpstreamDecoder;
 
 pub use self::compact::run as run_compactor;
+pub use self::encryption::SecretVerifier;
 pub use self::history::{HistoryStore, SegmentWrite};
 pub use self::watch::{Change, Changes, WatchEnd};
 

@@ -13,6 +13,7 @@ use apiserver_model::object::{self, MAX_DEPTH, fits};
 use serde_json::{Map, Value};
 
 use super::{Error, Stored};
+use crate::gated_fields::GatedFields;
 
 const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
 /// Versions, and how the names of those of their kinds begin that became stable with the same fields and numbers. Upstream
@@ -83,7 +84,9 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     meta::set_type(&mut object, &kind.row);
     // As upstream does when it reads: the object may be older than some of its fields.
     let mut object = kind.to_kept(object);
+    let gated = GatedFields::of(&kept.row, &object);
     kept.strategy.default(&mut object)?;
+    gated.restore(&mut object);
     Ok(object)
 }
 

@@ -32,6 +32,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use traces::Span;
 
+use crate::revocation::HostCertificate;
 use crate::server_metrics::requests::Series;
 use crate::state::Api;
 use crate::{preauth, request_tracing, routes};
@@ -49,6 +50,19 @@ pub struct Chain {
     pub clients: Arc<ClientTrust>,
     /// Who may ask for others.
     pub front_proxies: Option<FrontProxies>,
+}
+
+/// The client certificate of a request's connection.
+#[derive(Clone, Copy)]
+pub(crate) struct ClientCertificate<'a> {
+    pub certified: Certified<'a>,
+    pub host: Option<&'a HostCertificate>,
+}
+
+impl ClientCertificate<'_> {
+    fn check_revocation(self, api: &Api) -> Result<(), ApiError> {
+        self.host.map_or(Ok(()), |host| api.revocations.check(host))
+    }
 }
 
 /// The answer to HEAD: the headers of GET, its length among them, and no body (HTTP/2 takes one for a violation).
@@ -124,6 +138,16 @@ impl Chain {
         caller: Arc<Caller>,
         certificate: Certified<'_>,
     ) -> Response<Sent> {
+        Box::pin(self.serve_with(incoming, caller, ClientCertificate { certified: certificate, host: None })).await
+    }
+
+    /// Like [`Self::serve`], and rejects the certificates of removed hosts.
+    pub(crate) async fn serve_with(
+        &self,
+        incoming: http::Request<Incoming>,
+        caller: Arc<Caller>,
+        certificate: ClientCertificate<'_>,
+    ) -> Response<Sent> {
         let started = Instant::now();
         let query = Query::parse(incoming.uri().query().unwrap_or_default());
         let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
@@ -191,7 +215,7 @@ impl Chain {
     async fn with_timeout(
         &self,
         request: &mut Request,
-        certificate: Certified<'_>,
+        certificate: ClientCertificate<'_>,
         trace: &mut Trace,
     ) -> Result<Reply, ApiError> {
         let _counted = self.api.metrics.requests.inflight(&request.info);
@@ -216,7 +240,7 @@ impl Chain {
     async fn filter_chain(
         &self,
         request: &mut Request,
-        certificate: Certified<'_>,
+        certificate: ClientCertificate<'_>,
         trace: &mut Trace,
     ) -> Result<Reply, ApiError> {
         let accept = Accept::parse(&request.headers, &request.query, self.offer(&request.info));
@@ -313,10 +337,15 @@ impl Chain {
     }
 
     /// Identifies the user and starts the audit record, which also covers failed authentication.
-    async fn authenticate_and_audit(&self, request: &mut Request, certificate: Certified<'_>) -> Result<(), ApiError> {
+    async fn authenticate_and_audit(
+        &self,
+        request: &mut Request,
+        certificate: ClientCertificate<'_>,
+    ) -> Result<(), ApiError> {
         let api = &self.api;
         websocket::authorize(&mut request.headers)?;
-        let user = api.authenticator.request(certificate, &request.headers, &request.info.path).await;
+        let user = api.authenticator.request(certificate.certified, &request.headers, &request.info.path).await;
+        let user = certificate.check_revocation(api).and(user);
         let receipt = request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
         let user = user?;
         if user.in_group(user::AUTHENTICATED) {
@@ -329,13 +358,13 @@ impl Chain {
         Ok(())
     }
 
-    /// Waits for recent revocations to reach the caches, then checks a ServiceAccount token again.
-    async fn catch_up(&self, request: &mut Request, certificate: Certified<'_>) -> Result<(), ApiError> {
+    /// Waits for recent revocations to reach the caches, then checks a ServiceAccount token or host certificate again.
+    async fn catch_up(&self, request: &mut Request, certificate: ClientCertificate<'_>) -> Result<(), ApiError> {
         let api = &self.api;
         if cache_freshness::catch_up(api, request).await? && request.user.in_group("system:serviceaccounts") {
-            Box::pin(api.authenticator.request(certificate, &request.headers, &request.info.path)).await?;
+            Box::pin(api.authenticator.request(certificate.certified, &request.headers, &request.info.path)).await?;
         }
-        Ok(())
+        certificate.check_revocation(api)
     }
 
     async fn impersonate(&self, request: &mut Request) -> Result<(), ApiError> {

@@ -1,6 +1,7 @@
 //! Accepting connections: TLS with a client certificate when there is one, HTTP/1.1 or HTTP/2 by ALPN, draining.
 
 mod batch;
+mod revocable;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -27,8 +28,10 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::task::TaskTracker;
 
 use self::batch::Batched;
-use crate::filters::Chain;
+use self::revocable::Revocable;
+use crate::filters::{Chain, ClientCertificate};
 use crate::preauth::{self, PreAuth, Socket};
+use crate::revocation::HostCertificate;
 
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const SHUTTING_DOWN: &str = "The apiserver is shutting down, please try again later.\n";
@@ -144,6 +147,7 @@ async fn handshake(
 struct Peer {
     shown: Shown,
     user: Option<User>,
+    host: Option<HostCertificate>,
     /// The same certificate, when it may be a front proxy's.
     as_proxy: Option<Shown>,
 }
@@ -152,7 +156,9 @@ impl Peer {
     fn new(chain: &Chain, certificates: Option<&[CertificateDer<'_>]>) -> Self {
         let shown = Shown::new(chain.clients.clone(), certificates);
         let as_proxy = chain.front_proxies.as_ref().and_then(|proxies| proxies.shown(certificates));
-        Self { user: shown.certificate().and_then(x509::user), shown, as_proxy }
+        let user = shown.certificate().and_then(x509::user);
+        let host = user.as_ref().zip(shown.certificate()).and_then(|(user, der)| HostCertificate::new(&user.name, der));
+        Self { user, host, shown, as_proxy }
     }
 
     fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
@@ -210,6 +216,7 @@ async fn connection(
         return;
     }
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
+    let revoked = peer.host.clone().map(|host| chain.api.revocations.clone().until_revoked(host).boxed());
     let mut builder = Builder::new(stall::Executor(chain.porch.inside.clone()));
     let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
@@ -237,7 +244,9 @@ async fn connection(
             if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
                 chain.api.metrics.access.certificate(left);
             }
-            let mut response = Box::pin(chain.serve(request, caller.clone(), certified)).await;
+            let host = peer.host.as_ref().filter(|_| matches!(certified, Certified::User(_)));
+            let certificate = ClientCertificate { certified, host };
+            let mut response = Box::pin(chain.serve_with(request, caller.clone(), certificate)).await;
             browser_headers.add(response.headers_mut(), origin);
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
                 Box::pin(chain.porch.before_refusing(caller.address)).await;
@@ -254,7 +263,8 @@ async fn connection(
         .max_pending_accept_reset_streams(MAX_GIVEN_UP)
         .max_local_error_reset_streams(MAX_GIVEN_UP)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(Batched::new(stream)), service);
+    let stream = Revocable::new(Batched::new(stream), revoked);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut connection = Box::pin(connection.into_owned());
     let mut closing = Box::pin(closing.cancelled_owned()).fuse();
     let served = std::future::poll_fn(move |cx| {

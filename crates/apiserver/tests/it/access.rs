@@ -373,6 +373,15 @@ async fn a_start_gives_built_in_subjects_no_other_role() {
 }
 
 #[tokio::test]
+async fn a_start_does_not_restore_a_revoked_admin_conf() {
+    let (h, path) = (Harness::start().await, format!("{RBAC}/clusterrolebindings/kubeadm:cluster-admins"));
+    assert_eq!(h.admin().delete(&path, &json!({})).await.0, 200);
+    let next = h.beside(&[]).await;
+    next.wait_ready().await;
+    assert_eq!(next.admin().get(&path).await.0, 404);
+}
+
+#[tokio::test]
 async fn a_review_of_rules_names_each_missing_role_once() {
     let h = Harness::start().await;
     for (name, role) in [("a", "x"), ("b", "y"), ("c", "x")] {

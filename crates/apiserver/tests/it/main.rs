@@ -42,6 +42,7 @@ mod policies;
 mod quotas;
 mod refusals;
 mod request_tracing;
+mod revocation;
 #[path = "../../../registry/tests/strategies/samples.rs"]
 mod samples;
 mod serving;

@@ -200,11 +200,11 @@ fn reach(may: impl Fn(&Attributes) -> bool) -> String {
 /// Of all who have authenticated.
 const REVIEWS: &str = "selfsubjectaccessreviews:create selfsubjectreviews:create selfsubjectrulesreviews:create";
 const JOINING: &str = "certificatesigningrequests:get,list,watch,create configmaps@kubeadm-config:get nodes:get secrets@kubeadm-certs:get";
-/// What it writes is held to its own by admission; of a volume that is not there it may hear so. Events are of two groups.
+/// Admission limits a node's writes to its own objects. Events are in two API groups.
 const NODE: &str = "certificatesigningrequests:get,list,watch,create configmaps@kubeadm-config:get \
     csidrivers:get,list,watch csinodes:create csinodes@n:get,update,patch,delete endpoints:get \
     events:create,update,patch,create,update,patch leases@n:get,create,update,patch,delete localsubjectaccessreviews:create \
-    nodes:create,update,patch nodes/status:update,patch nodes@n:get persistentvolumes:get pods:create,delete \
+    nodes:create,update,patch nodes/status:update,patch nodes@n:get pods:create,delete \
     pods/eviction:create pods/status:update,patch resourceslices:create runtimeclasses:get,list,watch \
     services:get,list,watch subjectaccessreviews:create tokenreviews:create";
 

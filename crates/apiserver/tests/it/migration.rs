@@ -5,7 +5,7 @@ use std::process::Command;
 use jsonwebtoken::dangerous::insecure_decode;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Harness, pod, until};
+use crate::harness::{Client, Harness, deployment, pod, until};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
@@ -13,6 +13,34 @@ async fn token(c: &Client, spec: Value) -> (String, Value) {
     let (code, made) = c.post("/api/v1/namespaces/default/serviceaccounts/default/token", &json!({"spec": spec})).await;
     assert_eq!(code, 201, "{made}");
     (made["status"]["token"].as_str().expect("a token").to_owned(), made["spec"]["expirationSeconds"].clone())
+}
+
+#[tokio::test]
+async fn gated_fields_that_upstream_stored_survive_updates() {
+    let (h, merge) = (Harness::start().await, "merge");
+    let (c, mut store) = (h.admin(), etcd_client::Client::connect([&h.store_url], None).await.expect("the store"));
+    for (group, plural, mut object, at) in
+        [("api", "pods", pod("a"), "/spec"), ("apis/apps", "deployments", deployment("a"), "/spec/template/spec")]
+    {
+        object["metadata"] = json!({"name": "a", "namespace": "default", "uid": "u"});
+        let spec = object.pointer_mut(at).expect("a pod spec");
+        spec["containers"][0]["lifecycle"] = json!({"stopSignal": "SIGHUP"});
+        spec["volumes"] =
+            json!([{"name": "v", "projected": {"sources": [{"clusterTrustBundle": {"name": "b", "path": "p"}}]}}]);
+        store.put(format!("/registry/{plural}/default/a"), format!("{object}\n"), None).await.expect("written");
+        let path = format!("/{group}/v1/namespaces/default/{plural}/a");
+        assert_eq!(c.get(&path).await.0, 200);
+        for path in [format!("{path}/status"), path] {
+            let (code, kept) = c.patch(&path, merge, &json!({"metadata": {"annotations": {"path": path}}})).await;
+            assert_eq!(code, 200, "{kept}");
+            let spec = kept.pointer(at).expect("a pod spec");
+            assert_eq!(spec["containers"][0]["lifecycle"]["stopSignal"], "SIGHUP", "{path}");
+            assert_eq!(spec["volumes"][0]["projected"]["sources"][0]["clusterTrustBundle"]["name"], "b", "{path}");
+        }
+    }
+    let rollout = json!({"spec": {"template": {"spec": {"hostname": "new"}}}});
+    let (code, next) = c.patch("/apis/apps/v1/namespaces/default/deployments/a", merge, &rollout).await;
+    assert_eq!((code, &next["spec"]["template"]["spec"]["containers"][0]["lifecycle"]), (200, &Value::Null));
 }
 
 #[tokio::test]

@@ -95,8 +95,12 @@ async fn connect(h: &Harness) -> TlsStream<TcpStream> {
 
 /// The same for one of these protocols.
 pub async fn connect_as(h: &Harness, protocols: &[&str]) -> TlsStream<TcpStream> {
+    connect_with(h, &h.identity("admin", Some("system:masters")), protocols).await
+}
+
+/// Opens a TLS connection with this client certificate.
+pub async fn connect_with(h: &Harness, pair: &pki::Pair, protocols: &[&str]) -> TlsStream<TcpStream> {
     let dir = h.dir.path();
-    let pair = h.identity("admin", Some("system:masters"));
     std::fs::write(dir.join("me.crt"), &pair.cert_pem).expect("a file");
     std::fs::write(dir.join("me.key"), &pair.key_pem).expect("a file");
     let identity = ReloadingCert::load(&dir.join("me.crt"), &dir.join("me.key")).expect("a certificate");

@@ -4,6 +4,7 @@
 mod external;
 mod flags;
 mod keys;
+mod reload;
 mod signer_client;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -83,7 +84,7 @@ pub struct Tokens {
 }
 
 enum Signer {
-    Local(SigningKey),
+    Local(Arc<ArcSwap<SigningKey>>),
     External(ExternalSigner),
 }
 
@@ -205,18 +206,33 @@ impl Tokens {
     pub fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
         let verifying = keys::verifying(&flags.key_files)?;
         let file = flags.signing_key_file.as_deref().context("--service-account-signing-key-file is required")?;
-        let signer = Signer::Local(keys::signing(file, &verifying)?);
+        let signer = Signer::Local(Arc::new(ArcSwap::from_pointee(keys::signing(file, &verifying)?)));
         Ok(Self::new(flags, signer, Arc::new(ArcSwap::from_pointee(KeySet::new(verifying))), caches, metrics))
     }
 
-    /// Like [`Tokens::load`], but also supports an external signer, and lowers the lifetimes in `flags` to its limit.
+    /// Like [`Tokens::load`], but reloads the key files when they change. Also supports an external signer, and lowers
+    /// the lifetimes in `flags` to its limit.
     pub async fn connect(flags: &mut Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
-        let Some(socket) = &flags.signing_endpoint else { return Self::load(flags, caches, metrics) };
+        let Some(socket) = &flags.signing_endpoint else {
+            return Self::load(flags, caches, metrics).inspect(|tokens| tokens.follow_key_files(flags));
+        };
         let signer = ExternalSigner::connect(socket, metrics).await;
         let signer = signer.with_context(|| format!("--service-account-signing-endpoint={socket}"))?;
         flags.limit(signer.max_expiration_seconds)?;
         let keys = signer.keys.clone();
         Ok(Self::new(flags, Signer::External(signer), keys, caches, metrics))
+    }
+
+    fn follow_key_files(&self, flags: &Flags) {
+        if let (Signer::Local(key), Some(file)) = (&self.signer, &flags.signing_key_file) {
+            let reloader = reload::Reloader {
+                key_files: flags.key_files.clone(),
+                signing_key_file: file.clone(),
+                verifying: self.keys.clone(),
+                signing: Arc::downgrade(key),
+            };
+            tokio::spawn(reloader.run());
+        }
     }
 
     fn new(flags: &Flags, signer: Signer, keys: Arc<ArcSwap<KeySet>>, caches: Arc<Caches>, metrics: &Metrics) -> Self {
@@ -272,6 +288,7 @@ impl Tokens {
             return Err(Error::Refused("there is no local signing key".to_owned()));
         };
         let claims = self.claims(private, audiences, now, seconds);
+        let key = key.load();
         let header = Header { kid: Some(key.kid.clone()), typ: None, ..Header::new(key.algorithm) };
         Ok((jsonwebtoken::encode(&header, &claims, &key.key).map_err(Error::Sign)?, claims.jti))
     }

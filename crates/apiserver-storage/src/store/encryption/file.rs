@@ -70,9 +70,20 @@ pub(super) fn read(path: &Path, builtin: &[(String, String)]) -> anyhow::Result<
     parse(&text, builtin).with_context(|| format!("invalid encryption configuration {}", path.display()))
 }
 
+fn decode(text: &str) -> anyhow::Result<File> {
+    daemon::config::yaml(text).map_err(|error| anyhow!(without_keys(&daemon::config::yaml_fault(&error))))
+}
+
+/// Parses a configuration, assuming that every resource it names exists.
+pub(super) fn parse_without_catalog(text: &str) -> anyhow::Result<Vec<Rule>> {
+    let file = decode(text)?;
+    let names = file.resources.iter().flat_map(|rule| &rule.resources);
+    let split = names.map(|name| name.split_once('.').unwrap_or((name.as_str(), "")));
+    parse(text, &Vec::from_iter(split.map(|(plural, group)| (group.to_owned(), plural.to_owned()))))
+}
+
 fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> {
-    let file: File =
-        daemon::config::yaml(text).map_err(|error| anyhow!(without_keys(&daemon::config::yaml_fault(&error))))?;
+    let file = decode(text)?;
     ensure!(
         file.api_version == "apiserver.config.k8s.io/v1" && file.kind == "EncryptionConfiguration",
         "expected apiVersion apiserver.config.k8s.io/v1 and kind EncryptionConfiguration"

@@ -6,6 +6,7 @@
 mod cipher;
 mod file;
 mod kms;
+mod offline;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use daemon::metrics::Metrics;
 
 use self::cipher::Cipher;
 use self::kms::Kms;
+pub use self::offline::SecretVerifier;
 use super::{Config, Error, Stored};
 
 const ENCRYPTED: &[u8] = b"k8s:enc:";

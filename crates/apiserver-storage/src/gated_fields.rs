@@ -1,0 +1,105 @@
+//! Keeps fields behind off-by-default feature gates in objects that upstream stored with them.
+//!
+//! Defaulting drops these fields, so no request can add or change one.
+
+use api::table::Resource;
+use serde_json::Value;
+
+const POD_SPEC: &[&str] = &[
+    "spec/containers/*/lifecycle/stopSignal",
+    "spec/initContainers/*/lifecycle/stopSignal",
+    "spec/volumes/*/projected/sources/*/clusterTrustBundle",
+    "spec/volumes/*/projected/sources/*/podCertificate",
+];
+const POD_GROUP: &[&str] = &[
+    "spec/disruptionMode",
+    "spec/priority",
+    "spec/priorityClassName",
+    "spec/resourceClaims",
+    "spec/schedulingConstraints",
+];
+const WORKLOAD: &[&str] = &[
+    "spec/podGroupTemplates/*/disruptionMode",
+    "spec/podGroupTemplates/*/priority",
+    "spec/podGroupTemplates/*/priorityClassName",
+    "spec/podGroupTemplates/*/resourceClaims",
+    "spec/podGroupTemplates/*/schedulingConstraints",
+];
+
+/// The gated fields of one stored object.
+pub struct GatedFields {
+    /// The JSON pointer of the kind's pod template, or empty.
+    template: &'static str,
+    /// Values by JSON pointer.
+    found: Vec<(String, Value)>,
+}
+
+impl GatedFields {
+    /// Copies the gated fields out of an object of a built-in kind.
+    pub fn of(row: &Resource, object: &Value) -> Self {
+        let (template, patterns): (_, &[&str]) = match (&*row.group, &*row.kind) {
+            ("", "Pod") => ("", POD_SPEC),
+            ("", "PodTemplate") => ("/template", POD_SPEC),
+            ("", "ReplicationController") | ("apps", _) | ("batch", "Job") => ("/spec/template", POD_SPEC),
+            ("batch", "CronJob") => ("/spec/jobTemplate/spec/template", POD_SPEC),
+            ("storage.k8s.io", "CSIDriver") => ("", &["spec/preventPodSchedulingIfMissing"]),
+            ("scheduling.k8s.io", "PodGroup") => ("", POD_GROUP),
+            ("scheduling.k8s.io", "Workload") => ("", WORKLOAD),
+            _ => ("", &[]),
+        };
+        let mut found = Vec::new();
+        for pattern in patterns {
+            let below = object.pointer(template).map(|top| find(top, pattern)).unwrap_or_default();
+            found.extend(below.into_iter().map(|(pointer, value)| (format!("{template}{pointer}"), value)));
+        }
+        Self { template, found }
+    }
+
+    /// Puts the fields back after defaulting.
+    pub fn restore(&self, object: &mut Value) {
+        for (pointer, value) in &self.found {
+            let place = pointer.split('/').skip(1).try_fold(&mut *object, |at, key| match key.parse::<usize>() {
+                Ok(index) => at.get_mut(index),
+                Err(_) if at.is_object() || at.is_null() => Some(&mut at[key]),
+                Err(_) => None,
+            });
+            if let Some(place) = place {
+                place.clone_from(value);
+            }
+        }
+    }
+
+    /// Carries the fields of `old` into its update, and returns a warning for each that it cannot.
+    ///
+    /// A changed pod template does not get them: no new ReplicaSet could ever match it.
+    pub fn carry_over(row: &Resource, old: &Value, new: &mut Value) -> Vec<String> {
+        let fields = Self::of(row, old);
+        if fields.found.is_empty() {
+            return Vec::new();
+        }
+        let mut kept = new.clone();
+        fields.restore(&mut kept);
+        if fields.template.is_empty() || kept.pointer(fields.template) == old.pointer(fields.template) {
+            *new = kept;
+            return Vec::new();
+        }
+        let warning = |pointer| format!("{pointer} is not in the new pod template, because its feature gate is off");
+        fields.found.iter().map(|(pointer, _)| warning(pointer)).collect()
+    }
+}
+
+/// Returns the pointers and values that match a path in which `*` is any list index.
+fn find(value: &Value, pattern: &str) -> Vec<(String, Value)> {
+    let (key, rest) = pattern.split_once('/').unwrap_or((pattern, ""));
+    let mut found = Vec::new();
+    let mut descend = |name: &dyn std::fmt::Display, child: &Value| {
+        found.extend(find(child, rest).into_iter().map(|(pointer, value)| (format!("/{name}{pointer}"), value)));
+    };
+    match (key, value) {
+        (_, Value::Null) => {}
+        ("", _) => return vec![(String::new(), value.clone())],
+        ("*", Value::Array(items)) => items.iter().enumerate().for_each(|(index, item)| descend(&index, item)),
+        _ => descend(&key, &value[key]),
+    }
+    found
+}
