@@ -1,10 +1,14 @@
 //! Decides which paths of the API server a browser may request.
 
+use std::borrow::Cow;
+
 use http::{StatusCode, Uri};
+use serde_json::{Value, json};
 
 use crate::response::{Failure, Result};
 
 /// A path and query that may be proxied.
+#[derive(Clone)]
 pub struct ApiPath {
     pub uri: Uri,
     /// Whether it names the `exec` or `attach` subresource of a pod.
@@ -26,8 +30,7 @@ impl ApiPath {
     pub fn parse(text: &str) -> Result<Self> {
         let invalid = || Failure::bad_request(format!("invalid API path {text:?}"));
         let uri: Uri = text.parse().map_err(|_| invalid())?;
-        let decode = |segment| percent_encoding::percent_decode_str(segment).decode_utf8_lossy();
-        let decoded = Vec::from_iter(uri.path().split_terminator('/').skip(1).map(decode));
+        let decoded = decoded_segments(&uri);
         let segments = Vec::from_iter(decoded.iter().map(|segment| &**segment));
         let is_ambiguous = |segment: &&str| matches!(*segment, "" | "." | "..") || segment.contains(['/', '%']);
         if !text.starts_with('/') || !is_api(uri.path()) || segments.iter().any(is_ambiguous) {
@@ -40,6 +43,49 @@ impl ApiPath {
         }
         Ok(Self { is_terminal: matches!(subresource, Some("exec" | "attach")), uri: uri.clone() })
     }
+
+    /// Returns the spec of a SelfSubjectAccessReview for reading this path, or for opening its terminal.
+    pub fn review_spec(&self) -> Value {
+        let decoded = decoded_segments(&self.uri);
+        let segments = Vec::from_iter(decoded.iter().map(|segment| &**segment));
+        let (group, version, path) = match segments.as_slice() {
+            ["api", version, path @ ..] if !path.is_empty() => ("", version, path),
+            ["apis", group, version, path @ ..] if !path.is_empty() => (*group, version, path),
+            _ => return json!({"nonResourceAttributes": {"path": self.uri.path(), "verb": "get"}}),
+        };
+        let (namespace, target) = match path.strip_prefix(&["watch"]).unwrap_or(path) {
+            target @ ["namespaces", namespace] => (*namespace, target),
+            ["namespaces", namespace, target @ ..] => (*namespace, target),
+            target => ("", target),
+        };
+        let watch =
+            form_urlencoded::parse(self.uri.query().unwrap_or_default().as_bytes()).find(|(key, _)| key == "watch");
+        let verb = match watch {
+            _ if self.is_terminal => "create",
+            _ if path[0] == "watch" => "watch",
+            _ if target.len() > 1 => "get",
+            Some((_, value)) if value != "0" && !value.eq_ignore_ascii_case("false") => "watch",
+            _ => "list",
+        };
+        let fields = parameter(&self.uri, "fieldSelector").unwrap_or_default();
+        let selected = fields.split(',').find_map(|term| term.strip_prefix("metadata.name="));
+        let name = target.get(1).copied().or(selected.map(|name| name.trim_start_matches('=')));
+        let mut attributes = json!({
+            "verb": verb, "group": group, "version": version, "namespace": namespace, "resource": target.first(),
+            "name": name.unwrap_or_default(), "subresource": target.get(2).unwrap_or(&""),
+        });
+        for key in ["fieldSelector", "labelSelector"] {
+            if let Some(selector) = parameter(&self.uri, key) {
+                attributes[key] = json!({"rawSelector": selector});
+            }
+        }
+        json!({"resourceAttributes": attributes})
+    }
+}
+
+fn decoded_segments(uri: &Uri) -> Vec<Cow<'_, str>> {
+    let segments = uri.path().split_terminator('/').skip(1);
+    segments.map(|segment| percent_encoding::percent_decode_str(segment).decode_utf8_lossy()).collect()
 }
 
 fn core_subresource<'a>(segments: &[&'a str]) -> Option<&'a str> {
@@ -75,6 +121,25 @@ mod tests {
 
     fn code(path: &str) -> u16 {
         ApiPath::parse(path).map_or_else(|failure| failure.code.as_u16(), |_| 200)
+    }
+
+    #[test]
+    fn reviews_ask_for_the_permission_that_the_request_needed() {
+        for (path, expected) in [
+            ("/api/v1/namespaces/a/pods/b/exec?command=sh", "create,,a,pods,b,exec"),
+            ("/api/v1/namespaces/a/pods/b/log?follow=true&watch=1", "get,,a,pods,b,log"),
+            ("/api/v1/watch/namespaces/a", "watch,,a,namespaces,a,"),
+            ("/api/v1/nodes?watch=False", "list,,,nodes,,"),
+            ("/apis/batch/v1/namespaces/a/jobs?watch&fieldSelector=metadata.name%3Db", "watch,batch,a,jobs,b,"),
+            ("/apis/batch/v1", ",,,,,"),
+        ] {
+            let spec = ApiPath::parse(path).expect("valid").review_spec();
+            let keys = ["verb", "group", "namespace", "resource", "name", "subresource"];
+            assert_eq!(
+                keys.map(|key| spec["resourceAttributes"][key].as_str().unwrap_or_default()).join(","),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The server of the web dashboard. It serves the page, and proxies the Kubernetes API with each user's credentials.
 //! It caches no objects. See docs/dashboard.md for the security model.
 
+mod access;
 mod api_path;
 mod assets;
 mod flags;

@@ -15,6 +15,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use tokio_util::task::TaskTracker;
 
+use crate::access;
 use crate::routes::Dashboard;
 
 /// WebSockets have their own limit.
@@ -70,7 +71,7 @@ async fn connection(
     };
     let service = hyper::service::service_fn(move |request| {
         let dashboard = dashboard.clone();
-        async move { Ok::<_, Infallible>(dashboard.handle(request, local_ip).await) }.boxed()
+        async move { Ok::<_, Infallible>(access::guard(dashboard.handle(request, local_ip).await)) }.boxed()
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_BUFFER_BYTES);

@@ -9,6 +9,7 @@ use http::header::UPGRADE;
 use http::{Method, StatusCode};
 use tokio::sync::Semaphore;
 
+use crate::access::Access;
 use crate::api_path::{self, ApiPath};
 use crate::assets::{Asset, Assets};
 use crate::flags::Flags;
@@ -137,7 +138,12 @@ impl Dashboard {
         } else if request.headers().contains_key(UPGRADE) {
             Err(Failure::bad_request("only exec and attach can be upgraded; use /dashboard/stream"))
         } else {
-            proxy::forward(&self.upstream, &session, path, request).await
+            let is_read = request.method() == Method::GET;
+            let mut response = proxy::forward(&self.upstream, &session, path.clone(), request).await?;
+            if is_read {
+                response.extensions_mut().insert(Access { upstream: self.upstream.clone(), session, path });
+            }
+            Ok(response)
         }
     }
 }

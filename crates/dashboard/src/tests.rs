@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser as _;
@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message};
 
+use crate::access::STREAM_INTERVAL;
 use crate::assets::Assets;
 use crate::response::Request;
 use crate::routes::Dashboard;
@@ -32,17 +33,31 @@ const EXEC: &str = "/api/v1/namespaces/a/pods/b/exec";
 type FakeBody = StreamBody<stream::BoxStream<'static, std::io::Result<Frame<Bytes>>>>;
 
 /// Accepts the token `good`, refuses `exec`, and echoes the headers of other requests. Watches never end.
+/// A suffix of the token selects the result of access reviews.
 async fn fake_response(request: Request) -> http::Result<http::Response<FakeBody>> {
     let echo = format!("{:?}", request.headers());
-    let (code, text) = match request.uri().path().rsplit('/').next() {
+    let uri = request.uri().clone();
+    let (code, text) = match uri.path().rsplit('/').next() {
         _ if !echo.contains("Bearer good") => (401, String::new()),
         Some("selfsubjectreviews") => {
             (201, json!({"status": {"userInfo": {"username": "system:serviceaccount:team:a"}}}).to_string())
         }
+        Some("selfsubjectaccessreviews") if echo.contains("good-expired") => (401, String::new()),
+        Some("selfsubjectaccessreviews") => {
+            (201, json!({"status": {"allowed": !echo.contains("good-denied")}}).to_string())
+        }
+        Some("attach") => {
+            tokio::spawn(async {
+                let mut terminal = TokioIo::new(hyper::upgrade::on(request).await.expect("upgraded"));
+                terminal.write_all(b"\x81\x01$").await?;
+                terminal.read_to_end(&mut Vec::new()).await
+            });
+            (101, String::new())
+        }
         Some("exec") => (403, json!({"message": echo}).to_string()),
         _ => (200, echo),
     };
-    let rest = stream::pending().take(usize::from(request.uri().query() == Some("watch")));
+    let rest = stream::pending().take(usize::from(uri.query() == Some("watch")));
     let body = StreamBody::new(stream::iter([Ok(Frame::data(text.into()))]).chain(rest).boxed());
     let response = http::Response::builder().status(code).header("set-cookie", "a=b");
     response.header("content-security-policy", "script-src *").body(body)
@@ -61,7 +76,7 @@ async fn fake_api() -> (String, Arc<Notify>) {
         while let Ok((stream, _)) = listener.accept().await {
             let (service, abandoned) = (hyper::service::service_fn(fake_response), abandoned.clone());
             let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-            tokio::spawn(async move { connection.await.map_err(|_| abandoned.notify_one()) });
+            tokio::spawn(async move { connection.with_upgrades().await.map_err(|_| abandoned.notify_one()) });
         }
     });
     result
@@ -186,6 +201,41 @@ async fn streams_end_with_the_tab_or_the_session_and_report_refusals() {
             watch.close(None).await.expect("closed");
         }
         abandoned.notified().await;
+    }
+}
+
+#[tokio::test]
+async fn every_kind_of_stream_ends_with_the_token_the_permission_or_the_session() {
+    for token in ["good-expired", "good-denied", "good"] {
+        let mut browser = Browser::start(&["--server", &fake_api().await.0]).await;
+        browser.sign_in(token).await;
+        let mut streams = Vec::new();
+        for (path, protocol) in [(WATCH, STREAM_PROTOCOL), (&*EXEC.replace("exec", "attach"), "v5.channel.k8s.io")] {
+            let mut socket = browser.socket(path, protocol).await.expect("open");
+            assert!(matches!(&*next_text(&mut socket).await, "$" | r#"{"status":200}"#));
+            streams.push(socket.into_inner());
+        }
+        let Browser { address, session, .. } = &browser;
+        let get =
+            format!("GET /api/v1/pods?watch HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {session}\r\n\r\n");
+        let (mut plain, mut status) = (TcpStream::connect(address).await.expect("connected"), [0; 12]);
+        plain.write_all(get.as_bytes()).await.expect("sent");
+        plain.read_exact(&mut status).await.expect("received");
+        assert_eq!(&status, b"HTTP/1.1 200");
+        streams.push(plain);
+
+        if token == "good" {
+            browser.code("DELETE /dashboard/session").await;
+        } else {
+            tokio::time::pause();
+            tokio::time::advance(STREAM_INTERVAL).await;
+            tokio::time::resume();
+        }
+        for (index, mut stream) in streams.into_iter().enumerate() {
+            let ended =
+                tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut Vec::new())).await.is_ok();
+            assert!(ended, "stream {index} of {token} is still open");
+        }
     }
 }
 

@@ -24,6 +24,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
+use crate::access::Access;
 use crate::api_path::{ApiPath, parameter};
 use crate::proxy::select_headers;
 use crate::response::{Failure, Request, Response, Result};
@@ -63,11 +64,11 @@ impl WebSockets {
         let handshake = accept(&request, &[STREAM_PROTOCOL])?;
         let path = ApiPath::parse(&parameter(request.uri(), "path").unwrap_or_default())?;
         let media_type = parameter(request.uri(), "accept").unwrap_or_else(|| "application/json, */*".to_owned());
-        let get = http::Request::get(path.uri).header(ACCEPT, media_type).body(Bytes::new())?;
+        let get = http::Request::get(&path.uri).header(ACCEPT, media_type).body(Bytes::new())?;
         let permits = self.reserve(&session)?;
         let (upstream, authorization) = (self.upstream.clone(), session.authorization().cloned());
         let response = async move { upstream.send(get, authorization.as_ref()).await };
-        self.spawn(session, permits, relay(hyper::upgrade::on(request), response.boxed()).boxed());
+        self.spawn(session, path, permits, relay(hyper::upgrade::on(request), response.boxed()).boxed());
         Ok(handshake)
     }
 
@@ -76,7 +77,7 @@ impl WebSockets {
         let mut handshake = accept(&request, &TERMINAL_PROTOCOLS)?;
         let permits = self.reserve(&session)?;
         let offered = Vec::from_iter(protocols(request.headers()).filter(|name| TERMINAL_PROTOCOLS.contains(name)));
-        let mut get = http::Request::get(path.uri)
+        let mut get = http::Request::get(&path.uri)
             .header(CONNECTION, "Upgrade")
             .header(UPGRADE, "websocket")
             .header(SEC_WEBSOCKET_PROTOCOL, offered.join(", "))
@@ -91,7 +92,7 @@ impl WebSockets {
             Ok(response) => report(browser, upstream::failure(response).await).boxed(),
             Err(failure) => report(browser, failure).boxed(),
         };
-        self.spawn(session, permits, task);
+        self.spawn(session, path, permits, task);
         Ok(handshake)
     }
 
@@ -102,13 +103,19 @@ impl WebSockets {
         }
     }
 
-    fn spawn(&self, session: Arc<Session>, permits: Permits, task: BoxFuture<'static, anyhow::Result<()>>) {
-        let open = self.open.clone();
+    fn spawn(
+        &self,
+        session: Arc<Session>,
+        path: ApiPath,
+        permits: Permits,
+        task: BoxFuture<'static, anyhow::Result<()>>,
+    ) {
+        let (open, access) = (self.open.clone(), Access { upstream: self.upstream.clone(), session, path });
         tokio::spawn(async move {
             open.inc();
             tokio::select! {
                 result = task => result.unwrap_or_else(|error| tracing::debug!(%error, "WebSocket failed")),
-                () = session.ended() => {}
+                () = access.lost() => {}
             }
             open.dec();
             drop(permits);
