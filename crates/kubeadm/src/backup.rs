@@ -1,6 +1,14 @@
 //! A whole cluster as one tar file: a snapshot of the store, the keys without which it is of no use, the administrator's own
 //! files, and the record of the host that it was taken on.
 
+pub mod encryption;
+pub mod job;
+pub mod s3;
+pub mod schedule;
+mod series;
+pub mod settings;
+mod verify;
+
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -8,6 +16,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use ring::digest;
 
+use self::series::Series;
+pub use self::verify::verify;
 use crate::config::Host;
 use crate::files::{self, PRIVATE};
 use crate::members::Members;
@@ -29,16 +39,25 @@ fn scratch() -> PathBuf {
     Path::new(SNAPSHOTS).join(format!(".{}.db", std::process::id()))
 }
 
+/// Writes a backup. One that fails verification is kept with a warning, since the rest of it may be needed.
 pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
+    save_via(host, to, &scratch())?;
+    if let Err(error) = verify(to) {
+        eprintln!("warning: {} failed verification: {error:#}", to.display());
+    }
+    Ok(())
+}
+
+fn save_via(host: &Host, to: &Path, scratch: &Path) -> anyhow::Result<()> {
     let damaged = crate::doctor::damaged_keys(host);
     anyhow::ensure!(
         damaged.is_empty(),
         "cannot create a restorable backup: {}; run `kubeadm doctor` for the fix",
         damaged.join("; ")
     );
-    Members::of(host)?.snapshot(&scratch())?;
-    let saved = pack(host, to, Some(&scratch()));
-    files::remove(scratch()).and(saved)
+    Members::of(host)?.snapshot(scratch)?;
+    let saved = pack(host, to, Some(scratch));
+    files::remove(scratch).and(saved)
 }
 
 /// Without a snapshot it is all that is needed beside an external store.
@@ -60,18 +79,62 @@ pub fn pack(host: &Host, to: &Path, snapshot: Option<&Path>) -> anyhow::Result<(
 
 /// A new file among those that are kept on this host.
 pub fn place(occasion: &str) -> PathBuf {
-    Path::new(SNAPSHOTS).join(format!("{occasion}-{}.tar", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ")))
+    Path::new(SNAPSHOTS).join(Series::new(occasion).name(jiff::Timestamp::now()))
 }
 
-/// Removes the oldest of those that upgrades have taken.
+/// Returns the sorted names of the regular files in a directory.
+pub fn list(directory: &str) -> Vec<String> {
+    let all = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let regular = all.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+    let mut names = Vec::from_iter(regular.filter_map(|entry| entry.file_name().into_string().ok()));
+    names.sort();
+    names
+}
+
+fn delete(directory: &str, names: &[String]) -> anyhow::Result<()> {
+    for name in names {
+        files::remove(Path::new(directory).join(name))?;
+        println!("[backup] pruned {directory}/{name}");
+    }
+    Ok(())
+}
+
+/// Deletes the oldest upgrade backups, provided that the newest passes verification.
 pub fn prune() -> anyhow::Result<()> {
-    let all = std::fs::read_dir(SNAPSHOTS).into_iter().flatten().flatten();
-    let mut all: Vec<_> = all
-        .filter(|entry| entry.file_name().to_string_lossy().starts_with("upgrade-"))
-        .map(|entry| entry.path())
-        .collect();
-    all.sort();
-    all.iter().rev().skip(KEPT).try_for_each(files::remove)
+    let (series, names) = (Series::new("upgrade"), list(SNAPSHOTS));
+    let Some(newest) = names.iter().rfind(|name| series.time(name).is_some()).cloned() else { return Ok(()) };
+    let expired = series.expired(names, &newest, KEPT);
+    if !expired.is_empty()
+        && let Err(error) = verify(&Path::new(SNAPSHOTS).join(&newest))
+    {
+        eprintln!("warning: older backups were kept, because {newest} failed verification: {error:#}");
+        return Ok(());
+    }
+    delete(SNAPSHOTS, &expired)
+}
+
+/// Whether a file starts like a backup: with the tar header of the host's configuration.
+pub fn is_archive(path: &Path) -> bool {
+    let mut name = [0; HOST.len() + 1];
+    File::open(path).and_then(|mut file| file.read_exact(&mut name)).is_ok()
+        && name.strip_suffix(&[0]) == Some(HOST.as_bytes())
+}
+
+/// Copies the keys that `incoming` is about to overwrite. They may be the only ones that decrypt some store.
+pub fn keep_replaced_keys(host: &Host, incoming: &sealed::Files) -> anyhow::Result<()> {
+    let directory = place("replaced").with_extension("");
+    for (name, new) in host.secrets().iter().filter_map(|name| incoming.get_key_value(name)) {
+        if let Some(old) = files::salvage(&paths::etc(name))?.filter(|old| old != new) {
+            let copy = directory.join(name.trim_start_matches('/'));
+            files::write(&copy, &old, PRIVATE)?;
+            eprintln!(
+                "warning: replacing {}; the previous file is kept as {}",
+                paths::etc(name).display(),
+                copy.display()
+            );
+        }
+    }
+    Ok(())
 }
 
 fn entry<T>(
@@ -151,13 +214,35 @@ pub fn is_half_restored(backup: &Path) -> anyhow::Result<bool> {
     Ok(begun == digest(backup)? && Shared::known()?.servers.len() <= 1)
 }
 
+/// Deletes what an interrupted restore has left. The directory stays, because it may be a disk of its own.
+fn clear_partial_store() -> anyhow::Result<()> {
+    if files::is_empty(paths::STORE) {
+        return Ok(());
+    }
+    anyhow::ensure!(
+        !Shared::is_cached(),
+        "{} holds a store that has run since the restore began: to discard it, run `kubeadm reset`",
+        paths::STORE
+    );
+    if let Some(point) = system::mounts_below(&Path::new(paths::STORE).canonicalize()?)?.first() {
+        anyhow::bail!("{} is a mount point: unmount it first", point.display());
+    }
+    for entry in std::fs::read_dir(paths::STORE)? {
+        let path = entry?.path();
+        anyhow::ensure!(!is_archive(&path), "{} is a backup: move it out of {}", path.display(), paths::STORE);
+        if !path.ends_with("lost+found") {
+            files::remove(path)?;
+        }
+    }
+    Ok(())
+}
+
 /// Makes the data of a store whose one member is this host, unless that store may have run.
 pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     if Path::new(paths::STORE_MEMBERS).exists() && !files::is_empty(paths::STORE) {
         return Ok(());
     }
-    // The directory itself may be a disk of its own.
-    std::fs::read_dir(paths::STORE).into_iter().flatten().try_for_each(|entry| files::remove(entry?.path()))?;
+    clear_partial_store()?;
     files::write_with(&scratch(), PRIVATE, |file| {
         entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
     })?;

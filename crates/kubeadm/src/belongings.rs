@@ -1,5 +1,5 @@
-//! The administrator's own files that a control plane may need to start: what has been put into `/etc/kubernetes`, which `reset`
-//! removes, and what `extraArgs` name elsewhere.
+//! The administrator's own files that a control plane may need to start: what has been put into `/etc/kubernetes`,
+//! and what `extraArgs` name elsewhere.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,7 @@ const MAX_BYTES: u64 = 4 << 20;
 
 pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
     let ours = ours(host);
-    // Those that end so are being written.
-    let is_theirs = |path: &PathBuf| !ours.contains(path) && path.extension().is_none_or(|end| end != "new");
+    let is_theirs = |path: &PathBuf| !ours.contains(path) && crate::files::target_of_draft(path).is_none();
     Ok(below(ETC.as_ref())?.into_iter().chain(named(host)).filter(is_theirs).filter(|path| fits(path)).collect())
 }
 
@@ -33,6 +32,12 @@ fn below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let entry = entry?;
         if !entry.file_type()?.is_dir() {
+            if entry.path().is_dir() {
+                eprintln!(
+                    "warning: your files behind the symlink {} are not included in the backup",
+                    entry.path().display()
+                );
+            }
             all.push(entry.path());
         } else if entry.path() != paths::etc("manifests") {
             all.extend(below(&entry.path())?);

@@ -58,7 +58,9 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
         obsolete.extend(owns_metrics_api.then(|| METRICS_API.to_owned()));
         obsolete.extend([SERVICES, SLICES].map(|list| format!("{list}/kube-metrics")));
     }
-    obsolete.extend(api.find(OLD_READER)?.filter(is_old_reader).map(|_| OLD_READER.to_owned()));
+    if api.find(OLD_READER)?.is_some_and(|role| is_old_reader(&role)) && !is_old_reader_bound(api)? {
+        obsolete.push(OLD_READER.to_owned());
+    }
     obsolete.iter().try_for_each(|path| api.delete(path).map(drop))?;
     reconcile(api)
 }
@@ -81,6 +83,13 @@ fn is_old_reader(role: &Value) -> bool {
     let rule =
         json!({"apiGroups": ["metrics.k8s.io"], "resources": ["nodes", "pods"], "verbs": ["get", "list", "watch"]});
     role["rules"] == json!([rule]) && role["metadata"]["labels"].as_object().is_some_and(|labels| labels.len() == 3)
+}
+
+/// Bindings need the role on older API servers, during an upgrade and after a rollback.
+fn is_old_reader_bound(api: &Api) -> anyhow::Result<bool> {
+    let list = |plural: &str| api.list(&format!("/apis/rbac.authorization.k8s.io/v1/{plural}"));
+    let bindings = [list("clusterrolebindings")?, list("rolebindings")?];
+    Ok(bindings.iter().flatten().any(|binding| binding["roleRef"]["name"] == "system:aggregated-metrics-reader"))
 }
 
 /// The watch requests whose events call for [`reconcile`].

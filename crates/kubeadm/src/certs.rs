@@ -303,7 +303,8 @@ fn write_pair(base: &Path, pair: &Pair) -> anyhow::Result<()> {
 
 /// What a kubeconfig says in base64 under a name.
 pub(crate) fn data(kubeconfig: &str, name: &str) -> Option<String> {
-    let line = kubeconfig.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix("-data: "))?;
+    let line =
+        daemon::config::lines(kubeconfig).find_map(|line| line.trim().strip_prefix(name)?.strip_prefix("-data: "))?;
     String::from_utf8(base64::Engine::decode(&base64::engine::general_purpose::STANDARD, line).ok()?).ok()
 }
 

@@ -1,4 +1,4 @@
-//! Locates the CNI plugins on a host.
+//! Locates the CNI plugins on a host, and conflicting CNI configurations.
 
 use std::path::{Path, PathBuf};
 
@@ -43,9 +43,30 @@ pub(crate) fn problem(searched: &[String]) -> Option<String> {
     ))
 }
 
+/// Returns the CNI configuration in `dir` that kube-podnet has overridden with a symlink to its own.
+pub(crate) fn overridden(dir: &Path) -> Option<PathBuf> {
+    let link = Some(dir.join("+coxswain.conflist")).filter(|link| link.exists())?;
+    let is_config =
+        |path: &PathBuf| path.extension().is_some_and(|it| it == "conf" || it == "conflist" || it == "json");
+    let files = std::fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path()).filter(is_config);
+    files.filter(|path| *path != link).min().filter(|first| !first.ends_with("10-coxswain.conflist"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_that_kube_podnet_overrides_is_named() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = dir.path();
+        for name in ["00-notes.txt", "10-calico.conflist", "10-coxswain.conflist"] {
+            std::fs::write(dir.join(name), "{}").expect("written");
+        }
+        assert_eq!(overridden(dir), None);
+        std::os::unix::fs::symlink("10-coxswain.conflist", dir.join("+coxswain.conflist")).expect("linked");
+        assert_eq!(overridden(dir), Some(dir.join("10-calico.conflist")));
+    }
 
     #[test]
     fn both_forms_of_containerds_setting_are_read() {

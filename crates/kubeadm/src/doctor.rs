@@ -1,24 +1,26 @@
 //! What can be wrong with a host, each with its mend: before it is set up, and while it runs. One check is one row.
 
+mod credentials;
+mod network;
+
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::config::{self, Host};
+pub use self::credentials::damaged_keys;
+use crate::config::Host;
 use crate::health::Health;
 use crate::keeper::readiness;
 use crate::members::Members;
 use crate::rest::{Api, each, has_condition};
 use crate::shared::Shared;
-use crate::{certs, daemons, files, paths, release, sealed, system};
+use crate::{daemons, files, paths, release, system};
 
 /// Certificates are dated back by five minutes, tokens forgive ten seconds.
 const MAX_SKEW_SECONDS: i64 = 5;
@@ -52,7 +54,7 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
     Check { name, when, run, mend }
 }
 
-const CHECKS: [Check; 27] = [
+const CHECKS: &[Check] = &[
     check("IsPrivilegedUser", When::Always, root, "run kubeadm as root, for example with sudo"),
     check("Systemd", When::Always, systemd, "boot the host with systemd and install the coxswain package"),
     check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
@@ -92,21 +94,21 @@ const CHECKS: [Check; 27] = [
     check(
         "Certificates",
         When::Running,
-        certificates,
+        credentials::certificates,
         "check `journalctl -u kube-certs`; a worker whose Node was deleted must join again; to replace `ca`, run \
          `kubeadm certs rotate-ca`",
     ),
     check(
         "Keys",
         When::Running,
-        keys,
+        credentials::keys,
         "copy CA files, sa.key, sa.pub or encryption.yaml from another control-plane node or a backup; for other \
          keys, run `kubeadm certs renew all`",
     ),
     check(
         "FileModes",
         When::Running,
-        modes,
+        credentials::modes,
         "run `chown root:` on the listed paths, `chmod go-rwx` on the readable ones and `chmod go-w` on the others",
     ),
     check("Store", When::Running, store, "start the failed member, or run `kubeadm remove-node NAME` if it is lost"),
@@ -122,22 +124,40 @@ const CHECKS: [Check; 27] = [
         reach,
         "run `kubeadm doctor` on the listed node, and open the port in any firewall between the nodes",
     ),
+    check(
+        "Backups",
+        When::Running,
+        crate::backup::schedule::check,
+        "check `journalctl -u kube-backup`, then run `systemctl start kube-backup.timer kube-backup.service`",
+    ),
     check("Clock", When::Running, clock, "run `timedatectl set-ntp true` on both hosts"),
     check("Node", When::Running, node, "check `kubectl describe node` and `journalctl -u kubelet`"),
+    check(
+        "Volumes",
+        When::Running,
+        crate::volumes::check,
+        "run `kubeadm volumes adopt` or `kubeadm volumes remove` for an orphan; mount or restore a missing directory",
+    ),
     check("Disk", When::Running, disk, "put /var/lib/kube-store on a faster or dedicated disk"),
     check(
         "Sysctls",
         When::Running,
-        sysctls,
+        network::sysctls,
         "run `modprobe br_netfilter; systemctl restart kube-podnet`, and check /etc/sysctl.d for conflicting values",
     ),
     check(
         "Rules",
         When::Running,
-        rules,
+        network::rules,
         "run `systemctl restart kube-proxy kube-podnet`, and check whether a firewall service flushes their rules",
     ),
-    check("Firewall", When::Running, firewall, "allow forwarding to and from the pod subnet in the host firewall"),
+    check("CNI", When::Running, network::cni, "remove that file, or disable podnet to use another CNI plugin"),
+    check(
+        "Firewall",
+        When::Running,
+        network::firewall,
+        "allow forwarding to and from the pod subnet in the host firewall",
+    ),
 ];
 
 /// Prints a line for each check. Those that are `ignored`, or all by `all`, may fail.
@@ -198,7 +218,7 @@ fn runtime(host: &Host) -> anyhow::Result<String> {
     let version = system::runtime_version(socket).map_err(crate::runtime::explain_disabled_cri)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
     if configuration.contains("SystemdCgroup = true") {
-        system::run("busctl", &["status", "org.freedesktop.systemd1"])
+        system::ping_systemd()
             .context("containerd uses the systemd cgroup driver, which requires D-Bus: run `apt install dbus`")?;
     }
     let missing = crate::runtime::missing_programs(socket)?;
@@ -321,102 +341,6 @@ fn listening(host: &Host) -> anyhow::Result<String> {
     )
 }
 
-fn certificates(_: &Host) -> anyhow::Result<String> {
-    let (all, now) = (certs::expirations(&config::dirs())?, Timestamp::now());
-    let is_late =
-        |facts: &pki::Facts| now > facts.not_before + facts.not_after.duration_since(facts.not_before) * 2 / 3;
-    let late = all.iter().filter(|one| is_late(&one.facts) || now < one.facts.not_before);
-    let first = all.iter().min_by_key(|one| one.facts.not_after).context("no certificates found")?;
-    let said = |one: &certs::Expiration| {
-        let (name, from, to) = (&one.name, one.facts.not_before, one.facts.not_after);
-        match (now < from, now < to) {
-            (true, _) => format!("{name} is not valid before {from}"),
-            (_, true) => format!("{name} is overdue for renewal and expires at {to}"),
-            _ => format!("{name} expired at {to}"),
-        }
-    };
-    none_of(
-        late.map(said),
-        format!("{} valid; the next to expire is {}, at {}", all.len(), first.name, first.facts.not_after),
-    )
-}
-
-fn keys(host: &Host) -> anyhow::Result<String> {
-    let leaves = host.wanted(&config::Servers::new()).certificates.into_iter().filter_map(|one| unpaired(&one.path));
-    let of_cluster = if host.is_control_plane { damaged_keys(host) } else { Vec::new() };
-    none_of(of_cluster.into_iter().chain(leaves), "all certificates match their private keys")
-}
-
-/// Among those that cannot be made anew.
-pub fn damaged_keys(host: &Host) -> Vec<String> {
-    let others =
-        [account_keys(), encryption(host)].into_iter().filter_map(Result::err).map(|error| format!("{error:#}"));
-    host.authorities().into_iter().filter_map(|ca| unpaired(ca.path())).chain(others).collect()
-}
-
-fn unpaired(name: &str) -> Option<String> {
-    match certs::read_pair(&Path::new(paths::PKI).join(name)) {
-        Ok(Some(pair)) => (!certs::has_its_key(&pair)).then(|| format!("{name}.key does not match {name}.crt")),
-        Ok(None) => Some(format!("{name}.crt is missing")),
-        Err(error) => Some(format!("{error:#}")),
-    }
-}
-
-/// A server that has refused the file goes on with keys that may be in its memory only.
-fn encryption(host: &Host) -> anyhow::Result<()> {
-    const IN_FORCE: &str = "apiserver_encryption_config_controller_last_config_info{";
-    let path = host.api_flag("encryption-provider-config").unwrap_or(paths::ENCRYPTION);
-    let text = files::text(path)?;
-    let all: Value = daemon::config::yaml(&text).unwrap_or_default();
-    ensure!(all["resources"][0]["providers"][0].is_object(), "{path} is not a valid EncryptionConfiguration");
-    for provider in each(&all["resources"]).flat_map(|rule| each(&rule["providers"])) {
-        for (kind, lengths) in [("secretbox", &[32][..]), ("aesgcm", &[16, 32]), ("aescbc", &[16, 24, 32])] {
-            let decoded = |key: &Value| BASE64_STANDARD.decode(key["secret"].as_str().unwrap_or_default());
-            let is_whole = |key: &Value| decoded(key).is_ok_and(|bytes| lengths.contains(&bytes.len()));
-            let Some(keys) = provider.get(kind).map(|given| &given["keys"]) else { continue };
-            ensure!(
-                keys[0].is_object() && each(keys).all(is_whole),
-                "provider {kind} in {path} has a missing or invalid key"
-            );
-        }
-    }
-    let digest = sealed::hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
-    let metrics = Api::at(host, host.address()).and_then(|api| api.get("/metrics")).unwrap_or_default();
-    let in_force = metrics.as_str().unwrap_or_default().lines().find(|line| line.starts_with(IN_FORCE));
-    ensure!(
-        in_force.is_none_or(|line| line.contains(&digest)),
-        "kube-apiserver has not loaded the current {path}: check `journalctl -u kube-apiserver`"
-    );
-    Ok(())
-}
-
-/// `sa.pub` may have others besides, whose tokens are still believed.
-fn account_keys() -> anyhow::Result<()> {
-    let public = |name: &'static str| {
-        let text = files::read(&Path::new(paths::PKI).join(name))?.with_context(|| format!("{name} is missing"))?;
-        pki::key::public(text.as_bytes()).context(name)
-    };
-    let (signing, believed) = (public("sa.key")?, public("sa.pub")?);
-    ensure!(signing.iter().any(|key| believed.contains(key)), "sa.key does not match sa.pub");
-    Ok(())
-}
-
-fn modes(_: &Host) -> anyhow::Result<String> {
-    let dirs = ["", "pki", "pki/etcd", "manifests"].map(paths::etc).into_iter().chain([paths::CURRENT.into()]);
-    let within = dirs.clone().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
-    let fault = |path: PathBuf| {
-        let found = path.metadata().ok()?;
-        let has_secrets =
-            path.extension().is_some_and(|end| ["key", "conf", "yaml", "env"].iter().any(|it| end == *it));
-        let is_private = path == Path::new(paths::STORE) || has_secrets && !path.starts_with(paths::etc("manifests"));
-        let may = if is_private && found.mode() & 0o077 != 0 { "read" } else { "change" };
-        (may == "read" || found.mode() & 0o022 != 0 || found.uid() != 0)
-            .then(|| format!("non-root users can {may} {}", path.display()))
-    };
-    let all = BTreeSet::from_iter(dirs.chain(within).chain([paths::STORE.into()]));
-    none_of(all.into_iter().filter_map(fault), "ownership and permissions are correct")
-}
-
 pub fn store(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
         return Ok("skipped: not a control-plane node".to_owned());
@@ -535,60 +459,4 @@ fn disk(host: &Host) -> anyhow::Result<String> {
     times.sort();
     let said = format!("fdatasync latency: median {:.1?}, maximum {:.1?}", times[10], times[20]);
     none_of((times[10] > MAX_SYNC).then(|| said.clone()), said)
-}
-
-fn sysctls(host: &Host) -> anyhow::Result<String> {
-    if host.cluster.podnet.is_off() {
-        return Ok("skipped: kube-podnet is disabled".to_owned());
-    }
-    let is_off = |key: &&str| sysctl(key).is_none_or(|value| value != "1");
-    let of_family = |is_ipv6| match is_ipv6 {
-        true => ["net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables"],
-        false => ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"],
-    };
-    let off = host.cluster.networking.pod_subnet.families().into_iter().flat_map(of_family).filter(is_off);
-    none_of(off.map(|key| format!("sysctl {key} must be 1")), "IP forwarding and bridge netfilter are enabled")
-}
-
-/// Its iptables, and its family for nft.
-fn filters(host: &Host) -> (&'static str, &'static str) {
-    if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") }
-}
-
-fn firewall(host: &Host) -> anyhow::Result<String> {
-    let (tool, family) = filters(host);
-    let closed = crate::firewall::closed_chains(tool, family);
-    none_of(
-        closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic")),
-        "no chain drops all forwarded traffic",
-    )
-}
-
-fn has_cni() -> bool {
-    let args = system::arguments("kube-podnet").unwrap_or_default();
-    let is_moved = args.iter().any(|arg| arg.starts_with("--cni-conf-dir"));
-    is_moved || Path::new("/etc/cni/net.d/10-coxswain.conflist").exists()
-}
-
-fn rules(host: &Host) -> anyhow::Result<String> {
-    let (tool, family) = filters(host);
-    let is_in = |table: &str, chain: &str, words: &str| {
-        system::run(tool, &["-w", "5", "-t", table, "-S", chain]).is_ok_and(|rules| rules.contains(words))
-    };
-    let has = |chain: &str, words: &str| is_in("nat", chain, words);
-    let forwards = |by: &str| is_in("filter", "FORWARD", &format!("-j {by}")) && is_in("filter", by, "-j ACCEPT");
-    let api = host.service_address(1).to_string();
-    let leads_to_api = || {
-        has("KUBE-SERVICES", &api) && ["OUTPUT", "PREROUTING"].iter().all(|from| has(from, "-j KUBE-SERVICES"))
-            || system::run("nft", &["list", "table", family, "kube-proxy"]).is_ok_and(|rules| rules.contains(&api))
-    };
-    let masquerades = || has("POSTROUTING", "-j COX-PODNET-MASQ") && has("COX-PODNET-MASQ", "-j MASQUERADE");
-    let faults = [
-        (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("NAT rules for the kubernetes Service are missing"),
-        (!host.cluster.podnet.is_off() && !masquerades()).then_some("pod masquerade rules are missing"),
-        (has("KUBE-SERVICES", &api) && !forwards("KUBE-FORWARD")).then_some("Service FORWARD rules are missing"),
-        (!host.cluster.podnet.is_off() && !has_cni()).then_some("the CNI configuration is missing"),
-        (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("pod FORWARD rules are missing"),
-    ];
-    none_of(faults.into_iter().flatten().map(str::to_owned), "all required network rules are present")
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -39,6 +39,19 @@ pub fn write_with(
     inner().inspect_err(|_| drop(fs::remove_file(&beside))).with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// Returns the file that [`write`] was creating, if `path` is one of its temporary files.
+pub(crate) fn target_of_draft(path: &Path) -> Option<PathBuf> {
+    let (target, process) = path.to_str()?.strip_suffix(".new")?.rsplit_once('.')?;
+    process.parse::<u32>().is_ok().then(|| target.into())
+}
+
+/// Creates a directory if it is missing, and restricts it to its owner.
+pub(crate) fn private_dir(path: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(path)
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o700)))
+        .with_context(|| format!("cannot create private directory {}", path.display()))
+}
+
 /// Whether it had to be written.
 pub fn ensure(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
     let differs = salvage(path)?.as_deref() != Some(contents);
@@ -60,10 +73,15 @@ pub fn text(path: impl AsRef<Path>) -> anyhow::Result<String> {
     fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.as_ref().display()))
 }
 
-/// A file, a link, or a directory with all in it; it need not be there.
+/// Removes a file, a link or a directory tree, if it exists. Refuses a directory that has a mount below it.
 pub fn remove(path: impl AsRef<Path>) -> anyhow::Result<()> {
     let path = path.as_ref();
     let Ok(found) = path.symlink_metadata() else { return Ok(()) };
+    if found.is_dir()
+        && let Some(point) = crate::system::mounts_below(&path.canonicalize()?)?.first()
+    {
+        anyhow::bail!("cannot remove {}: {} is a mount point", path.display(), point.display());
+    }
     match if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         // A disk of its own is mounted there, and empty now.
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy && is_empty(path) => Ok(()),

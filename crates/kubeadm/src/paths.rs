@@ -15,6 +15,8 @@ pub const DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";
 pub const SNAPSHOTS: &str = "/var/lib/kubeadm/snapshots";
+/// Scheduled backups.
+pub const BACKUPS: &str = "/var/lib/kubeadm/backups";
 pub const RELEASES: &str = "/opt/coxswain";
 /// The name servers behind systemd-resolved, whose own address is of no use in a pod.
 pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";

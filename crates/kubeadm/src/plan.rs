@@ -109,6 +109,7 @@ impl Plan {
             .then("addon", [Step::Addons(true)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
+            .then("scheduled-backups", [Step::ScheduleBackups])
             .then("kubelet-finalize", [])
             .then("show-join-command", [])
     }
@@ -133,6 +134,7 @@ impl Plan {
             .upload("control-plane-join/announce", host, Step::Announce)
             .node(host)
             .then("control-plane-join/mark-control-plane", [Step::Announce, Step::MarkNode])
+            .then("control-plane-join/scheduled-backups", [Step::ScheduleBackups])
     }
 
     pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path) -> Self {
@@ -145,7 +147,7 @@ impl Plan {
             .then("addon", [Step::Addons(false)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
-            .then("cleanup", [Step::Remove(vec![paths::RESTORING])])
+            .then("cleanup", [Step::ScheduleBackups, Step::Remove(vec![paths::RESTORING])])
     }
 
     /// What comes before anything that runs is touched.
@@ -197,20 +199,15 @@ impl Plan {
         let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Not the backups: a restore begins with a reset.
-        let remove = vec![
-            paths::KUBELET,
-            paths::STORE,
-            paths::DECISIONS,
-            paths::CONTROLLER_MANAGER,
-            paths::ETC,
-            paths::RELEASES,
-        ];
+        let [data @ .., releases] = crate::cleanup::DIRECTORIES;
+        let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()
             .then("preflight", [])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
+            .then("cleanup-node", [attempt(Step::StopBackups)])
             .then("cleanup-node", [Step::Stop(daemons::all()), attempt(Step::RemovePods), attempt(Step::RemoveRules)])
-            .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain([Step::Remove(remove)]))
+            .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain(remove))
     }
 }
 
@@ -247,7 +244,7 @@ mod tests {
             .expect("phases");
         assert_eq!(
             phases(&plan),
-            "certs kubeconfig install etcd/local control-plane wait-control-plane upload-config bootstrap-token mark-control-plane"
+            "certs kubeconfig install etcd/local control-plane wait-control-plane upload-config bootstrap-token mark-control-plane scheduled-backups"
         );
         assert!(plan.without(&["cert".into()]).is_err());
     }

@@ -112,12 +112,21 @@ pub fn point(link: &str, release: &str) -> anyhow::Result<()> {
     turned.and_then(|()| fs::File::open(RELEASES)?.sync_all()).with_context(|| format!("cannot create symlink {link}"))
 }
 
-/// Removes the releases that no link leads to.
+/// Whether a directory has the name and the contents of a release.
+fn is_release(path: &Path) -> bool {
+    let digest = path.to_str().and_then(|path| path.rsplit('-').next()).unwrap_or_default();
+    digest.len() == 8 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) && path.join("kubelet.env").exists()
+}
+
+/// Removes the releases that no link leads to. Other directories are left alone.
 pub fn prune() -> anyhow::Result<()> {
     let kept = [behind(CURRENT), behind(PREVIOUS)];
     for entry in fs::read_dir(RELEASES)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() && !kept.contains(&entry.file_name().into_string().ok()) {
+        if entry.file_type()?.is_dir()
+            && is_release(&entry.path())
+            && !kept.contains(&entry.file_name().into_string().ok())
+        {
             files::remove(entry.path())?;
         }
     }

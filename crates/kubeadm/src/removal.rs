@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use crate::addons;
 use crate::config::Host;
 use crate::rest::{Api, each};
 use crate::shared::{self, Shared};
 use crate::step::others;
 use crate::system::until;
+use crate::{addons, revocation};
 
 /// For the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ impl Heir {
     }
 }
 
-/// Whichever host has this name.
+/// Removes the host with this name and revokes its certificates, even if its Node was already deleted.
 pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
     let heir = Heir::of(host, name)?;
     let was_member = host.has_store() && until(PATIENCE, || others(name)?.remove(name))?;
@@ -56,8 +56,15 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
     if was_server {
         heir.succeed(host, name)?;
     }
+    until(PATIENCE, || revocation::begin(&heir.api, name))?;
     let was_node = heir.api.delete(&format!("/api/v1/nodes/{name}"))?;
-    ensure!(was_member || was_server || was_node, "node {name} not found");
+    revocation::finish(&heir.api, host, name)?;
+    ensure!(was_member || was_server || was_node, "node {name} not found; any certificates for that name are revoked");
+    if was_member || was_server {
+        eprintln!(
+            "warning: {name} holds the cluster's keys, so it keeps administrator access until its disk is erased"
+        );
+    }
     Ok(())
 }
 

@@ -127,6 +127,12 @@ impl Api {
         self.exchange(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
     }
 
+    /// Whether the server rejects this client's credentials.
+    pub(crate) fn is_unauthorized(&self) -> bool {
+        let response = self.exchange(Method::GET, "/version", "application/json", None);
+        response.is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED)
+    }
+
     /// By the server's clock, to the second.
     pub fn time(&self) -> anyhow::Result<Timestamp> {
         let answer = self.exchange(Method::GET, "/livez", "application/json", None)?;

@@ -95,6 +95,14 @@ fn all_follow(host: &Host, bundle: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Deletes the Secret of a finished rotation, which a new ServiceAccount key could not decrypt. Fails during a rotation.
+pub fn forget_finished(api: &Api, host: &Host, dry_run: bool) -> anyhow::Result<()> {
+    let Some(state) = published(api)? else { return Ok(()) };
+    ensure!(shared::pins(&state[BUNDLE]).len() == 1, "a CA rotation is in progress: finish it first");
+    all_follow(host, &state[BUNDLE])?;
+    if dry_run { Ok(()) } else { api.delete(&format!("{SECRETS}/{SECRET}")).map(drop) }
+}
+
 pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
     let api = Api::own(host)?;
     let own =

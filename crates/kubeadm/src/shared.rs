@@ -59,6 +59,11 @@ impl Shared {
         Self::of(&api.get(PATH)?)
     }
 
+    /// Whether this host has been part of a running cluster since its last reset.
+    pub fn is_cached() -> bool {
+        copy().exists()
+    }
+
     /// Empty on a host that has heard of no cluster.
     pub fn known() -> anyhow::Result<Self> {
         let read = |text: String| {

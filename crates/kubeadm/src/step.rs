@@ -21,7 +21,7 @@ use crate::rest::Api;
 use crate::shared::{self, Shared};
 use crate::system::{self, systemctl, until};
 use crate::token::{self, Grant};
-use crate::{addons, backup, daemons, removal, sealed};
+use crate::{addons, backup, cleanup, daemons, removal, sealed};
 
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -67,6 +67,9 @@ pub enum Step {
     Token(Grant),
     UploadCerts(String),
     Backup(PathBuf),
+    ScheduleBackups,
+    StopBackups,
+    RemoveConfiguration,
     SaveKeys(PathBuf),
     RemoveNode(String),
     RemovePods,
@@ -121,6 +124,11 @@ impl std::fmt::Display for Step {
             Self::UploadCerts(_) => {
                 write!(f, "upload the encrypted CAs and keys to Secret kube-system/kubeadm-certs for two hours")
             }
+            Self::ScheduleBackups => write!(f, "enable kube-backup.timer if the cluster has scheduled backups"),
+            Self::StopBackups => write!(f, "disable kube-backup.timer"),
+            Self::RemoveConfiguration => {
+                write!(f, "remove the keys, kubeconfigs and static pod manifests in {}", paths::ETC)
+            }
             Self::SaveKeys(path) => {
                 write!(f, "back up the keys for the data left in external etcd to {}", path.display())
             }
@@ -146,7 +154,7 @@ impl Step {
             Self::MakeAuthorities => make_authorities(host),
             Self::MakeEncryptionKey => make_encryption_key(),
             Self::ReachStore => reach_store(host),
-            Self::TakeSecrets(all) => sealed::write(host, all),
+            Self::TakeSecrets(all) => backup::keep_replaced_keys(host, all).and_then(|()| sealed::write(host, all)),
             Self::Trust(shared) => {
                 files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.remember())
             }
@@ -157,7 +165,7 @@ impl Step {
             Self::Link(link, release) => release::point(link, release),
             Self::Prune => release::prune().and(backup::prune()),
             Self::FoundStore if std::path::Path::new(paths::STORE_MEMBERS).exists() => Ok(()),
-            Self::FoundStore => members::begin(&format!("{}={}", host.name(), daemons::peer_url(host)), "new"),
+            Self::FoundStore => found_store(host),
             Self::NeverFoundAgain => members::never_found_again(),
             Self::Pause(units) => systemctl("stop", units).map(drop),
             Self::BeginRestore(from) => backup::begin_restore(from),
@@ -176,9 +184,8 @@ impl Step {
             ),
             Self::AwaitNode => until(timeouts.kubelet_health_check.unsigned_abs(), || works(host))
                 .context("the node did not become healthy (run `kubeadm doctor` for details)"),
-            Self::FoundCluster(anew) => {
-                asked(&|api| if *anew || api.find(shared::PATH)?.is_none() { shared::found(api, host) } else { Ok(()) })
-            }
+            Self::FoundCluster(true) => asked(&|api| shared::found(api, host)),
+            Self::FoundCluster(false) => asked(&|api| found_cluster(api, host)),
             Self::UploadConfig => asked(&|api| shared::upload(api, host)),
             Self::UpgradeConfigFormat => asked(&shared::upgrade_format),
             Self::CleanUpAfter(daemon) => clean_up(daemon),
@@ -188,6 +195,9 @@ impl Step {
             Self::MarkNode => asked(&|api| mark(api, host)),
             Self::Token(grant) => asked(&|api| api.apply(&grant.secret()).map(drop)),
             Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
+            Self::ScheduleBackups => asked(&backup::schedule::follow_cluster_default),
+            Self::StopBackups => backup::schedule::disable(),
+            Self::RemoveConfiguration => cleanup::remove_configuration(),
             Self::SaveKeys(to) => backup::pack(host, to, None),
             Self::Backup(to) => backup::save(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
@@ -205,6 +215,24 @@ impl Step {
     }
 }
 
+fn found_store(host: &Host) -> anyhow::Result<()> {
+    ensure!(
+        !Shared::is_cached() || !files::is_empty(paths::STORE),
+        "this host belongs to a cluster, but {} is empty: mount its disk, or run `kubeadm reset` first",
+        paths::STORE
+    );
+    members::begin(&format!("{}={}", host.name(), daemons::peer_url(host)), "new")
+}
+
+/// Uploads the configuration and the defaults of a new cluster. An existing cluster keeps its own.
+fn found_cluster(api: &Api, host: &Host) -> anyhow::Result<()> {
+    if api.find(shared::PATH)?.is_some() {
+        return Ok(());
+    }
+    backup::schedule::set_cluster_default(api, true)?;
+    shared::found(api, host)
+}
+
 fn make_authorities(host: &Host) -> anyhow::Result<()> {
     let mut written =
         certs::ensure_authorities(&config::dirs(), &host.authorities(), host.authority_validity(), Timestamp::now())?;
@@ -215,6 +243,13 @@ fn make_encryption_key() -> anyhow::Result<()> {
     if files::read(paths::ENCRYPTION.as_ref())?.is_some() {
         return Ok(());
     }
+    // A running API server would load the new key and forget the one that decrypts its Secrets.
+    ensure!(
+        !Shared::is_cached(),
+        "{} is missing, and a new key would not decrypt this cluster's Secrets: copy it from another control-plane \
+         node or a backup",
+        paths::ENCRYPTION
+    );
     let key = base64::prelude::BASE64_STANDARD.encode(rand::random::<[u8; 32]>());
     files::write(
         paths::ENCRYPTION.as_ref(),

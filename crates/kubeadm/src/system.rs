@@ -75,6 +75,17 @@ pub(crate) fn runtime_version(socket: &str) -> anyhow::Result<String> {
     })
 }
 
+/// Checks that systemd answers on the system D-Bus.
+pub(crate) fn ping_systemd() -> anyhow::Result<()> {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
+    let ping = Box::pin(async {
+        let bus = Box::pin(zbus::Connection::system()).await?;
+        bus.call_method(Some("org.freedesktop.systemd1"), "/", Some("org.freedesktop.DBus.Peer"), "Ping", &()).await
+    });
+    RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, ping).await })??;
+    Ok(())
+}
+
 /// The one image that a node needs. CRI does not tell it; containerd 1 and 2 have a name each for it.
 pub(crate) fn sandbox_image() -> anyhow::Result<String> {
     let dump = run("containerd", &["config", "dump"])?;

@@ -112,8 +112,9 @@ impl Cluster {
         Ok(text)
     }
 
+    /// Stops the cluster as a power cut would. Most test pods ignore SIGTERM.
     pub fn down(&self) -> anyhow::Result<String> {
-        self.xtask(&["down", "--dir", &self.dir().display().to_string()])
+        self.xtask(&["down", "--grace-period=0", "--dir", &self.dir().display().to_string()])
     }
 
     /// Takes the cluster down; its logs are kept when a case has failed.

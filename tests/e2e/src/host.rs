@@ -77,6 +77,10 @@ fn processes() -> Vec<String> {
         if stat.rsplit_once(") ")?.1.starts_with('Z') {
             return None;
         }
+        // The hosts of `hack/test soak` may run at the same time, in cgroups of their own.
+        if fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?.contains(":/kube-soak-") {
+            return None;
+        }
         let comm = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
         OURS.iter().any(|name| comm.trim().starts_with(name)).then(|| format!("process {pid} {}", comm.trim()))
     };

@@ -13,7 +13,7 @@ use crate::config::{Host, Purpose, Servers};
 use crate::keeper::{self, renew};
 use crate::rotation::{self, Stage};
 use crate::shared::Shared;
-use crate::{files, paths, sealed};
+use crate::{files, paths, sa_rotation, sealed};
 
 #[derive(Debug, Subcommand)]
 pub enum Certs {
@@ -39,6 +39,17 @@ pub enum Certs {
         /// CA rotation stage to run
         stage: Stage,
         /// Check that the stage can run and print what it would do, without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Rotate the ServiceAccount signing key in three stages: trust, sign, finish
+    RotateSa {
+        /// Key rotation stage to run
+        stage: sa_rotation::Stage,
+        /// Finish even if pods or Secrets may still hold tokens of the old key
+        #[arg(long)]
+        force: bool,
+        /// Check that the stage can run, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
@@ -72,7 +83,14 @@ impl Certs {
             Self::CheckExpiration { dirs, output } => print_expirations(&dirs.dirs(), &output, Timestamp::now())?,
             Self::Renew { name, dry_run } => renew_now(&Host::current()?, &name, dry_run)?,
             Self::Keep => keeper::run(Host::current()?)?,
-            Self::RotateCa { stage, dry_run } => rotation::run(&Host::control_plane()?, stage, dry_run)?,
+            Self::RotateCa { stage, dry_run } => {
+                let host = Host::control_plane()?;
+                sa_rotation::check_settled(&host)?;
+                rotation::run(&host, stage, dry_run)?;
+            }
+            Self::RotateSa { stage, force, dry_run } => {
+                sa_rotation::run(&Host::control_plane()?, stage, force, dry_run)?
+            }
             Self::CertificateKey => println!("{}", sealed::new_key()),
         }
         Ok(())

@@ -150,6 +150,8 @@ impl Init {
         let installed = if is_single && self.dirs.are_usual() { Host::installed()? } else { None };
         let mut host = installed.unwrap_or_else(|| Host { is_control_plane: true, ..Host::default() });
         ensure!(host.is_control_plane, "`kubeadm init` phases cannot run on a worker node");
+        let previous = Host::installed().ok().flatten().map(|installed| installed.kubelet);
+        host.kubelet = config::shutdown::with_defaults(host.kubelet.take(), previous.as_ref());
         let mut run = self.steps.complete(host.overlay(self.cluster.config.as_deref(), Purpose::Init)?);
         run.skip_phases.retain(|phase| !switch_off(&mut host.cluster, phase));
         self.cluster.fill(&mut host).map(|()| (host, run))

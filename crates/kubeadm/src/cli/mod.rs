@@ -1,5 +1,6 @@
 //! The command line, with upstream's words and flags where it has them.
 
+mod backups;
 mod certs;
 mod config;
 mod init;
@@ -8,6 +9,7 @@ mod output;
 mod reset;
 mod token;
 mod upgrade;
+mod volumes;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,10 +18,12 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use gosyntax::duration::compat::signed as duration;
 
+pub use self::volumes::Volumes;
 use crate::config::{Host, Run};
 use crate::doctor::{self, When};
 use crate::plan::Plan;
 use crate::step::Step;
+use crate::volumes::VolumeHost;
 use crate::{explain, system};
 
 #[derive(Debug, Parser)]
@@ -40,7 +44,7 @@ enum Command {
     Join(Box<join::Join>),
     /// Remove this host from its cluster and delete its pods, configuration and data
     Reset(reset::Reset),
-    /// Remove a permanently lost node from the cluster, including its store member
+    /// Remove a node from the cluster, including its store member, and revoke its certificates
     RemoveNode {
         /// Name of the node to remove
         #[arg(value_parser = node_name)]
@@ -51,7 +55,7 @@ enum Command {
     },
     /// Manage bootstrap tokens
     Token(token::Tokens),
-    /// Check and renew certificates, and rotate the cluster CA
+    /// Check and renew certificates, and rotate the cluster CA or the ServiceAccount key
     #[command(subcommand)]
     Certs(certs::Certs),
     /// Generate kubeconfig files
@@ -68,8 +72,22 @@ enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Manage scheduled backups and their encrypted copies in S3
+    #[command(subcommand)]
+    ScheduledBackups(backups::ScheduledBackups),
     /// Restore a cluster from a backup, with this host as its only control-plane node
     Restore(init::Restore),
+    /// List this host's volumes of the default StorageClass, and adopt or remove orphaned ones
+    #[command(mut_arg("output", |arg| arg.global(true)))]
+    Volumes {
+        #[command(flatten)]
+        command: Volumes,
+        /// Kubeconfig that may list PersistentVolumes; `remove` needs one on a worker [default: this node's]
+        #[arg(long, global = true)]
+        kubeconfig: Option<PathBuf>,
+        #[command(flatten)]
+        output: output::Output,
+    },
     /// Print, validate and migrate kubeadm configuration
     #[command(subcommand)]
     Config(config::Config),
@@ -292,8 +310,12 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Backup { file, dry_run } => {
             Plan::default().then("backup", [Step::Backup(file)]).run(&Host::control_plane()?, dry_run)
         }
+        Command::ScheduledBackups(args) => args.run(),
         Command::Restore(args) => args.run(),
         Command::Config(args) => args.run(),
+        Command::Volumes { command, kubeconfig, output } => command
+            .run(&VolumeHost::of(&Host::current()?, kubeconfig.as_deref())?)
+            .map(|(json, text)| output.print(&[json], || text)),
         Command::Doctor => doctor::run(&Host::current()?, When::Running, &[]),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
         Command::Explain(Explain::Decision(args)) => explain::decision(&args),

@@ -11,7 +11,7 @@ use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
 use crate::shared::Shared;
-use crate::{backup, files, paths, step};
+use crate::{backup, cleanup, files, paths, step};
 
 #[derive(Debug, Args)]
 pub struct Reset {
@@ -27,10 +27,10 @@ pub struct Reset {
     /// CRI socket of the container runtime to remove pods from [default: the node's configured socket]
     #[arg(long)]
     cri_socket: Option<String>,
-    /// Ignored: reset always deletes all of /etc/kubernetes
+    /// Ignored: reset always deletes /etc/kubernetes/tmp
     #[arg(long, hide = true)]
     cleanup_tmp_dir: bool,
-    /// Ignored: reset runs no preflight checks
+    /// Ignored: use --skip-phases=preflight to skip the preflight checks
     #[arg(long, hide = true)]
     ignore_preflight_errors: Vec<String>,
     #[command(flatten)]
@@ -49,6 +49,11 @@ impl Reset {
             "the cleanup-node phase would delete the data of a store member: run the remove-etcd-member phase first, \
              or run `kubeadm reset` without a phase"
         );
+        if (phase.is_none() || is_cleanup || phase.as_deref() == Some("preflight"))
+            && !run.skip_phases.iter().any(|phase| phase == "preflight")
+        {
+            preflight()?;
+        }
         if (phase.is_none() || is_cleanup) && !(self.force || run.resetting.force || run.dry_run) {
             confirm(if host.has_store() && is_last {
                 "This is the last control-plane node. The entire cluster"
@@ -63,14 +68,31 @@ impl Reset {
             &run,
             &host,
         )?;
-        if !files::is_empty(paths::SNAPSHOTS) {
-            println!("Backups were kept in {}. They contain the cluster's private keys.", paths::SNAPSHOTS);
+        for directory in [paths::SNAPSHOTS, paths::BACKUPS].into_iter().filter(|path| !files::is_empty(path)) {
+            println!("Backups were kept in {directory}. They contain the cluster's private keys.");
+        }
+        if phase.is_none() && !run.dry_run && !files::is_empty(paths::ETC) {
+            println!("Your own files were kept in {}.", paths::ETC);
         }
         if !host.is_control_plane && !host.name().is_empty() && !run.dry_run {
-            println!("The Node object was not deleted. To delete it, run: kubectl delete node {}", host.name());
+            println!(
+                "To delete the Node object and revoke its certificates, run on a control-plane node: kubeadm remove-node {}",
+                host.name()
+            );
         }
         Ok(())
     }
+}
+
+fn preflight() -> anyhow::Result<()> {
+    // Taken for a worker, a control-plane node would lose its data and keys without leaving the store.
+    if let Err(error) = Host::installed() {
+        ensure!(
+            files::is_empty(paths::STORE) && !std::path::Path::new(paths::ENCRYPTION).exists(),
+            "{error:#}; the cluster may still need this node's store and keys: to delete them anyway, add --skip-phases preflight"
+        );
+    }
+    cleanup::check()
 }
 
 /// One whose join was interrupted may vote without having been announced.
@@ -88,7 +110,7 @@ fn has_left(host: &Host) -> bool {
 
 fn confirm(loss: &str) -> anyhow::Result<()> {
     print!(
-        "{loss} will be deleted. Backups, which contain private keys, are kept. Are you sure you want to proceed? \
+        "{loss} will be deleted. PersistentVolumes and backups are kept. Are you sure you want to proceed? \
          [y/N]: "
     );
     std::io::stdout().flush()?;

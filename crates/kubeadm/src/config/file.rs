@@ -36,7 +36,9 @@ impl Host {
                 (true, "InitConfiguration") => self.local = typed(&document)?,
                 (true, "JoinConfiguration") => joining = Some(typed(&document)?),
                 (true, "ResetConfiguration") => resetting = typed(&document)?,
-                (false, "KubeletConfiguration") => self.kubelet = any.clone(),
+                (false, "KubeletConfiguration") => {
+                    self.kubelet = super::shutdown::with_defaults(any.clone(), Some(&self.kubelet))
+                }
                 (false, "KubeProxyConfiguration") => self.proxy = any.clone(),
                 _ if any.is_null() => {}
                 _ => bail!(
@@ -152,7 +154,7 @@ pub fn migrate(text: &str) -> anyhow::Result<Vec<String>> {
 /// The documents of a YAML file, each on the lines that it has there, so that errors name the right one.
 pub fn documents(text: &str) -> Vec<String> {
     let mut all = vec![String::new()];
-    for (above, line) in text.lines().enumerate() {
+    for (above, line) in daemon::config::lines(text).enumerate() {
         match all.last_mut() {
             Some(document) if line.split(" #").next().map(str::trim_end) != Some("---") => {
                 document.extend([line, "\n"])
@@ -222,5 +224,13 @@ mod tests {
         let mut host = Host::default();
         host.overlay_text(text, Purpose::Init).expect("valid");
         assert_eq!(host.name(), "abc");
+    }
+
+    #[test]
+    fn line_ends_do_not_change_the_documents() {
+        let text = format!("# a comment\n{OLD}\n");
+        for end in ["\r", "\r\n"] {
+            assert_eq!(documents(&text.replace('\n', end)), documents(&text), "{end:?}");
+        }
     }
 }

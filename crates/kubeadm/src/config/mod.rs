@@ -3,6 +3,7 @@
 mod file;
 mod foreign;
 mod sections;
+pub mod shutdown;
 pub mod stored;
 
 use std::collections::BTreeMap;

@@ -28,9 +28,15 @@ pub fn upgrade(text: &str) -> String {
     if let Ok(document) = serde_json::from_str(text) {
         return render(&document);
     }
-    let current = format!("kubernetesVersion: {}\n", version());
-    text.split_inclusive('\n')
-        .map(|line| if line.starts_with("kubernetesVersion: ") { current.as_str() } else { line })
+    let current = format!("kubernetesVersion: {}", version());
+    text.split_inclusive(['\n', '\r'])
+        .flat_map(|line| {
+            if line.starts_with("kubernetesVersion: ") {
+                [current.as_str(), &line[line.trim_end().len()..]]
+            } else {
+                [line, ""]
+            }
+        })
         .collect()
 }
 

@@ -23,10 +23,10 @@ use serde_json::json;
 use crate::certs::{self, Renew};
 use crate::config::{self, Host};
 use crate::daemons::{self, KEEPER, KEEPER_PORT};
-use crate::rest::{Api, SIGNING_REQUESTS};
+use crate::rest::{Api, SECRETS, SIGNING_REQUESTS};
 use crate::shared::{self, Shared};
 use crate::system::{self, RUNTIME};
-use crate::{addons, built_ins, files, paths, rotation, sealed};
+use crate::{addons, backup, built_ins, files, paths, rotation, sa_rotation, sealed};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(300);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -37,6 +37,7 @@ const WATCH: &str = "?watch=true&timeoutSeconds=1800";
 struct Keeper {
     host: Host,
     ends: Family<[(&'static str, String); 1], Gauge>,
+    last_backup: Family<[(&'static str, String); 1], Gauge>,
     /// What was last said to be wrong.
     complaint: String,
     /// `None` until it is known.
@@ -46,12 +47,22 @@ struct Keeper {
 /// Ends with the process only; a file is replaced whole or not at all.
 pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
-    let keeper = Keeper { host, ends: Family::default(), complaint: String::new(), dns: Arc::default() };
+    let keeper = Keeper {
+        host,
+        ends: Family::default(),
+        last_backup: Family::default(),
+        complaint: String::new(),
+        dns: Arc::default(),
+    };
     let health = Health::new();
     let help = "Expiration time of each certificate on this host, in seconds since the Unix epoch";
     health
         .metrics()
         .register(|all| all.register("coxswain_certificate_expiration_timestamp_seconds", help, keeper.ends.clone()));
+    let help = "Time of the last successful scheduled backup, or of enabling them, in seconds since the Unix epoch";
+    health.metrics().register(|all| {
+        all.register("coxswain_backup_last_success_timestamp_seconds", help, keeper.last_backup.clone())
+    });
     // Those that start after this unit find what has expired meanwhile renewed.
     if keeper.host.is_control_plane {
         renew::ensure(&keeper.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
@@ -108,6 +119,7 @@ impl Keeper {
         if self.host.is_control_plane {
             paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
+            paths.push(named(SECRETS, sa_rotation::SECRET));
             paths.extend(built_ins::watches());
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
@@ -146,7 +158,12 @@ impl Keeper {
         let dns = *self.dns.lock().expect("nothing panics with it");
         let serve = || addons::follow_servers(&api, host, dns).and(approve::run(&api, host, &shared.servers));
         let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
-        renewed.and(heard).and_then(|shared| self.acknowledge(&api, &shared)).and(served)
+        let rotated = if host.is_control_plane && heard.is_ok() { sa_rotation::follow(&api, host) } else { Ok(()) };
+        let shared = renewed.and(heard)?;
+        self.acknowledge(&api, &shared)
+            .and(renew::replace_revoked(&api, host, &shared.servers, written))
+            .and(served)
+            .and(rotated)
     }
 
     fn hear(&self, known: &Shared) -> anyhow::Result<Shared> {
@@ -205,6 +222,11 @@ impl Keeper {
         let now = Timestamp::now();
         for one in &all {
             self.ends.get_or_create(&[("name", one.name.clone())]).set(one.facts.not_after.as_second());
+        }
+        if let Some(time) = backup::schedule::last_success(&self.host) {
+            self.last_backup.get_or_create(&[("node", self.host.name().to_owned())]).set(time.as_second());
+        } else {
+            self.last_backup.clear();
         }
         if !written.is_empty() {
             let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();

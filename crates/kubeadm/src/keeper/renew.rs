@@ -16,11 +16,12 @@ use crate::certs::{self, Renew};
 use crate::config::{Host, Servers};
 use crate::rest::{Api, SIGNING_REQUESTS, has_condition};
 use crate::shared::Shared;
-use crate::{files, paths, system};
+use crate::{files, paths, revocation, system};
 
+const KUBELET_KUBECONFIG: &str = "kubelet.conf";
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Adds the files that it writes to `written`. With `token`, a node that has no certificate asks for its first.
+/// Adds the files that it writes to `written`. With `token`, a node without a valid certificate requests one.
 pub fn ensure(
     host: &Host,
     servers: &Servers,
@@ -28,7 +29,45 @@ pub fn ensure(
     token: Option<&Kubeconfig>,
     written: &mut Vec<PathBuf>,
 ) -> anyhow::Result<()> {
-    these(host, &host.wanted(servers), renew, token, written)
+    let was_removed = token.is_some() && is_rejected(KUBELET_KUBECONFIG);
+    these(host, &host.wanted(servers), if was_removed { Renew::Always } else { renew }, token, written)?;
+    if was_removed {
+        restart_kubelet();
+    }
+    Ok(())
+}
+
+/// Replaces revoked certificates, and publishes the daemon keys so that the removal of another host spares them.
+///
+/// A worker needs a valid kubelet certificate for this, and a control-plane node must be among `servers`.
+pub fn replace_revoked(api: &Api, host: &Host, servers: &Servers, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+    if host.is_control_plane && servers.get(host.name()) != Some(&host.address()) {
+        return Ok(());
+    }
+    let is_replaceable = |file: &str| {
+        revocation::DAEMON_KUBECONFIGS.contains(&file) || (host.is_control_plane && file == KUBELET_KUBECONFIG)
+    };
+    let mut wanted = certs::Wanted { certificates: Vec::new(), ..host.wanted(servers) };
+    wanted.kubeconfigs.retain(|kubeconfig| is_replaceable(&kubeconfig.file) && is_rejected(&kubeconfig.file));
+    these(host, &wanted, Renew::Always, None, written)?;
+    for file in wanted.kubeconfigs.iter().map(|kubeconfig| kubeconfig.file.as_str()) {
+        ensure!(!is_rejected(file), "the API server rejects the renewed certificate in {file}: check the clocks");
+        if file == KUBELET_KUBECONFIG {
+            restart_kubelet();
+        }
+    }
+    revocation::publish_daemon_keys(api, host)
+}
+
+fn is_rejected(kubeconfig: &str) -> bool {
+    Api::by(&paths::etc(kubeconfig)).is_ok_and(|api| api.is_unauthorized())
+}
+
+/// A running kubelet does not recreate its deleted Node.
+fn restart_kubelet() {
+    if let Err(error) = system::systemctl("try-restart", &["kubelet"]) {
+        tracing::warn!(%error, "failed to restart the kubelet after replacing its revoked certificate");
+    }
 }
 
 pub fn these(
@@ -46,7 +85,7 @@ pub fn these(
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
             return ask(&Api::of(token.clone())?, leaf, false);
         }
-        let own = certs::embedded(&files::text(paths::etc("kubelet.conf"))?)
+        let own = certs::embedded(&files::text(paths::etc(KUBELET_KUBECONFIG))?)
             .context("kubelet.conf has no embedded client certificate")?;
         let has_expired = pki::inspect::facts(&own.cert_pem)?.expired(Timestamp::now());
         ensure!(

@@ -202,6 +202,8 @@ pub fn a_volume_is_attached_for_as_long_as_it_is_used(c: &Cluster) -> anyhow::Re
     c.apply(&pod("writer", "volumeMounts: [{name: v, mountPath: /v}]", more))?;
     attach(c)?;
     runs(c, "writer")?;
+    let published = c.sh_in("node-2", "cat /var/lib/kubelet/pods/*/volumes/kubernetes.io~csi/d1/vol_data.json")?;
+    contains(&published, &[r#""specVolID":"d1""#, r#""driverName":"disk.example.com""#, r#""Persistent""#])?;
     c.k("exec writer -- mkdir /v/part /v/part/written")?;
     contains(&driver.text(), &[r#""lun": "4""#, r#""key": "sesame""#, r#"pod.name": "writer""#, r#"{\"vault\":{"#])?;
     c.apply(&pod("reader", "volumeMounts: [{name: v, mountPath: /v, subPath: part}]", more))?;

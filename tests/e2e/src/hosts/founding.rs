@@ -113,7 +113,7 @@ pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
     h.sh("node-1", "systemctl start kube-proxy; chmod 600 /etc/kubernetes/kubelet.conf; kubeadm certs renew all")?;
     contains(
         &h.sh("node-1", "curl -s 127.0.0.1:10245/metrics")?,
-        &["expiration_timestamp_seconds{name=\"kubelet.conf\"}"],
+        &["coxswain_certificate_expiration_timestamp_seconds{name=\"kubelet.conf\"}"],
     )?;
     for (host, key) in [("node-1", "kubelet.key"), ("cp-1", "metrics.key")] {
         h.sh(host, &format!("rm /etc/kubernetes/pki/{key}"))?;

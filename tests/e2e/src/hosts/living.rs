@@ -220,9 +220,15 @@ pub fn a_backup_brings_the_cluster_back(h: &Hosts) -> anyhow::Result<()> {
     works(h, "cp-1")
 }
 
-/// A story by itself, with the package in `COXSWAIN_RELEASE`.
+/// Runs on a new cluster for each package in `COXSWAIN_RELEASE`, a colon-separated list.
 pub fn the_last_release_is_upgraded_and_back(h: &Hosts) -> anyhow::Result<()> {
-    let release = std::env::var_os("COXSWAIN_RELEASE").context("run hack/test hosts")?;
+    let releases = std::env::var("COXSWAIN_RELEASE").context("run hack/test hosts")?;
+    releases
+        .split(':')
+        .try_for_each(|release| upgrade_and_roll_back(h, release).with_context(|| format!("from {release}")))
+}
+
+fn upgrade_and_roll_back(h: &Hosts, release: &str) -> anyhow::Result<()> {
     h.clear()?;
     std::fs::copy(release, h.shared().join("coxswain_0_any.deb"))?;
     std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;

@@ -1,6 +1,7 @@
 //! kubeadm and the package, on hosts of which each has its own files, network, containerd and systemd. The cases are one
 //! story: each begins where the one before has ended, and the first that fails ends it.
 
+mod backups;
 mod emulator;
 mod families;
 mod founding;
@@ -11,7 +12,11 @@ mod load;
 mod machine;
 mod machines;
 mod numa;
+mod orphans;
+mod removal;
+mod sa_rotation;
 mod secrecy;
+mod shutdown;
 mod trouble;
 mod walk;
 
@@ -26,12 +31,14 @@ macro_rules! cases {
     ($($module:ident :: $name:ident),* $(,)?) => { &[$((stringify!($name), $module::$name)),*] };
 }
 
-/// Those that begin with `two_hosts` make a story by themselves, and so do those with `three_hosts`.
+/// Those that begin with `two_hosts` make a story by themselves, and so do those with `three_hosts` or `recovery`.
 pub const ALL: &[Case] = cases![
     founding::two_hosts_become_a_cluster,
     founding::two_hosts_get_over_the_end_of_any_daemon,
     founding::two_hosts_are_told_what_is_wrong,
     secrecy::two_hosts_keep_no_copy_of_a_secret,
+    backups::two_hosts_take_scheduled_backups,
+    sa_rotation::two_hosts_rotate_the_service_account_key,
     founding::more_control_planes_join,
     secrecy::no_secret_is_in_journals_metrics_or_events,
     living::the_watchdog_replaces_a_daemon_that_is_frozen,
@@ -45,6 +52,8 @@ pub const ALL: &[Case] = cases![
     living::all_are_rolled_back_under_load,
     living::the_authority_is_replaced_under_load,
     living::a_backup_brings_the_cluster_back,
+    orphans::two_hosts_remove_an_orphan_only_with_proof,
+    removal::two_hosts_revoke_a_removed_worker,
     founding::two_hosts_are_reset,
     living::the_last_release_is_upgraded_and_back,
     trouble::three_hosts_have_metrics_while_one_has_none,
@@ -60,11 +69,19 @@ pub const ALL: &[Case] = cases![
     trouble::three_hosts_tell_a_control_plane_from_before_a_restore,
     trouble::three_hosts_are_restored_after_a_workers_certificates_have_expired,
     trouble::three_hosts_take_back_a_worker_that_expired_in_a_rotation,
+    backups::recovery_is_opt_in_for_an_existing_cluster,
+    backups::recovery_prunes_nothing_after_a_bad_backup,
+    backups::recovery_overwrites_no_data,
+    backups::recovery_restores_from_s3,
+    backups::recovery_is_scheduled_on_a_control_plane_that_joins,
+    sa_rotation::recovery_rotates_the_service_account_key_under_load,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     habits::habits_found_a_cluster_on_an_external_etcd,
     habits::habits_switch_addons_and_restore,
     habits::built_ins_yield_to_add_ons_across_upgrades,
+    shutdown::logind_delays_a_shutdown_until_pods_have_stopped,
+    shutdown::slices_are_managed_over_dbus,
 ];
 
 pub const MACHINE: &[Case] = cases![

@@ -119,7 +119,7 @@ pub fn three_hosts_are_reset_and_restored(h: &Hosts) -> anyhow::Result<()> {
     h.sh("cp-1", "kubeadm upgrade apply --config /mnt/shared/own.yaml; kubeadm backup /mnt/shared/backup.tar")?;
     let saved = h.sh("cp-1", "echo $(tar tf /mnt/shared/backup.tar | sed -n s/^files//p)")?;
     ensure!(saved.trim() == own, "beside the cluster's keys it has {saved}");
-    h.sh("cp-1", "kubeadm reset --force; rm /srv/own.pub")?;
+    h.sh("cp-1", &format!("kubeadm reset --force; rm {own}"))?;
     h.awaits("node-1", &format!("test $(grep -c {} /etc/kubernetes/kubelet.conf) = 0", address("cp-1")))?;
     h.sh("cp-2", "kubeadm reset --force")?;
     h.power_off("cp-2")?;

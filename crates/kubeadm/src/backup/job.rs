@@ -1,0 +1,83 @@
+//! One scheduled backup: take it, verify it, prune older ones, and copy it to S3.
+
+use std::fs::{self, File};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use jiff::Timestamp;
+
+use super::encryption;
+use super::s3::Folder;
+use super::schedule::{self, Status};
+use super::series::Series;
+use super::settings::{self, S3, Settings};
+use crate::config::Host;
+use crate::files::{self, PRIVATE};
+use crate::members::Members;
+use crate::paths::BACKUPS;
+use crate::system;
+
+/// How long to wait for the store, which may still be starting at boot.
+const STORE_TIMEOUT: Duration = Duration::from_secs(300);
+const UPLOAD_RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// The directory of unfinished files.
+const WORK: &str = ".incomplete";
+
+fn path(name: &str) -> PathBuf {
+    Path::new(BACKUPS).join(name)
+}
+
+pub fn run(host: &Host) -> anyhow::Result<()> {
+    daemon::core_dump::omit_memory();
+    let series = schedule::series(host)?;
+    files::private_dir(BACKUPS.as_ref())?;
+    let lock = File::create(path(".lock")).with_context(|| format!("cannot write to {BACKUPS}"))?;
+    lock.lock().context("cannot lock the backup directory")?;
+    files::remove(path(WORK))?;
+    let now = Timestamp::now();
+    let outcome = take(host, &series, now).and(files::remove(path(WORK)));
+    let status = match &outcome {
+        Ok(()) => Status { last_success: Some(now), error: None },
+        Err(error) => Status { error: Some(format!("{error:#}")), ..Status::read(&series) },
+    };
+    outcome.and(status.write(&series))?;
+    system::forget_starts(&[schedule::SERVICE]);
+    Ok(())
+}
+
+fn take(host: &Host, series: &Series, now: Timestamp) -> anyhow::Result<()> {
+    system::until(STORE_TIMEOUT, || Members::of(host)?.check())?;
+    let (draft, name) = (path(WORK).join("backup.tar"), series.name(now));
+    super::save_via(host, &draft, &path(WORK).join("snapshot.db"))?;
+    let verified = super::verify(&draft);
+    // One damaged Secret must not cost the only recent copy of everything else.
+    let file = if verified.is_ok() { path(&name) } else { path(&format!("unverified-{}.tar", series.prefix)) };
+    fs::rename(&draft, &file).with_context(|| format!("cannot create {}", file.display()))?;
+    File::open(BACKUPS)?.sync_all()?;
+    let secrets = verified.with_context(|| format!("{} failed verification, so nothing was pruned", file.display()))?;
+    println!("[backup] saved {} and decrypted its {secrets} Secrets", file.display());
+    // Read only now, so that a mistake in the settings does not prevent the local backup.
+    let settings = Settings::read(settings::PATH.as_ref())?;
+    super::delete(BACKUPS, &series.expired(super::list(BACKUPS), &name, settings.retention()))?;
+    let Some(s3) = &settings.s3 else { return Ok(()) };
+    let copies = Series { prefix: series.prefix.clone(), extension: "tar.age" };
+    upload(s3, &file, &copies, now, s3.retention.map_or(settings.retention(), NonZeroUsize::get))
+}
+
+fn upload(s3: &S3, file: &Path, series: &Series, now: Timestamp, retention: usize) -> anyhow::Result<()> {
+    let (folder, recipients, name) = (Folder::new(s3)?, encryption::recipients(&s3.recipients)?, series.name(now));
+    let copy = path(WORK).join("backup.tar.age");
+    files::write_with(&copy, PRIVATE, |to| encryption::encrypt(&recipients, &mut File::open(file)?, to))?;
+    let mut delays = UPLOAD_RETRY_DELAYS.into_iter();
+    while let Err(error) = folder.put(&name, &copy) {
+        std::thread::sleep(delays.next().ok_or(error)?);
+    }
+    println!("[backup] uploaded {name} to bucket {}", s3.bucket);
+    for old in series.expired(folder.list(&series.prefix)?, &name, retention) {
+        folder.delete(&old)?;
+        println!("[backup] pruned {old} from bucket {}", s3.bucket);
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Whether `kube-backup.timer` is enabled, and how its last run went.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::series::Series;
+use super::settings::{self, Settings};
+use crate::config::Host;
+use crate::files::{self, PRIVATE};
+use crate::paths::BACKUPS;
+use crate::rest::Api;
+use crate::shared::Shared;
+use crate::system::{self, systemctl};
+
+pub const SERVICE: &str = "kube-backup.service";
+const TIMER: &str = "kube-backup.timer";
+const ENABLED: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
+/// Tells control-plane nodes that join or are restored whether to enable the timer. Older clusters do not have it.
+const DEFAULT: &str = "kubeadm-backups";
+
+pub fn set_cluster_default(api: &Api, is_enabled: bool) -> anyhow::Result<()> {
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": DEFAULT, "namespace": "kube-system"},
+        "data": {"enabled": is_enabled.to_string()}});
+    api.apply(&map).map(drop)
+}
+
+pub fn follow_cluster_default(api: &Api) -> anyhow::Result<()> {
+    let map = api.find(&format!("/api/v1/namespaces/kube-system/configmaps/{DEFAULT}"))?;
+    if map.is_some_and(|map| map["data"]["enabled"] == "true") { enable() } else { Ok(()) }
+}
+
+pub fn enable() -> anyhow::Result<()> {
+    systemctl("enable --now", &[TIMER]).map(drop)
+}
+
+pub fn disable() -> anyhow::Result<()> {
+    systemctl("disable --now", &[TIMER])?;
+    systemctl("stop", &[SERVICE])?;
+    system::forget_starts(&[SERVICE]);
+    // Forgets the last run, so that a later cluster does not start by catching up. Fails if there was none.
+    let _ = systemctl("clean --what=state", &[TIMER]);
+    Ok(())
+}
+
+fn enabled_since() -> Option<Timestamp> {
+    Path::new(ENABLED).symlink_metadata().ok()?.modified().ok()?.try_into().ok()
+}
+
+pub fn series(host: &Host) -> anyhow::Result<Series> {
+    let epoch = Shared::known()?.epoch;
+    ensure!(!epoch.is_empty(), "this node has not synced with its cluster: check `journalctl -u kube-certs`");
+    Ok(Series::scheduled(host.name(), &epoch))
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Status {
+    pub last_success: Option<Timestamp>,
+    /// Why the last run failed, if it did.
+    pub error: Option<String>,
+}
+
+impl Status {
+    fn path(series: &Series) -> PathBuf {
+        Path::new(BACKUPS).join(format!(".{}.json", series.prefix))
+    }
+
+    pub fn read(series: &Series) -> Self {
+        files::text(Self::path(series)).ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    }
+
+    pub fn write(&self, series: &Series) -> anyhow::Result<()> {
+        files::write(&Self::path(series), &json!(self).to_string(), PRIVATE)
+    }
+
+    fn judge(&self, enabled: Timestamp, max_age: Duration, now: Timestamp) -> anyhow::Result<String> {
+        if let Some(error) = &self.error {
+            bail!("the last scheduled backup failed: {error}");
+        }
+        let since = self.last_success.unwrap_or(enabled);
+        ensure!(
+            now.duration_since(since).unsigned_abs() <= max_age,
+            "no scheduled backup has succeeded since {since:.0}"
+        );
+        Ok(match self.last_success {
+            Some(time) => format!("the last verified backup was taken at {time:.0}"),
+            None => "scheduled; none has been taken yet".to_owned(),
+        })
+    }
+}
+
+/// Returns when the last run succeeded or, before that, when the timer was enabled. `None` if it is disabled.
+pub fn last_success(host: &Host) -> Option<Timestamp> {
+    let enabled = enabled_since().filter(|_| host.is_control_plane)?;
+    Some(Status::read(&series(host).ok()?).last_success.unwrap_or(enabled))
+}
+
+/// The `Backups` check of `kubeadm doctor`.
+pub fn check(host: &Host) -> anyhow::Result<String> {
+    if !host.is_control_plane {
+        return Ok("skipped: not a control-plane node".to_owned());
+    }
+    let Some(enabled) = enabled_since() else {
+        return Ok("skipped: not scheduled; to opt in, run `kubeadm scheduled-backups enable`".to_owned());
+    };
+    let (settings, series) = (Settings::read(settings::PATH.as_ref())?, series(host)?);
+    if let Some(s3) = &settings.s3 {
+        super::s3::Folder::new(s3)?;
+        super::encryption::recipients(&s3.recipients)?;
+    }
+    let status = Status::read(&series);
+    let summary = status.judge(enabled, settings.max_age(), Timestamp::now())?;
+    // A run that was killed, or found the disk full, could not record its error.
+    ensure!(systemctl("is-failed", &[SERVICE]).is_err(), "{SERVICE} failed");
+    systemctl("is-active", &[TIMER]).with_context(|| format!("{TIMER} is not running"))?;
+    if let Some(file) = status.last_success.map(|time| Path::new(BACKUPS).join(series.name(time))) {
+        ensure!(file.exists(), "{} is missing", file.display());
+    }
+    Ok(summary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_missing_and_failed_backups_are_reported() {
+        let at = |second| Timestamp::from_second(second).expect("in range");
+        for (success, error, now, is_well) in [
+            (None, None, 10, true),
+            (None, None, 11, false),
+            (Some(50), None, 60, true),
+            (Some(50), None, 61, false),
+            (Some(50), Some("full".to_owned()), 51, false),
+        ] {
+            let status = Status { last_success: success.map(at), error };
+            assert_eq!(status.judge(at(0), Duration::from_secs(10), at(now)).is_ok(), is_well, "at {now}");
+        }
+    }
+}

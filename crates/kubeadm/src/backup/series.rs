@@ -1,0 +1,72 @@
+//! The names of automatic backups, and which of them to prune. Pure.
+
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+const TIME: &str = "%Y%m%dT%H%M%SZ";
+
+/// Backups that replace each other, named `PREFIX-TIME.EXTENSION`.
+pub struct Series {
+    pub prefix: String,
+    pub extension: &'static str,
+}
+
+impl Series {
+    pub fn new(prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), extension: "tar" }
+    }
+
+    /// The scheduled backups of one node. The epoch differs between clusters and changes with a restore, so neither a new
+    /// cluster nor one restored to an earlier state prunes the backups of its predecessor.
+    pub fn scheduled(node: &str, epoch: &str) -> Self {
+        let digest = ring::digest::digest(&ring::digest::SHA256, format!("{node}/{epoch}").as_bytes());
+        Self::new(&format!("scheduled-{node:.63}-{}", crate::sealed::hex(&digest.as_ref()[..4])))
+    }
+
+    pub fn name(&self, time: Timestamp) -> String {
+        format!("{}-{}.{}", self.prefix, time.strftime(TIME), self.extension)
+    }
+
+    /// Returns when a backup was taken, if `name` is exactly a name of this series.
+    pub fn time(&self, name: &str) -> Option<Timestamp> {
+        let (text, _) = name.strip_prefix(&self.prefix)?.strip_prefix('-')?.split_once('.')?;
+        let time = Offset::UTC.to_timestamp(DateTime::strptime(TIME, text).ok()?).ok()?;
+        (self.name(time) == name).then_some(time)
+    }
+
+    /// Returns the names to delete so that `retention` remain. `verified` stays even if the clock was set back.
+    pub fn expired(&self, mut names: Vec<String>, verified: &str, retention: usize) -> Vec<String> {
+        names.retain(|name| name != verified && self.time(name).is_some());
+        names.sort();
+        names.truncate(names.len().saturating_sub(retention.saturating_sub(1)));
+        names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn only_the_oldest_of_the_same_series_expire() {
+        let (series, mut rng) = (Series::scheduled("a.b", "1"), StdRng::seed_from_u64(1));
+        for retention in (1..10).cycle().take(100) {
+            let times = [(); 7].map(|()| Timestamp::from_second(rng.random_range(0..1_i64 << 33)).expect("in range"));
+            let own = times.map(|time| series.name(time));
+            let mut names = own.to_vec();
+            for (time, name) in times.into_iter().zip(&own) {
+                assert_eq!(series.time(name), Some(time));
+                let mut edited = name.clone();
+                edited.insert(rng.random_range(0..=name.len()), rng.random_range(' '..='ÿ'));
+                names.extend([edited, format!("{name}.keep")]);
+                names.extend([("a.b", "2"), ("a", "1")].map(|(node, epoch)| Series::scheduled(node, epoch).name(time)));
+            }
+            let mut others = own[1..].to_vec();
+            others.sort();
+            assert_eq!(series.expired(names, &own[0], retention), others[..7_usize.saturating_sub(retention)]);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! `/etc/kubernetes/backup.yaml`. It is separate from the ClusterConfiguration, which every node can read.
+
+use std::num::NonZeroUsize;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use serde::Deserialize;
+
+use crate::files;
+
+pub const PATH: &str = "/etc/kubernetes/backup.yaml";
+const RETENTION: usize = 5;
+/// Two periods of the default schedule, and an hour for the backup itself.
+const MAX_AGE: Duration = Duration::from_secs(25 * 3600);
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Settings {
+    retention: Option<NonZeroUsize>,
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
+    max_age: Option<Duration>,
+    pub s3: Option<S3>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct S3 {
+    pub endpoint: String,
+    pub bucket: String,
+    pub region: Option<String>,
+    pub folder: String,
+    pub virtual_hosted: bool,
+    pub ca_file: Option<PathBuf>,
+    pub access_key: String,
+    pub secret_key: String,
+    pub recipients: Vec<String>,
+    pub retention: Option<NonZeroUsize>,
+}
+
+impl Settings {
+    /// Returns the defaults if the file does not exist.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let text = files::read(path)?.unwrap_or_default();
+        let settings = Self::parse(&text).with_context(|| format!("invalid {}", path.display()))?;
+        ensure!(
+            settings.s3.is_none() || path.metadata()?.mode() & 0o077 == 0,
+            "{0} holds credentials, but other users have access to it: run `chmod 600 {0}`",
+            path.display()
+        );
+        Ok(settings)
+    }
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        // The parser's message could quote the secret key.
+        let parsed: Option<Self> = daemon::config::yaml(text).map_err(|error| {
+            let line = error.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
+            anyhow!("unknown field, invalid value or malformed YAML{line}")
+        })?;
+        let settings = parsed.unwrap_or_default();
+        if let Some(S3 { endpoint, bucket, access_key, secret_key, folder, .. }) = &settings.s3 {
+            for (name, value) in
+                [("endpoint", endpoint), ("bucket", bucket), ("accessKey", access_key), ("secretKey", secret_key)]
+            {
+                ensure!(!value.is_empty(), "s3.{name} is required");
+            }
+            ensure!(folder.split('/').all(|part| part != "." && part != ".."), "s3.folder must not contain . or ..");
+        }
+        Ok(settings)
+    }
+
+    pub fn retention(&self) -> usize {
+        self.retention.map_or(RETENTION, NonZeroUsize::get)
+    }
+
+    pub fn max_age(&self) -> Duration {
+        self.max_age.unwrap_or(MAX_AGE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_refused_without_quoting_credentials() {
+        for (text, retention) in [("", 5), ("# none\n", 5), ("maxAge: 2h\nretention: 9", 9)] {
+            assert_eq!(Settings::parse(text).expect("valid").retention(), retention);
+        }
+        for (text, expected) in [
+            ("retention: 0", "invalid value"),
+            ("maxAge: 1h\ns3: {secretKey:sesame}", "line 2"),
+            ("s3: {endpoint: e, bucket: b, secretKey: sesame}", "s3.accessKey is required"),
+            ("s3: {endpoint: e, bucket: b, accessKey: a, secretKey: sesame, folder: ../c}", "s3.folder"),
+        ] {
+            let error = format!("{:#}", Settings::parse(text).err().expect("invalid"));
+            assert!(error.contains(expected) && !error.contains("sesame"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The limits of what `reset` deletes.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+
+use crate::config::{Host, Servers};
+use crate::paths::{self, ETC};
+use crate::{backup, files, system};
+
+/// Deleted with all their contents. Releases come last, so that an interrupted reset still finds the host's configuration.
+pub const DIRECTORIES: [&str; 5] =
+    [paths::KUBELET, paths::STORE, paths::DECISIONS, paths::CONTROLLER_MANAGER, paths::RELEASES];
+/// Entries of `/etc/kubernetes` that are deleted, besides the kubeconfigs.
+const CONFIGURATION: [&str; 7] =
+    ["manifests", "pki", "tmp", paths::ENCRYPTION, paths::STORE_MEMBERS, paths::RESTORING, "cluster.json"];
+/// Directories that outlive a reset.
+const KEPT: [&str; 3] = ["/var/lib/coxswain-volumes", paths::SNAPSHOTS, paths::BACKUPS];
+
+/// Deletes kubeadm's files in `/etc/kubernetes`, and the directory unless the administrator has files in it.
+pub fn remove_configuration() -> anyhow::Result<()> {
+    if Path::new(ETC).is_symlink() {
+        return files::remove(ETC);
+    }
+    let kubeconfigs = Host { is_control_plane: true, ..Host::default() }.wanted(&Servers::new()).kubeconfigs;
+    let names = kubeconfigs.iter().map(|one| one.file.as_str()).chain(CONFIGURATION);
+    let ours = Vec::from_iter(names.map(paths::etc));
+    system::unmount_below(ETC.as_ref())?;
+    for entry in fs::read_dir(ETC).into_iter().flatten() {
+        let path = entry?.path();
+        if ours.contains(&files::target_of_draft(&path).unwrap_or_else(|| path.clone())) {
+            files::remove(path)?;
+        }
+    }
+    if files::is_empty(ETC) { files::remove(ETC) } else { Ok(()) }
+}
+
+/// Fails if a directory that `reset` deletes holds a backup, or is where a link or bind mount keeps volumes or backups.
+pub fn check() -> anyhow::Result<()> {
+    let kept = Vec::from_iter(KEPT.iter().filter_map(|path| fs::metadata(path).ok()));
+    let roots = DIRECTORIES.into_iter().chain(CONFIGURATION).map(paths::etc).filter(|root| !root.is_symlink());
+    for root in roots.filter_map(|root| root.canonicalize().ok()) {
+        // Mounts are detached, not deleted, and the files of pods go with the pods.
+        let mut skipped = system::mounts_below(&root)?;
+        skipped.push(root.join("pods"));
+        if let Some(path) = find_kept(&root, &kept, &skipped) {
+            bail!(
+                "{} holds volumes or a backup, and reset would delete it: move it out of {}, or delete it with \
+                 --skip-phases preflight",
+                path.display(),
+                root.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn find_kept(path: &Path, kept: &[fs::Metadata], skipped: &[PathBuf]) -> Option<PathBuf> {
+    if skipped.iter().any(|other| other == path) {
+        return None;
+    }
+    let found = path.symlink_metadata().ok()?;
+    let is_kept = kept.iter().any(|other| (other.dev(), other.ino()) == (found.dev(), found.ino()));
+    if is_kept || (found.is_file() && backup::is_archive(path)) {
+        return Some(path.to_owned());
+    }
+    let entries = found.is_dir().then(|| fs::read_dir(path))?.ok()?;
+    entries.flatten().find_map(|entry| find_kept(&entry.path(), kept, skipped))
+}

@@ -1,0 +1,97 @@
+//! `scheduled-backups`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use clap::{Args, Subcommand};
+
+use crate::backup::s3::Folder;
+use crate::backup::settings::{self, Settings};
+use crate::backup::{self, encryption, job, schedule};
+use crate::config::Host;
+use crate::files::{self, PRIVATE};
+use crate::paths::BACKUPS;
+use crate::rest::Api;
+
+#[derive(Debug, Subcommand)]
+pub enum ScheduledBackups {
+    /// Back up every 12 hours on this node, and on control-plane nodes that join later
+    Enable,
+    /// Stop scheduled backups on this node, and on control-plane nodes that join later; existing backups are kept
+    Disable,
+    /// Take a scheduled backup now: verify it, prune older ones, and upload it if S3 is configured
+    Run,
+    /// List the scheduled backups on this host and in S3
+    List(Source),
+    /// Download a backup from S3 and decrypt it, for `kubeadm restore`
+    Download {
+        /// Name of the backup, as printed by `list`
+        name: String,
+        /// Path of the backup archive to write; it must not exist
+        file: PathBuf,
+        /// File with the age private key of one of the backup's recipients
+        #[arg(long)]
+        identity: PathBuf,
+        #[command(flatten)]
+        source: Source,
+    },
+    /// Check that a backup archive is intact and that its keys decrypt its Secrets
+    Verify {
+        /// Backup archive, scheduled or not
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Source {
+    /// Backup settings with the S3 bucket and credentials [default: /etc/kubernetes/backup.yaml]
+    #[arg(long)]
+    config: Option<PathBuf>,
+}
+
+impl Source {
+    fn folder(&self) -> anyhow::Result<Option<Folder>> {
+        let path = self.config.as_deref().unwrap_or(settings::PATH.as_ref());
+        ensure!(self.config.is_none() || path.exists(), "{} does not exist", path.display());
+        Settings::read(path)?.s3.as_ref().map(Folder::new).transpose()
+    }
+}
+
+impl ScheduledBackups {
+    pub fn run(self) -> anyhow::Result<()> {
+        match self {
+            Self::Enable => {
+                schedule::set_cluster_default(&Api::own(&Host::control_plane()?)?, true)?;
+                schedule::enable()?;
+                println!("Scheduled backups are enabled on this node. Repeat this on the other control-plane nodes.");
+            }
+            Self::Disable => {
+                schedule::set_cluster_default(&Api::own(&Host::control_plane()?)?, false)?;
+                schedule::disable()?;
+                println!("Scheduled backups are disabled on this node. Repeat this on the other control-plane nodes.");
+            }
+            Self::Run => job::run(&Host::control_plane()?)?,
+            Self::List(source) => {
+                ensure!(nix::unistd::geteuid().is_root(), "only root can list backups");
+                for name in backup::list(BACKUPS).iter().filter(|name| name.starts_with("scheduled-")) {
+                    println!("local  {BACKUPS}/{name}");
+                }
+                for name in source.folder()?.map(|folder| folder.list("scheduled-")).transpose()?.unwrap_or_default() {
+                    println!("s3     {name}");
+                }
+            }
+            Self::Download { name, file, identity, source } => {
+                ensure!(file.symlink_metadata().is_err(), "{} already exists", file.display());
+                let folder =
+                    source.folder()?.context("S3 is not configured: set --config to a file with an s3 section")?;
+                let (identity, mut copy) = (files::text(identity)?, folder.get(&name)?);
+                files::write_with(&file, PRIVATE, |to| encryption::decrypt(&identity, &mut copy, to))?;
+                println!("Wrote {}. It contains the cluster's private keys.", file.display());
+            }
+            Self::Verify { file } => {
+                println!("{} is intact, and its {} Secrets decrypt", file.display(), backup::verify(&file)?);
+            }
+        }
+        Ok(())
+    }
+}

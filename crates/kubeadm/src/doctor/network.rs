@@ -1,0 +1,78 @@
+//! Checks of the host's sysctls, firewall and pod network rules.
+
+use std::path::Path;
+
+use super::{none_of, sysctl};
+use crate::config::Host;
+use crate::system;
+
+pub fn sysctls(host: &Host) -> anyhow::Result<String> {
+    if host.cluster.podnet.is_off() {
+        return Ok("skipped: kube-podnet is disabled".to_owned());
+    }
+    let is_off = |key: &&str| sysctl(key).is_none_or(|value| value != "1");
+    let of_family = |is_ipv6| match is_ipv6 {
+        true => ["net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables"],
+        false => ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"],
+    };
+    let off = host.cluster.networking.pod_subnet.families().into_iter().flat_map(of_family).filter(is_off);
+    none_of(off.map(|key| format!("sysctl {key} must be 1")), "IP forwarding and bridge netfilter are enabled")
+}
+
+/// Its iptables, and its family for nft.
+fn filters(host: &Host) -> (&'static str, &'static str) {
+    if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") }
+}
+
+pub fn firewall(host: &Host) -> anyhow::Result<String> {
+    let (tool, family) = filters(host);
+    let closed = crate::firewall::closed_chains(tool, family);
+    none_of(
+        closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic")),
+        "no chain drops all forwarded traffic",
+    )
+}
+
+pub fn cni(host: &Host) -> anyhow::Result<String> {
+    if host.cluster.podnet.is_off() {
+        return Ok("skipped: kube-podnet is disabled".to_owned());
+    }
+    let args = system::arguments("kube-podnet").unwrap_or_default();
+    let words = Vec::from_iter(args.iter().flat_map(|arg| arg.splitn(2, '=')));
+    let dir = words.windows(2).rfind(|pair| pair[0] == "--cni-conf-dir").map_or("/etc/cni/net.d", |pair| pair[1]);
+    let conflicts = crate::cni::overridden(Path::new(dir)).into_iter();
+    none_of(
+        conflicts
+            .map(|path| format!("{} conflicts with kube-podnet: its pods would bypass NetworkPolicy", path.display())),
+        "kube-podnet reports no conflicting CNI configuration",
+    )
+}
+
+fn has_cni() -> bool {
+    let args = system::arguments("kube-podnet").unwrap_or_default();
+    let is_moved = args.iter().any(|arg| arg.starts_with("--cni-conf-dir"));
+    is_moved || Path::new("/etc/cni/net.d/10-coxswain.conflist").exists()
+}
+
+pub fn rules(host: &Host) -> anyhow::Result<String> {
+    let (tool, family) = filters(host);
+    let is_in = |table: &str, chain: &str, words: &str| {
+        system::run(tool, &["-w", "5", "-t", table, "-S", chain]).is_ok_and(|rules| rules.contains(words))
+    };
+    let has = |chain: &str, words: &str| is_in("nat", chain, words);
+    let forwards = |by: &str| is_in("filter", "FORWARD", &format!("-j {by}")) && is_in("filter", by, "-j ACCEPT");
+    let api = host.service_address(1).to_string();
+    let leads_to_api = || {
+        has("KUBE-SERVICES", &api) && ["OUTPUT", "PREROUTING"].iter().all(|from| has(from, "-j KUBE-SERVICES"))
+            || system::run("nft", &["list", "table", family, "kube-proxy"]).is_ok_and(|rules| rules.contains(&api))
+    };
+    let masquerades = || has("POSTROUTING", "-j COX-PODNET-MASQ") && has("COX-PODNET-MASQ", "-j MASQUERADE");
+    let faults = [
+        (!host.cluster.proxy.is_off() && !leads_to_api()).then_some("NAT rules for the kubernetes Service are missing"),
+        (!host.cluster.podnet.is_off() && !masquerades()).then_some("pod masquerade rules are missing"),
+        (has("KUBE-SERVICES", &api) && !forwards("KUBE-FORWARD")).then_some("Service FORWARD rules are missing"),
+        (!host.cluster.podnet.is_off() && !has_cni()).then_some("the CNI configuration is missing"),
+        (!host.cluster.podnet.is_off() && !forwards("COX-PODNET-FWD")).then_some("pod FORWARD rules are missing"),
+    ];
+    none_of(faults.into_iter().flatten().map(str::to_owned), "all required network rules are present")
+}
