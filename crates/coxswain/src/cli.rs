@@ -46,11 +46,14 @@ enum Format {
 enum Command {
     /// Create a cluster, or resume an existing one with its data and settings
     Up(Box<config::Flags>),
-    /// Stop a cluster and keep its data
+    /// Stop a cluster and its pods gracefully, and keep its data
     Down {
-        /// Also delete the cluster's data and its merged kubeconfig context. Mounted host directories are never deleted
+        /// Also delete the cluster's data and its merged kubeconfig context. Mounted host directories are never deleted.
+        /// Pods are not waited for, unless --grace-period is set
         #[arg(long)]
         wipe: bool,
+        #[command(flatten)]
+        grace: down::Grace,
     },
     /// List the current user's clusters
     List,
@@ -80,6 +83,8 @@ enum Command {
     /// Load container images into the nodes
     #[command(subcommand)]
     Image(ImageCommand),
+    /// List the volumes of the default StorageClass, and adopt or remove orphaned ones
+    Volumes(kubeadm::cli::Volumes),
     /// Explain why an object is broken
     #[command(after_help = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.")]
     Why(api_commands::Why),
@@ -104,15 +109,19 @@ enum Command {
 enum NodeCommand {
     /// Add a node to a running cluster
     Add,
-    /// Delete a node with its pods, images and files. Run `kubectl drain` first to evict pods gracefully
+    /// Stop a node gracefully, and delete it with its pods, images and files. The data of PersistentVolumes is kept
     Remove {
         /// Node name, for example node-2
         node: String,
+        #[command(flatten)]
+        grace: down::Grace,
     },
-    /// Stop a node and its containers, and keep its data
+    /// Stop a node and its pods gracefully, and keep its data
     Stop {
         /// Node name, for example node-2
         node: String,
+        #[command(flatten)]
+        grace: down::Grace,
     },
     /// Start a stopped node
     Start {
@@ -152,14 +161,16 @@ impl Cli {
                 let cluster = up::run(&selector, &flags, None)?;
                 output.print(&json!(Status::of(&cluster)), &next_steps(&cluster))?;
             }
-            Command::Down { wipe } => {
+            Command::Down { wipe, grace } => {
                 let dir = selector.directory()?;
                 let config = Cluster::load(&dir)?.and_then(|cluster| kubeconfig::of(&cluster).ok());
-                let found = down::run(&dir, wipe)?;
+                let warnings = down::run_with(&dir, wipe, grace)?;
+                let (found, warnings) = (warnings.is_some(), warnings.unwrap_or_default());
                 if let Some(config) = config.filter(|_| wipe) {
                     up::undo(kubeconfig::remove(&config));
                 }
-                output.print(&json!({"dir": dir, "stopped": found, "wiped": found && wipe}), "")?;
+                let result = json!({"dir": dir, "stopped": found, "wiped": found && wipe, "warnings": warnings});
+                output.print(&result, "")?;
             }
             Command::List => {
                 let all: Vec<Status> = Catalog::open()?.clusters().iter().map(Status::of).collect();
@@ -198,6 +209,10 @@ impl Cli {
                 let text = String::from_iter(names.iter().map(|name| format!("Loaded {name}\n")));
                 output.print(&json!({"images": names}), &text)?;
             }
+            Command::Volumes(command) => {
+                let (json, text) = command.run(&crate::volumes::of(selector.load()?)?)?;
+                output.print(&json, &text)?;
+            }
             Command::Why(why) => {
                 let report = why.run(&selector)?;
                 output.print(&json!(report), &report.to_string())?;
@@ -229,15 +244,16 @@ impl Cli {
 
 impl NodeCommand {
     fn run(self, selector: &Selector, output: Format) -> anyhow::Result<ExitCode> {
-        let (node, result) = match self {
+        let ((node, warnings), result) = match self {
             Self::Exec { node, command } => return nodes::exec(&selector.load()?, &node, &command),
-            Self::Add => (nodes::add(selector)?, "added"),
-            Self::Remove { node } => (nodes::remove(selector, &node)?, "removed"),
-            Self::Stop { node } => (nodes::stop(selector, &node)?, "stopped"),
-            Self::Start { node } => (nodes::start(selector, &node)?, "started"),
+            Self::Add => ((nodes::add(selector)?, Vec::new()), "added"),
+            Self::Remove { node, grace } => (nodes::remove(selector, &node, grace)?, "removed"),
+            Self::Stop { node, grace } => (nodes::stop(selector, &node, grace)?, "stopped"),
+            Self::Start { node } => ((nodes::start(selector, &node)?, Vec::new()), "started"),
         };
         let text = format!("node/{} {result}\n", node.name);
-        output.print(&json!({"name": node.name, "address": node.address, "result": result}), &text)?;
+        let result = json!({"name": node.name, "address": node.address, "result": result, "warnings": warnings});
+        output.print(&result, &text)?;
         Ok(ExitCode::SUCCESS)
     }
 }

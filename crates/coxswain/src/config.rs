@@ -212,6 +212,7 @@ mod tests {
     fn ordinary_files_are_read() {
         let expected = Config { nodes: Some(2), store: Some("3".into()), ..Config::default() };
         assert_eq!(read("\u{feff}---\r\n# a\r\n---\r\nnodes: 2\r\nstore: 3\r\nports:\r\n---\r\n"), Ok(expected));
+        assert_eq!(read("# a\r---\rnodes: 2\r").map(|config| config.nodes), Ok(Some(2)));
         assert_eq!(read(""), Ok(Config::default()));
         let mount = read("mounts: ['./src:/src:ro']").expect("valid").mounts.remove(0);
         assert_eq!((mount.source, mount.is_read_only), (std::env::temp_dir().join("src"), true));

@@ -1,6 +1,7 @@
 //! Creates and deletes a cluster's directory without touching files that are not the cluster's.
 
 use std::fs;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -69,6 +70,44 @@ pub fn create(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let missing = dir.ancestors().take_while(|dir| !dir.exists()).map(Path::to_owned).collect();
     fs::create_dir_all(dir).with_context(|| format!("failed to create {}; choose another --dir", dir.display()))?;
     Ok(missing)
+}
+
+/// Creates the directories for the data of workloads, accessible only to their owner.
+pub fn create_private(cluster: &Cluster) -> anyhow::Result<()> {
+    let of_nodes = ["nodes", "volumes", "images"].into_iter().filter(|_| cluster.has_nodes());
+    for dir in of_nodes.chain(["log", "decisions"]).map(|name| cluster.dir.join(name)) {
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        created.with_context(|| format!("failed to create {}", dir.display()))?;
+    }
+    restrict(cluster)
+}
+
+/// Closes the cluster's existing directories to other users.
+///
+/// The files inside keep their modes: volumes must be writable for pods of any user, and may contain setuid programs.
+pub fn restrict(cluster: &Cluster) -> anyhow::Result<()> {
+    // Certificates and PIDs are public, and private keys have their own mode.
+    for dir in ENTRIES.into_iter().filter(|name| !matches!(*name, "pki" | "run")).map(|name| cluster.dir.join(name)) {
+        if dir.metadata().is_ok_and(|found| found.is_dir() && found.permissions().mode() & 0o077 != 0) {
+            fs::set_permissions(&dir, fs::Permissions::from_mode(0o700))
+                .with_context(|| format!("failed to close {} to other users", dir.display()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the nodes have data but the store has none. With a blank store, kubelets would delete every pod's files.
+pub fn check_store(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut stores = ENTRIES.into_iter().filter(|name| name.starts_with("store") || *name == "etcd");
+    let mut flags = cluster.settings.extra_args.values().flatten();
+    let is_elsewhere = flags.any(|flag| flag.starts_with("--data-dir") || flag.starts_with("--config-file"));
+    let has_data = |name: &str| !kubeadm::files::is_empty(cluster.dir.join(name));
+    ensure!(
+        is_elsewhere || !has_data("nodes") || stores.any(has_data),
+        "the store in {0} is missing or empty; mount or restore it, or move {0}/nodes away to start without objects",
+        cluster.dir.display()
+    );
+    Ok(())
 }
 
 /// Fails if anything is mounted at or below one of the paths.

@@ -7,19 +7,41 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cni_results, data_dir, network, supervisor, sweep, unit};
+use crate::{cni_results, data_dir, network, shutdown, supervisor, sweep, unit};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
 
+/// How long pods have to stop. The default is each pod's own grace period.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct Grace {
+    /// Seconds that each pod has for its preStop hooks and to exit. 0 kills pods at once [default: the pod's
+    /// terminationGracePeriodSeconds]
+    #[arg(long, value_name = "SECONDS")]
+    grace_period: Option<u32>,
+}
+
 /// Stops the cluster in a directory, and deletes its data if `wipe` is set. Returns false if there is no cluster.
 pub fn run(dir: &Path, wipe: bool) -> anyhow::Result<bool> {
+    run_with(dir, wipe, Grace::default()).map(|warnings| warnings.is_some())
+}
+
+/// Like [`run`]. Returns the warnings about failed hooks and killed containers, or `None` if there is no cluster.
+///
+/// With `wipe`, it waits for pods only if `grace` is set.
+pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {
     let lock = Cluster::load(dir)?.map(|_| Cluster::lock(dir)).transpose()?;
     let Some((cluster, _lock)) = Cluster::load(dir)?.zip(lock) else {
         eprintln!("{}", catalog::not_found(dir));
-        return Ok(false);
+        return Ok(None);
     };
-    let mut steps = Steps::new(if wipe { 2 } else { 1 });
+    data_dir::restrict(&cluster).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
+    // A mount point makes the wipe fail, and the data then stays.
+    let discards_data =
+        wipe && (cluster.is_legacy() || data_dir::check_unmounted(&data_dir::entries(&cluster.dir)).is_ok());
+    let waits = cluster.has_nodes() && (!discards_data || grace.grace_period.is_some());
+    let mut steps = Steps::new(1 + usize::from(waits) + usize::from(wipe));
+    let warnings = if waits { stop_all_pods(&mut steps, &cluster, grace)? } else { Vec::new() };
     steps.step("stop the cluster", &cluster, &[], || stop(&cluster))?;
     if wipe {
         steps.step("delete the cluster's data", &cluster, &[], || delete(&cluster))?;
@@ -29,7 +51,42 @@ pub fn run(dir: &Path, wipe: bool) -> anyhow::Result<bool> {
             eprintln!("Kept the directory {}, because {reason}.", cluster.dir.display());
         }
     }
-    Ok(true)
+    Ok(Some(warnings))
+}
+
+/// The step that stops the pods of some nodes. Returns its warnings.
+///
+/// The API server, DNS and the pod network keep running, because hooks and exiting containers may need them.
+pub(crate) fn stop_pods(
+    steps: &mut Steps,
+    cluster: &Cluster,
+    nodes: &[Node],
+    grace: Grace,
+) -> anyhow::Result<Vec<String>> {
+    let ((), warnings) = steps.step_with_progress("stop the pods", cluster, &[], |progress| {
+        stop_units(cluster, |name| nodes.iter().any(|node| name == node.unit("kubelet")));
+        shutdown::stop_pods(cluster, nodes, grace.grace_period, progress)
+    })?;
+    Ok(warnings)
+}
+
+fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::Result<Vec<String>> {
+    stop_units(cluster, |name| name == supervisor::UNIT);
+    // During a long grace period, the controllers would evict the pods of nodes without a kubelet.
+    stop_units(cluster, |name| name == "kube-controller-manager");
+    stop_pods(steps, cluster, &possible_nodes(cluster), grace)
+}
+
+fn has_pods(cluster: &Cluster) -> bool {
+    possible_nodes(cluster).iter().any(sweep::has_processes)
+}
+
+/// Like [`stop`], but first gives any running pods their grace periods.
+pub(crate) fn stop_gracefully(cluster: &Cluster) -> anyhow::Result<()> {
+    if has_pods(cluster) {
+        stop_all_pods(&mut Steps::new(1), cluster, Grace::default())?;
+    }
+    stop(cluster)
 }
 
 /// Stops the units whose names match, and waits until they have exited.
@@ -53,7 +110,7 @@ fn possible_nodes(cluster: &Cluster) -> Vec<Node> {
     (1..=count).map(|number| cluster.node(number)).collect()
 }
 
-/// Stops all processes of the cluster, and removes its cgroups and network.
+/// Stops all processes of the cluster without waiting for pods, and removes its cgroups and network.
 pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     let is_store = |name: &str| name == "etcd" || name.starts_with("kube-store");
     let nodes = possible_nodes(cluster);
@@ -85,7 +142,7 @@ pub(crate) fn release_host(cluster: &Cluster) -> anyhow::Result<()> {
     network::remove(cluster)
 }
 
-/// Stops one node and its containers, and disconnects it.
+/// Stops one node without waiting for pods, and disconnects it.
 pub(crate) fn stop_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let is_own = |name: &str| name.starts_with(&node.unit(""));
     stop_units(cluster, |name| is_own(name) && !hosts_containers(name));

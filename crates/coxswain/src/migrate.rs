@@ -33,12 +33,16 @@ pub fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     for collection in COLLECTIONS {
         collect_paths(&api.get(collection)?, &mut paths);
     }
-    for path in paths.into_iter().filter(|path| path.is_absolute() && path.exists() && !path.starts_with(&cluster.dir))
-    {
+    for path in paths.into_iter().filter(|path| path.is_absolute() && !path.starts_with(&cluster.dir)) {
         let is_per_node =
             ["/var/lib/kubelet", "/opt/cni", "/etc/cni", "/etc/kubernetes"].iter().any(|dir| path.starts_with(dir));
         if is_per_node || node_root::is_reserved(&path) {
             eprintln!("Volumes at {} now see the node's own files.", path.display());
+        } else if !path.exists() {
+            eprintln!(
+                "warning: a volume uses {}, which the host lacks; add it with --mount if it returns",
+                path.display()
+            );
         } else if !cluster.legacy_host_paths.iter().any(|parent| path.starts_with(parent)) {
             eprintln!("The host's {} stays mounted in every node, because a volume uses it.", path.display());
             cluster.legacy_host_paths.insert(path);
@@ -48,7 +52,8 @@ pub fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.save()
 }
 
-fn collect_paths(value: &Value, paths: &mut BTreeSet<PathBuf>) {
+/// Adds the node paths that volumes and StorageClasses anywhere in `value` refer to.
+pub fn collect_paths(value: &Value, paths: &mut BTreeSet<PathBuf>) {
     match value {
         Value::Array(items) => items.iter().for_each(|item| collect_paths(item, paths)),
         Value::Object(fields) => {

@@ -103,6 +103,7 @@ pub fn write(cluster: &Cluster, node: &Node, layout: &Layout) -> anyhow::Result<
         fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
     }
     if !cluster.has(BuiltIn::Podnet) {
+        files::remove(on_host.cni_conf.join("+coxswain.conflist"))?;
         files::remove(on_host.cni_conf.join("10-coxswain.conflist"))?;
     }
     write_registries(cluster, &on_host.registries)?;
@@ -120,7 +121,12 @@ fn write_registries(cluster: &Cluster, dir: &Path) -> anyhow::Result<()> {
         let is_unused =
             text.starts_with(registries::HEADER) && !all.contains_key(&*entry.file_name().to_string_lossy());
         if is_unused || (text == test_mirror && !cluster.test_registry) {
-            files::remove(entry.path())?;
+            if text.contains(&format!("../{}/ca.crt", entry.file_name().display())) {
+                files::remove(entry.path().join("ca.crt"))?;
+            }
+            files::remove(entry.path().join("hosts.toml"))?;
+            // This fails if the user has added files, such as a client key.
+            let _ = fs::remove_dir(entry.path());
         }
     }
     if cluster.test_registry && !dir.join("_default/hosts.toml").exists() {
@@ -273,5 +279,17 @@ mod tests {
         assert!(can("000001ffffffffff", "  0   0 4294967295\n"));
         assert!(!can("000001fffeffffff", "  0   0 4294967295\n"));
         assert!(!can("000001ffffffffff", "  0 100000 65536\n"));
+    }
+
+    #[test]
+    fn removing_a_registry_keeps_the_users_files() -> anyhow::Result<()> {
+        let (dir, mut cluster) = (tempfile::tempdir()?, super::Cluster::default());
+        cluster.settings.registries = ["a.test", "b.test"].map(|host| (host.to_owned(), Default::default())).into();
+        super::write_registries(&cluster, dir.path())?;
+        std::fs::write(dir.path().join("a.test/client.key"), "")?;
+        super::write_registries(&super::Cluster::default(), dir.path())?;
+        let exists = ["a.test/client.key", "a.test/hosts.toml", "b.test"].map(|path| dir.path().join(path).exists());
+        assert_eq!(exists, [true, false, false]);
+        Ok(())
     }
 }

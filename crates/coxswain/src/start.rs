@@ -1,6 +1,5 @@
 //! The steps that start a cluster or some of its nodes. Each step starts only what is not running.
 
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 
 use jiff::Timestamp;
@@ -12,7 +11,7 @@ use crate::node_config::{self, Layout};
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
 use crate::up::Development;
-use crate::{addons, images, migrate, network, preflight, readiness, units};
+use crate::{addons, data_dir, images, migrate, network, preflight, readiness, units};
 
 /// This file exists from the first step until the last, so it remains if `up` is interrupted.
 const UNFINISHED: &str = "run/starting";
@@ -25,6 +24,7 @@ pub fn has_finished(cluster: &Cluster) -> bool {
 /// Starts the whole cluster and waits until it is ready.
 pub fn cluster(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
     let mut steps = Steps::new(if cluster.has_nodes() { 10 } else { 5 });
+    data_dir::create_private(cluster)?;
     kubeadm::files::write(&cluster.dir.join(UNFINISHED), "", kubeadm::files::PUBLIC)?;
     steps.step("create certificates", cluster, &[], || certificates(cluster))?;
     if cluster.has_nodes() {
@@ -115,11 +115,10 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
     let booted = Vec::from_iter(nodes.iter().filter(|node| unit::running(cluster, &node.unit("init")).is_none()));
     let started = Timestamp::now();
     steps.step("start the nodes", cluster, &of_all("containerd"), || {
+        data_dir::create_private(cluster)?;
         for node in nodes {
             network::ensure_node(cluster, node)?;
             node_config::write(cluster, node, &Layout::standard())?;
-            // Pods can create setuid files in a node's filesystem.
-            std::fs::set_permissions(cluster.dir.join("nodes"), std::fs::Permissions::from_mode(0o700))?;
             ensure_all(cluster, &units::node_base(cluster, node))?;
         }
         nodes.iter().try_for_each(|node| {

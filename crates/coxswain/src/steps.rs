@@ -1,6 +1,6 @@
 //! Steps on the terminal: what is being done, for how long, and what went wrong where.
 
-use std::sync::mpsc;
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -25,6 +25,24 @@ pub struct Failed {
     source: anyhow::Error,
 }
 
+/// Lets a running step print lines and record warnings. Text is escaped, because it may come from a container.
+pub(crate) struct Progress {
+    bar: ProgressBar,
+    warnings: Mutex<Vec<String>>,
+}
+
+impl Progress {
+    pub fn report(&self, line: &str) {
+        self.bar.suspend(|| eprintln!("            {}", inspect::escape(line)));
+    }
+
+    /// Prints a warning, and makes the step end with WARN instead of ok.
+    pub fn warn(&self, warning: String) {
+        self.bar.suspend(|| eprintln!("warning: {}", inspect::escape(&warning)));
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(warning);
+    }
+}
+
 impl Steps {
     pub fn new(total: usize) -> Self {
         let plain = !std::io::IsTerminal::is_terminal(&std::io::stderr());
@@ -43,6 +61,17 @@ impl Steps {
         units: &[String],
         work: impl FnOnce() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        self.step_with_progress(name, cluster, units, |_| work()).map(|(value, _)| value)
+    }
+
+    /// Like [`Self::step`], and also returns the step's warnings.
+    pub(crate) fn step_with_progress<T>(
+        &mut self,
+        name: &str,
+        cluster: &Cluster,
+        units: &[String],
+        work: impl FnOnce(&Progress) -> anyhow::Result<T>,
+    ) -> anyhow::Result<(T, Vec<String>)> {
         self.done += 1;
         let bar = ProgressBar::new_spinner();
         let prefix = format!("[{:>2}/{}]", self.done, self.total);
@@ -55,13 +84,17 @@ impl Steps {
             bar.enable_steady_tick(Duration::from_millis(80));
         }
         let started = Instant::now();
+        let progress = Progress { bar: bar.clone(), warnings: Mutex::default() };
+        let work = || work(&progress);
         let result = if self.plain { with_reminders(&format!("{prefix} ...  {name:<44}"), work) } else { work() };
         bar.finish_and_clear();
         let seconds = started.elapsed().as_secs_f64();
         match result {
             Ok(value) => {
-                eprintln!("{prefix} ok   {name:<44} {seconds:>6.2} s");
-                Ok(value)
+                let warnings = progress.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
+                let outcome = if warnings.is_empty() { "ok" } else { "WARN" };
+                eprintln!("{prefix} {outcome:<4} {name:<44} {seconds:>6.2} s");
+                Ok((value, warnings))
             }
             Err(source) => {
                 eprintln!("{prefix} FAIL {name:<44} {seconds:>6.2} s");

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::cluster::{Cluster, Node};
 use crate::unit;
 
-/// What containers get between SIGTERM and SIGKILL.
+/// The time between SIGTERM and SIGKILL for processes that remain after the pods were stopped, or that are wiped.
 const GRACE: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
@@ -34,32 +34,43 @@ const SHIM_SOCKETS: &str = "/run/containerd/s/";
 
 /// Ends every process in the node's cgroups.
 pub fn containers(nodes: &[Node]) -> anyhow::Result<()> {
+    terminate(nodes, GRACE).map(drop)
+}
+
+/// Whether any container or sandbox of the node is running.
+pub(crate) fn has_processes(node: &Node) -> bool {
+    cgroup_roots(node).iter().any(|root| !processes(root).is_empty())
+}
+
+/// Sends SIGTERM to every process in the nodes' cgroups, and SIGKILL after `grace`. Returns true if any was killed.
+pub(crate) fn terminate(nodes: &[Node], grace: Duration) -> anyhow::Result<bool> {
     let roots: Vec<PathBuf> = nodes.iter().flat_map(cgroup_roots).collect();
-    end(GRACE, || roots.iter().flat_map(|root| processes(root)).collect())
+    end(grace, || roots.iter().flat_map(|root| processes(root)).collect())
 }
 
 /// Ends daemons of the cluster that somebody has started by hand: no record tells of them, their flags do.
 pub fn daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
     // Not the whole directory: it may also contain the directories of other clusters.
     let own = crate::data_dir::entries(&cluster.dir);
-    end(grace, || all_processes().filter(|pid| is_daemon_of(&arguments(*pid), &own)).collect())
+    end(grace, || all_processes().filter(|pid| is_daemon_of(&arguments(*pid), &own)).collect()).map(drop)
 }
 
-fn end(grace: Duration, find: impl Fn() -> BTreeSet<i32>) -> anyhow::Result<()> {
+fn end(grace: Duration, find: impl Fn() -> BTreeSet<i32>) -> anyhow::Result<bool> {
     for pid in find() {
         unit::signal(pid, Signal::SIGTERM);
     }
-    let started = Instant::now();
+    let (started, mut killed) = (Instant::now(), false);
     while !find().is_empty() {
         if started.elapsed() > grace + DEADLINE {
             bail!("processes {:?} did not exit after SIGKILL; check for a hung mount", find());
         }
         if started.elapsed() > grace {
             find().into_iter().for_each(|pid| unit::signal(pid, Signal::SIGKILL));
+            killed = true;
         }
         std::thread::sleep(POLL);
     }
-    Ok(())
+    Ok(killed)
 }
 
 fn arguments(pid: i32) -> Vec<String> {
@@ -80,7 +91,7 @@ fn is_daemon_of(arguments: &[String], own: &[PathBuf]) -> bool {
 /// Ends the shims that serve containerds below the cluster's directory, and removes their sockets: also of those that
 /// are gone, which containerd knows by the hash of its own address and the container's id.
 pub fn shims(cluster: &Cluster, nodes: &[Node]) {
-    let own = format!("{}/", cluster.dir.display());
+    let own = format!("{}/nodes/", cluster.dir.display());
     let mut sockets: Vec<PathBuf> = nodes.iter().flat_map(|node| known_sockets(&node.dir.join("containerd"))).collect();
     let find = || -> Vec<i32> { all_processes().filter(|pid| is_shim_of(*pid, &own)).collect() };
     for pid in find() {

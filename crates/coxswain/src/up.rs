@@ -127,7 +127,15 @@ fn create(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyho
 }
 
 fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+    data_dir::restrict(cluster)?;
     if cluster.has_nodes() {
+        data_dir::check_store(cluster)?;
+        for path in cluster.legacy_host_paths.iter().filter(|path| !path.exists()) {
+            eprintln!(
+                "warning: the host's {} is missing, so volumes at that path will not have its data",
+                path.display()
+            );
+        }
         Reservations::default().retake(cluster)?;
     }
     let (is_running, name, stop) = (unit::any_running(previous), &previous.name, previous.command("down"));
@@ -145,7 +153,7 @@ fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Develo
     }
     // A crash or a reboot leaves PID files, and possibly more.
     if previous.is_legacy() || !unit::recorded(previous).is_empty() {
-        down::stop(previous)?;
+        down::stop_gracefully(previous)?;
     }
     if cluster.has_nodes() {
         preflight::check_routes(cluster)?;
@@ -153,7 +161,7 @@ fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Develo
     }
     cold_start(cluster, development).inspect_err(|_| {
         cluster.settings = previous.settings.clone();
-        undo(cluster.save().and(down::stop(cluster)));
+        undo(cluster.save().and(down::stop_gracefully(cluster)));
     })
 }
 

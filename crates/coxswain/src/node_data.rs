@@ -1,0 +1,36 @@
+//! Decides which files of a removed node must be kept.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::cluster::{Cluster, Node};
+use crate::migrate;
+use crate::node_config::Layout;
+
+/// The paths of PersistentVolumes and StorageClasses that have data in the node's directory, relative to it.
+///
+/// The default StorageClass and host mounts keep their data elsewhere.
+pub fn volumes(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<PathBuf>> {
+    let (api, mut paths) = (cluster.api()?, BTreeSet::new());
+    for collection in ["/api/v1/persistentvolumes", "/apis/storage.k8s.io/v1/storageclasses"] {
+        migrate::collect_paths(&api.get(collection)?, &mut paths);
+    }
+    let found = paths.iter().flat_map(|path| locations(node, path));
+    let relative = found.filter_map(|path| Some(path.strip_prefix(&node.dir).ok()?.to_owned()));
+    Ok(relative.filter(|path| may_have_data(&node.dir, path)).collect())
+}
+
+/// The places on the host where a path inside the node may be stored.
+fn locations(node: &Node, path: &Path) -> Vec<PathBuf> {
+    let (inside, outside) = (Layout::standard(), Layout::on_host(node));
+    let (root, usr) = (node.dir.join("root"), node.dir.join("overlays/usr/upper"));
+    let state = inside.dirs().into_iter().map(PathBuf::as_path).zip(outside.dirs());
+    let mounts = state.chain([(Path::new("/"), &root), (Path::new("/usr"), &usr)]);
+    mounts.filter_map(|(target, source)| Some(source.join(path.strip_prefix(target).ok()?))).collect()
+}
+
+/// A path through a symbolic link counts as data, because the link resolves differently on the host.
+fn may_have_data(dir: &Path, relative: &Path) -> bool {
+    let path = dir.join(relative);
+    relative.ancestors().any(|part| dir.join(part).is_symlink()) || path.is_file() || !kubeadm::files::is_empty(path)
+}

@@ -1,0 +1,73 @@
+#!/usr/bin/env bash
+# Default-class volumes are deleted only on the order of their own PV, and orphans can be adopted or removed.
+# shellcheck source=tests/local/lib.sh
+. "$(dirname "$0")/../lib.sh"
+
+cluster="$work/c/default"
+export KUBECONFIG="$cluster/admin.conf"
+use() { pod "$1" node-1 "persistentVolumeClaim: {claimName: $1}"; }
+pv() { kubectl get pvc "$1" -o 'jsonpath={.spec.volumeName}'; }
+policy() { kubectl patch pv "$1" -p "{\"spec\": {\"persistentVolumeReclaimPolicy\": \"$2\"}}"; }
+has_rows() { eventually prints "rows of $1" kubectl exec "$1" -- cat /v/table; }
+events() { kubectl get events -A --field-selector "reason=$1"; }
+
+coxswain up
+coxswain image load "$shared/docker.tar"
+coxswain down && cp -a "$cluster/store" backup && coxswain up
+# Older clusters have a class like this one, with hostPath PVs.
+kubectl get storageclass local -o json | jq '.metadata = {name: "older"}' | kubectl create -f -
+kubectl create -f - <<END
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: vanished}
+spec: {storageClassName: older, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+END
+names=(newer retained deleted exported vanished)
+for name in "${names[@]}"; do claim "$name" && use "$name"; done
+kubectl wait pods --all --for=condition=Ready --timeout=120s
+for name in "${names[@]}"; do kubectl exec "$name" -- sh -c "echo rows of $name >/v/table"; done
+newer="$(pv newer)" retained="$(pv retained)" deleted="$(pv deleted)" exported="$(pv exported)" vanished="$(pv vanished)"
+
+# Backup agents need a local PV, at exactly one path that is named after it.
+prints "$newer" kubectl get pv "$newer" -o 'jsonpath={.spec.local.path}'
+[[ $(coxswain node exec node-1 -- sh -c "cat /var/lib/kubelet/pods/*/volumes/*/$newer/table") == 'rows of newer' ]]
+prints "$vanished" kubectl get pv "$vanished" -o 'jsonpath={.spec.hostPath.path}'
+prints "local-volume/$vanished" coxswain node exec node-1 -- cat /proc/self/mountinfo
+refuses 'not orphaned' coxswain volumes remove --force "$newer"
+
+kubectl wait pv --all '--for=jsonpath={.metadata.annotations.local\.coxswain\.io/created}=true' --timeout=60s
+kubectl get pv "$exported" -o json >pv.json && kubectl get pvc exported -o json >pvc.json
+kubectl delete pod retained deleted exported vanished
+mv "$cluster/volumes/$vanished" unmounted && use vanished
+policy "$retained" Retain && policy "$exported" Retain
+kubectl delete pvc retained deleted exported
+kubectl delete pv "$retained" "$deleted" "$exported" --timeout=90s
+[[ ! -e $cluster/volumes/$deleted ]]
+prints 'deleting volume directory' coxswain logs node-1.kubelet
+
+# A PV with the policy Delete is restored before its PVC.
+kubectl create -f pv.json
+kubectl wait "pv/$exported" '--for=jsonpath={.status.phase}=Available' --timeout=60s
+kubectl create -f pvc.json && use exported
+
+eventually prints "$vanished is missing" events FailedMount
+[[ ! -e $cluster/volumes/$vanished ]]
+prints Missing coxswain volumes list
+mv unmounted "$cluster/volumes/$vanished"
+has_rows exported
+has_rows vanished
+eventually prints "$retained" events VolumeOrphaned
+[[ -s $cluster/volumes/$retained/table ]]
+
+# The store goes back to before any of these volumes.
+coxswain down && rm -r "$cluster/store" && mv backup "$cluster/store" && coxswain up
+eventually prints "$newer" events VolumeOrphaned
+prints "$newer of PVC default/newer" coxswain logs node-1.kubelet
+coxswain volumes adopt "$newer" | kubectl apply -f -
+use newer
+has_rows newer
+refuses 'exists with another volume' coxswain volumes adopt "$retained" --claim default/newer
+refuses 'nothing was deleted' coxswain volumes remove "$retained"
+refuses 'no volume' coxswain volumes remove --force ../store
+coxswain volumes remove --force "$retained"
+[[ ! -e $cluster/volumes/$retained && -s $cluster/volumes/$exported/table ]]
