@@ -1,0 +1,114 @@
+# Prometheus alert rules for one Coxswain cluster. See "Alerts" in docs/monitoring.md.
+groups:
+- name: coxswain-store
+  rules:
+  - alert: StoreHasNoLeader
+    expr: etcd_server_has_leader == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: The store member has no leader. Start the missing members.
+  - alert: StoreLeaderChangesOften
+    expr: increase(etcd_server_leader_changes_seen_total[1h]) > 5
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The store changed its leader over 5 times in an hour. Check disks and network.
+  - alert: StoreQuotaNearlyFull
+    expr: etcd_mvcc_db_total_size_in_use_in_bytes / etcd_server_quota_backend_bytes > 0.85
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The store uses over 85% of its quota. Delete objects or raise --quota-backend-bytes.
+  - alert: StoreDiskSlow
+    expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Over 1% of WAL syncs take more than 0.5 s. Use a faster or dedicated disk.
+- name: coxswain-control-plane
+  rules:
+  - alert: DaemonDown
+    expr: up{job=~"kubelet|kube-.+"} == 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Prometheus cannot scrape {{ $labels.job }}. Run kubeadm doctor on its host.
+  - alert: APIServerErrors
+    expr: |
+      sum by (instance) (rate(apiserver_request_total{code=~"5.."}[5m]))
+        / sum by (instance) (rate(apiserver_request_total[5m])) > 0.05
+    for: 10m
+    labels: {severity: critical}
+    annotations:
+      summary: Over 5% of API requests fail. Check /readyz?verbose.
+  - alert: EncryptionAtRestFails
+    expr: sum by (instance, resource) (rate(apiserver_storage_transformation_operations_total{status!="OK"}[5m])) > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: The API server cannot encrypt or decrypt {{ $labels.resource }}. Restore the key or KMS plugin.
+  - alert: AggregatedAPIUnavailable
+    expr: aggregator_unavailable_apiservice == 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The APIService {{ $labels.name }} is unavailable.
+  - alert: NoLeaderElected
+    expr: max by (name) (leader_election_master_status) == 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: No {{ $labels.name }} is the leader.
+  - alert: PodsUnschedulable
+    expr: scheduler_pending_pods{queue="unschedulable"} > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Pods fit on no node. Run coxswain why on a Pending pod.
+  - alert: CertificateExpiresSoon
+    expr: coxswain_certificate_expiration_timestamp_seconds - time() < 7 * 86400
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: The certificate {{ $labels.name }} expires within a week. Check the log of kube-certs.
+  - alert: BackupOverdue
+    expr: time() - coxswain_backup_last_success_timestamp_seconds > 25 * 3600
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: The last scheduled backup is over 25 hours old. Check the log of kube-backup.
+- name: coxswain-nodes
+  rules:
+  - alert: NodesNotReady
+    expr: node_collector_unhealthy_nodes_in_zone > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Nodes are not Ready. Run kubectl get nodes.
+  - alert: VolumeNearlyFull
+    expr: kubelet_volume_stats_available_bytes / kubelet_volume_stats_capacity_bytes < 0.1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has less than 10% free space.
+  - alert: OrphanedLocalVolumes
+    expr: kubelet_orphaned_local_volumes > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The node has volume directories without a PV. Adopt or remove them.
+  - alert: ServiceRulesStale
+    expr: |
+      kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds
+        - kubeproxy_sync_proxy_rules_last_timestamp_seconds > 30
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: kube-proxy does not apply changes to Services. Check its log.
+  - alert: NetworkPolicySyncFails
+    expr: rate(kubepodnet_policy_sync_errors_total[3m]) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: kube-podnet cannot update NetworkPolicy rules. Check its log.
