@@ -239,14 +239,43 @@ can_reorder() {
     (need_bolt) || { say "continuing without BOLT: the control plane will use more memory and CPU" && return 1; }
 }
 
+# stop_session ID: kills every process of that session, including any that fork meanwhile.
+stop_session() {
+    local _
+    for _ in {1..100}; do
+        pkill -KILL --session "$1" || return 0
+        # Zombies remain where init does not reap them.
+        [[ $(ps -o state= --sid "$1") == *[DRSTt]* ]] || return 0
+        sleep 0.1
+    done
+    say "processes of session $1 did not exit"
+}
+
+# in_session SECONDS COMMAND...: runs the command with a time limit, then kills the processes that it left.
+# Unlike a process group or tree, a session also includes orphans that have a group of their own.
+in_session() (
+    packages pkill=procps
+    # Without job control, setsid does not fork, so its PID is the session's ID.
+    set +m
+    setsid timeout --verbose --kill-after 2 "$@" &
+    session=$!
+    trap 'stop_session "$session"' EXIT
+    wait "$session"
+)
+
 # reorder_daemons: replaces the four daemons with the output of hack/layout, which is kept until its input changes.
+# If that step fails or exceeds LAYOUT_TIMEOUT seconds, the plain daemons stay.
 reorder_daemons() {
     local from to daemon
     from="$(PROFILE=whole bin)" to="$from/reordered"
     mkdir -p "$to"
     ln -srf "$(bin)"/{hollow,cluster-bench} "$to"
     for daemon in kube-{store,apiserver,controller-manager,scheduler}; do
-        [[ $to/$daemon -nt $from/$daemon && $to/$daemon -nt $root/hack/layout ]] || "$root/hack/layout" "$from" "$to"
+        [[ $to/$daemon -nt $from/$daemon && $to/$daemon -nt $root/hack/layout ]] && continue
+        in_session "${LAYOUT_TIMEOUT:-3600}" "$root/hack/layout" "$from" "$to" >&2 && break
+        rm -rf "$to"
+        say "the code layout step failed; continuing with the plain daemons, which use more memory and CPU"
+        return 0
     done
     ln -f "$to"/kube-* "$(bin)"
 }
