@@ -1,0 +1,120 @@
+"""Runs cargo-semver-checks on the libraries that differ between two source trees.
+
+Usage: cargo build --message-format json | rust_api.py RELEASE CURRENT [CRATE...]
+
+By itself, cargo-semver-checks compiles all dependencies twice for each crate. This script instead documents both
+versions of a crate against the dependencies of the given build. Results for the release are cached beside its tree.
+"""
+
+import hashlib
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+RUSTDOC = "rustdoc -Zunstable-options --output-format=json --document-private-items --document-hidden-items".split()
+# Without a release type, a new version number would permit breaking changes.
+CHECK = ["cargo-semver-checks", "semver-checks", "--release-type", "minor"]
+
+
+def metadata(tree, *flags):
+    return json.loads(subprocess.check_output(["cargo", "metadata", "--format-version=1", *flags], cwd=tree))
+
+
+def library(package):
+    return next((target for target in package["targets"] if "lib" in target["kind"]), None)
+
+
+def libraries(tree):
+    return {package["name"]: package for package in metadata(tree, "--no-deps")["packages"] if library(package)}
+
+
+def directory(package):
+    return Path(package["manifest_path"]).parent
+
+
+def differ(old, new, *paths):
+    pairs = [(old / path, new / path) for path in paths if (old / path).exists() or (new / path).exists()]
+    return any(subprocess.run(["diff", "-rq", *pair], capture_output=True).returncode for pair in pairs)
+
+
+class Build:
+    """The compiled libraries and build script outputs of the current tree."""
+
+    def __init__(self, tree, messages):
+        host = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
+        graph = metadata(tree, "--all-features", "--filter-platform", host)["resolve"]["nodes"]
+        self.dependencies = {node["id"]: node["deps"] for node in graph}
+        self.files, self.out_dirs = {}, {}
+        for message in messages:
+            if message["reason"] == "build-script-executed":
+                self.out_dirs[message["package_id"]] = message["out_dir"]
+            elif message["reason"] == "compiler-artifact":
+                files = [file for file in message["filenames"] if file.endswith((".rmeta", ".so"))]
+                self.files.setdefault(message["package_id"], []).extend(map(Path, files))
+
+    def externs(self, package_id):
+        own = self.files[package_id][0]
+        yield f"-Ldependency={own.parent}"
+        linked = own.read_bytes()
+        for dependency in self.dependencies[package_id]:
+            if files := self.files.get(dependency["pkg"]):
+                # Build scripts can have a second copy. A library's metadata has the file suffix of the one it uses.
+                file = max(files, key=lambda file: file.stem.rpartition("-")[2].encode() in linked)
+                yield f"--extern={dependency['name']}={file}"
+
+    def document(self, package, package_id, out):
+        """Returns the rustdoc JSON of `package` with the dependencies of `package_id`, or None if rustdoc fails."""
+        target = library(package)
+        file = out / f"{target['name']}.json"
+        if file.exists():
+            return file
+        if not self.files.get(package_id):
+            return None
+        env = {f"CARGO_PKG_{key.upper()}": package[key] or "" for key in ("name", "version", "rust_version")}
+        env.update(CARGO_MANIFEST_DIR=str(directory(package)), OUT_DIR=self.out_dirs.get(package_id, ""))
+        command = [*RUSTDOC, target["src_path"], "--crate-type=lib", "--cap-lints=allow", "-o", out / "partial"]
+        command += ["--crate-name", target["name"], "--edition", target["edition"], *self.externs(package_id)]
+        command += [f'--cfg=feature="{feature}"' for feature in package["features"]]
+        if subprocess.run(command, env={**os.environ, **env, "RUSTC_BOOTSTRAP": "1"}).returncode:
+            return None
+        return (out / "partial" / file.name).rename(file)
+
+
+def main(release, current, selected):
+    build = Build(current, map(json.loads, sys.stdin))
+    old_libraries, new_libraries = libraries(release), libraries(current)
+    if unknown := set(selected) - set(old_libraries):
+        return f"the release has no library named {', '.join(unknown)}"
+    cache = release.parent / f"rustdoc-{hashlib.sha256(subprocess.check_output(['rustdoc', '-V'])).hexdigest()[:8]}"
+    failed, checked = [], 0
+    for name in selected or old_libraries:
+        old, new = old_libraries[name], new_libraries.get(name)
+        if not new:
+            failed.append(f"{name} (removed)")
+            continue
+        directories = directory(old), directory(new)
+        regenerated = differ(*directories, "build.rs")
+        regenerated |= new["id"] in build.out_dirs and differ(release, current, "proto")
+        if not regenerated and not differ(*directories, "src", "Cargo.toml"):
+            continue
+        print(f"comparing {name}", flush=True)
+        with tempfile.TemporaryDirectory() as out:
+            reusable = not regenerated and old["features"].keys() <= new["features"].keys()
+            before = reusable and build.document(old, new["id"], cache)
+            if after := before and build.document(new, new["id"], Path(out)):
+                inputs = ["--baseline-rustdoc", before, "--current-rustdoc", after]
+            else:
+                print(f"cannot reuse the build for {name}; compiling its dependencies", flush=True)
+                inputs = ["--baseline-root", directories[0], "--manifest-path", new["manifest_path"]]
+            checked += 1
+            if subprocess.run([*CHECK, *inputs]).returncode:
+                failed.append(name)
+    print(f"compared {checked} changed libraries")
+    return f"incompatible or not comparable: {', '.join(failed)}" if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), sys.argv[3:]))

@@ -1,0 +1,119 @@
+"""Runs PostgreSQL on five kubeadm hosts under seeded faults, and checks that its data and isolation survive."""
+
+import argparse
+import ctypes
+import itertools
+import random
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+import checker
+import faults
+import offline
+from environment import Environment
+from machines import Machines, require, shell
+from observers import History
+from schedule import KINDS, Fault, plan
+from workloads import Images
+
+CLONE_NEWNS = 0x20000
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="hack/test soak", description=__doc__)
+    add = parser.add_argument
+    add("--minutes", type=int, default=60, help="how long to inject faults (default: 60); each runs at least once")
+    add("--seed", type=int, default=random.randrange(1 << 31), help="selects the faults' order, hosts and durations")
+    add("--only", nargs="+", choices=KINDS, default=KINDS, metavar="FAULT", help=f"any of: {', '.join(KINDS)}")
+    add("--package", type=Path, help="test this Debian package instead of the built programs")
+    # Without this, the other arguments are only validated, which hack/test does before it builds anything.
+    add("--release", type=Path, help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    if args.package and not args.package.is_file():
+        parser.error(f"{args.package} is not a file")
+    if args.minutes < 0 or len(set(args.only)) < len(args.only):
+        parser.error("--minutes must not be negative, and --only must not repeat a fault")
+    return args
+
+
+def copy_inputs(args: argparse.Namespace, machines: Machines) -> None:
+    """Afterwards, the run reads nothing from the checkout."""
+    work, shared = machines.work, machines.shared
+    shutil.copy(args.release, shared / "old.deb")
+    if args.package:
+        shutil.copy(args.package, shared / "new.deb")
+    else:
+        shell(f"mv $(BUILT=1 hack/package --format deb --version 1 --out {work}) {shared}/new.deb")
+    shell(f"dpkg-deb --fsys-tarfile {shared}/new.deb | tar -xO ./usr/lib/coxswain/pause >{work}/pause")
+    offline.serve(Images(work / "pause", work / "blobs"))
+
+
+def run_fault(env: Environment, fault: Fault, reported: set[str]) -> None:
+    history = env.history
+    history.log(f"{fault.kind} on {', '.join(fault.hosts)}" + (f" for {fault.seconds} s" if fault.seconds else ""))
+    began = history.now()
+    with env.recording(fault.kind):
+        faults.inject(env, fault)
+    with env.recording(f"recovering from {fault.kind}"):
+        env.settle()
+    env.audit()
+    if delays := [delay for _, _, delay in checker.resume_times(history.since(began))]:
+        history.log(f"  writes resumed within {max(delays):.0f} s")
+    if new := [violation for violation in checker.violations(history.since()) if violation not in reported]:
+        reported.update(new)
+        for violation in new:
+            history.log(f"VIOLATION: {violation}")
+        env.machines.save_diagnostics(history.out / f"{began:.0f}-{fault.kind}")
+
+
+def run(args: argparse.Namespace, env: Environment) -> list[str]:
+    history, reported = env.history, set()
+    with env.recording("the run stopped"):
+        copy_inputs(args, env.machines)
+        history.log("copied the packages; creating the cluster")
+        env.create("old" if "upgrade" in args.only else "new")
+        deadline = history.now() + 60 * args.minutes
+        required, more = plan(args.seed, args.only)
+        for fault in itertools.chain(required, itertools.takewhile(lambda _: history.now() < deadline, more)):
+            run_fault(env, fault, reported)
+        env.observers.stop()
+        env.audit()
+    events = history.since()
+    slowest = max((delay for _, _, delay in checker.resume_times(events)), default=0)
+    rows, repairs = (len(checker.select(events, kind)) for kind in ("ack", "repair"))
+    history.log(f"{rows} acknowledged rows, {repairs} repairs; the slowest recovery took {slowest:.0f} s")
+    return checker.violations(events) + checker.gaps(events, list(env.ports), args.only)
+
+
+def main() -> int:
+    args = arguments()
+    if not args.release:
+        return 0
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    require(ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0, "failed to create a mount namespace")
+    shell("mount --make-rprivate /")
+    offline.isolate()
+    history = History(Path(tempfile.mkdtemp(prefix="coxswain-soak.", dir="/var/tmp")))
+    history.log(f"seed {args.seed}; results are in {history.out}")
+    (history.out / "work").mkdir()
+    env = Environment(Machines(history.out / "work"), history)
+    try:
+        problems = run(args, env)
+        if problems:
+            env.machines.save_diagnostics(history.out / "end")
+    except KeyboardInterrupt:
+        problems = [*checker.violations(history.since()), "the run was interrupted"]
+    finally:
+        env.observers.stop()
+        env.machines.remove()
+    for problem in problems:
+        history.log(f"FAILED: {problem}")
+    history.log(f"{'FAILED' if problems else 'ok'}: seed {args.seed}; results are in {history.out}")
+    return 1 if problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
