@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, EnvVar, EnvVarSource, ObjectFi
 use super::{COMPLETION_INDEX, TRACKING_FINALIZER, View, indexes, size, untrack};
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::JOB_PODS_CREATED;
-use crate::plan::{Op, normal, reference, warning};
+use crate::plan::{Guard, Op, Target, normal, reference, warning};
 use crate::pods;
 
 const MAX_CHANGES_PER_SYNC: usize = 500;
@@ -141,7 +141,7 @@ impl View<'_> {
         self.plan.ops.extend(ops);
     }
 
-    /// `failed` is the pod that this one follows.
+    /// Creates one pod. `failed` is the pod that it replaces.
     fn creation(&self, index: Option<i32>, failed: Option<&Pod>) -> Op {
         let mut pod = pods::from_template(&self.spec.template, self.job);
         pod.metadata.finalizers.get_or_insert_default().push(TRACKING_FINALIZER.into());
@@ -156,7 +156,9 @@ impl View<'_> {
             _ => "recreate_terminating_or_failed",
         };
         let made = JOB_PODS_CREATED.of(1).with("reason", reason);
+        // The pods of a deleted Job disappear uncounted, so a stale Job cache would run finished work again.
         Op::create(&pod)
+            .guarded(Guard::Alive { target: Target::of(self.job), uid: self.job.uid().to_owned() })
             .counted([made.clone().with("status", "succeeded")])
             .else_counted([made.with("status", "failed")])
             .on_success(normal(&about, "SuccessfulCreate", "Created pod: {name}"))

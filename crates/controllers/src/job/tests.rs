@@ -38,6 +38,13 @@ fn starting_and_stopping_pods() {
     check(json!({"completionMode": "Indexed"}), &[], &["create pods/j-0-", "create pods/j-1-"]);
 }
 
+#[test]
+fn pods_are_created_only_while_the_job_exists() {
+    let job = job(json!({}), json!({}));
+    let guards: Vec<_> = run(&job, &[]).ops.into_iter().filter(Op::is_create).map(|op| op.guard).collect();
+    assert_eq!(guards, vec![Some(Guard::Alive { target: Target::of(&job), uid: "u".into() }); 2]);
+}
+
 /// The three steps of counting one success.
 #[test]
 fn a_success_is_noted_released_and_counted() {
