@@ -40,7 +40,7 @@ pub fn keys(host: &Host) -> anyhow::Result<String> {
     none_of(of_cluster.into_iter().chain(leaves), "all certificates match their private keys")
 }
 
-/// Among those that cannot be made anew.
+/// Lists the damaged keys that kubeadm cannot regenerate.
 pub fn damaged_keys(host: &Host) -> Vec<String> {
     let others =
         [account_keys(), encryption(host)].into_iter().filter_map(Result::err).map(|error| format!("{error:#}"));
