@@ -1,7 +1,11 @@
 #!/usr/bin/env bash
 # Traefik's chart routes an Ingress and an IngressRoute, behind the built-in load balancer.
-# shellcheck source=tests/local/stock.sh
-. "$(dirname "$0")/../stock.sh"
+# software: Traefik 3.7.1
+# checks: Its chart routes an Ingress and an IngressRoute
+# needs: bin/traefik charts/traefik
+# shellcheck source=tests/ecosystem/lib.sh
+. "$(dirname "$0")/../lib.sh"
+start_cluster --node-subnet 172.30.62.0/24 --pod-subnet 10.62.0.0/16
 
 kubectl create deployment web --image=nginx:debian --port=80
 kubectl expose deployment web

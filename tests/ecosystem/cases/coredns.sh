@@ -1,7 +1,12 @@
 #!/usr/bin/env bash
 # CoreDNS pods replace kube-dns: from Kubernetes' manifest by themselves, and from the chart after --disable.
-# shellcheck source=tests/local/stock.sh
-. "$(dirname "$0")/../stock.sh"
+# software: CoreDNS 1.8.4
+# checks: Its manifest and chart replace the built-in DNS
+# needs: bin/coredns charts/coredns coredns.yaml.sed
+# That manifest is in cluster/addons/dns/coredns of Kubernetes.
+# shellcheck source=tests/ecosystem/lib.sh
+. "$(dirname "$0")/../lib.sh"
+start_cluster --node-subnet 172.30.62.0/24 --pod-subnet 10.62.0.0/16
 
 # coredns_serves NAME: a pod reaches a new Service of that name, and CoreDNS has answered the query.
 coredns_serves() {

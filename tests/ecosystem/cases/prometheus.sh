@@ -1,7 +1,11 @@
 #!/usr/bin/env bash
 # Prometheus's chart scrapes every daemon with its ServiceAccount token, and stores the samples on a PVC.
-# shellcheck source=tests/local/stock.sh
-. "$(dirname "$0")/../stock.sh"
+# software: Prometheus 2.34.0
+# checks: Its chart scrapes every daemon
+# needs: bin/prometheus charts/prometheus
+# shellcheck source=tests/ecosystem/lib.sh
+. "$(dirname "$0")/../lib.sh"
+start_cluster --node-subnet 172.30.62.0/24 --pod-subnet 10.62.0.0/16
 
 host=172.30.62.1 node=172.30.62.11 account=/var/run/secrets/kubernetes.io/serviceaccount
 tls="scheme: https, bearer_token_file: $account/token, tls_config: {ca_file: $account/ca.crt}"

@@ -1,0 +1,50 @@
+# shellcheck shell=bash
+# Sourced by each case. A case runs in its own network and mount namespaces, which have no route out. It starts with:
+#   software: NAME VERSION    the first column of the table
+#   checks: TEXT              the second column
+#   needs: FILE...            the files that it reads from $addons, the directory of prebuilt programs
+# In that directory, bin/ has Go programs, and charts/ has charts as `helm pull --untar` writes them.
+# Files in $logs are kept after the run.
+# shellcheck source=tests/local/lib.sh
+. "${checkout:?run this through hack/test ecosystem}/tests/local/lib.sh"
+addons="${addons:?}" logs="${logs:?}"
+export ours="$shared/lib/coxswain"
+
+echo 'nameserver 127.0.0.53' >resolv.conf && mount --bind resolv.conf /etc/resolv.conf
+
+# note TEXT: adds the text to the case's result in the table.
+note() { echo "$*" >>"$shared/notes"; }
+
+# start_cluster [FLAG...]: starts a local cluster that has the image nginx:debian, which includes busybox.
+start_cluster() {
+    coxswain up "$@"
+    coxswain kubeconfig --merge
+    coxswain image load "$shared/docker.tar"
+}
+
+# load_image NAME DIR [ENTRYPOINT...]: loads an image with the files of nginx:debian and of the directory.
+load_image() {
+    local digest
+    mkdir -p image
+    # The nginx image has the dynamic loader, which position-independent programs need.
+    tar -xOf "$shared/docker.tar" 1/layer.tar >image/layer.tar
+    tar -r --owner=0 --group=0 --mode=a+rX -f image/layer.tar -C "$2" .
+    digest="$(sha256sum image/layer.tar)"
+    tar -xOf "$shared/docker.tar" config.json | jq --arg layer "sha256:${digest%% *}" --args \
+        '.config = {Entrypoint: $ARGS.positional} | .rootfs.diff_ids = [$layer]' "${@:3}" >image/config.json
+    jq -n --arg name "$1" '[{Config: "config.json", Layers: ["layer.tar"], RepoTags: [$name]}]' >image/manifest.json
+    tar -c -C image layer.tar config.json manifest.json | coxswain image load -
+}
+
+# load_program PROGRAM: loads an image that runs the program, named as the first image of the manifest on stdin.
+load_program() {
+    install -D "$addons/bin/$1" "root-$1/$1"
+    load_image "$(sed -n 's/^[ -]*image: //p' | tr -d '"' | sed -n 1p)" "root-$1" "/$1"
+}
+
+# install_chart NAME [FLAG...]: installs the chart of that name with the program of that name, and waits for it.
+install_chart() {
+    helm template "$1" "$addons/charts/$1" "${@:2}" | load_program "$1"
+    helm install "$1" "$addons/charts/$1" --wait --timeout 2m "${@:2}" ||
+        fail "$(coxswain node exec node-1 sh -c 'tail /var/log/containers/*')"
+}
