@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 REASONS = (
     "cloud-provider", "windows", "ssh", "control-plane-pods", "more-than-three-nodes", "disruptive", "flaky",
-    "downstream-patch", "hardware", "kernel", "image",
+    "downstream-patch", "hardware", "kernel", "image", "spec-fault",
 )  # fmt: skip
 # Results are saved after each batch. Parallel batches are large because each one waits for its slowest spec.
 PARALLEL_BATCH = 500
