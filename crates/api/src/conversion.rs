@@ -15,6 +15,15 @@ pub struct Conversion {
     pub to_kept: fn(Value) -> Value,
 }
 
+/// Converts a resource between `resource.k8s.io/v1beta2` and v1, which differ only in `apiVersion`.
+pub(crate) fn beta_devices(plural: &'static str) -> Conversion {
+    Conversion {
+        kept: ("resource.k8s.io", "v1", plural),
+        from_kept: |object| renamed(object, "resource.k8s.io/v1beta2", std::iter::empty()),
+        to_kept: |object| renamed(object, "resource.k8s.io/v1", std::iter::empty()),
+    }
+}
+
 /// Fields of the object itself that have another name in the other version.
 pub type Renames = &'static [(&'static str, &'static str)];
 

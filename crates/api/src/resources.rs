@@ -39,6 +39,11 @@ pub fn workloads() -> Vec<Resource> {
     policy::workloads()
 }
 
+/// Returns the kinds of `resource.k8s.io/v1beta2`, which are served only if `--runtime-config` enables them.
+pub fn beta_devices() -> Vec<Resource> {
+    device::beta_rows()
+}
+
 /// (group, version)
 type GroupVersion = (&'static str, &'static str);
 

@@ -7,13 +7,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use apiserver_admission::config::AdmissionFlags;
 use apiserver_auth::authn::{self, request_header, service_account};
 use apiserver_auth::authz;
 use apiserver_history::flags::HistoryFlags;
 use apiserver_model::egress::Egress;
 use apiserver_request::audit;
+use apiserver_rest::bootstrap::control_plane::EndpointReconciler;
 use apiserver_storage::cache::encodings;
 use apiserver_storage::store;
 use clap::{Arg, ArgAction, ArgMatches, Args, Parser};
@@ -22,19 +23,19 @@ use daemon::gates::Gates;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
-use crate::{browser_headers, peers, serving_tls, upstream_flags};
+use crate::runtime_config::{self, GENERIC_WORKLOAD, serves_workloads};
+use crate::{browser_headers, endpoint_reconciler, peers, serving_tls, upstream_flags};
 
-const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kube-apiserver", version = daemon::VERSION, args_override_self = true, about = "The Kubernetes API server")]
-#[command(args = upstream_flags::args())]
+#[command(args = endpoint_reconciler::args(), args = upstream_flags::args())]
 pub struct Flags {
     #[command(flatten)]
     pub log: daemon::LogArgs,
-    /// Comma-separated list of etcd servers (scheme://ip:port)
+    /// Comma-separated list of etcd servers (scheme://ip:port, or unix://PATH)
     #[arg(long, required = true, value_delimiter = ',')]
     pub etcd_servers: Vec<String>,
     /// CA file used to verify the etcd servers' certificates
@@ -124,8 +125,8 @@ pub struct Flags {
     /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
     #[arg(long, default_value = "", value_parser = feature_gates)]
     pub feature_gates: Gates,
-    /// API versions to enable or disable. Only scheduling.k8s.io/v1alpha2 (Workloads and PodGroups) can be changed;
-    /// setting it to true requires the GenericWorkload feature gate
+    /// API versions to enable or disable. Only resource.k8s.io/v1beta2 and scheduling.k8s.io/v1alpha2 can be changed. The
+    /// latter (Workloads and PodGroups) requires the GenericWorkload feature gate
     #[arg(long, value_delimiter = ',')]
     pub runtime_config: Vec<String>,
     /// Allow privileged containers
@@ -296,7 +297,8 @@ impl Flags {
         let generic_workload = self.feature_gates.is_on(GENERIC_WORKLOAD);
         let serves_workloads = serves_workloads(&self.runtime_config, generic_workload)?;
         let advertise = self.advertise()?;
-        let service_ranges = service_ranges(&self.service_cluster_ip_range, advertise)?;
+        let is_endpoint = endpoint_reconciler::selected(&self.texts) != EndpointReconciler::None;
+        let service_ranges = service_ranges(&self.service_cluster_ip_range, advertise, is_endpoint)?;
         ensure!(self.max_requests_inflight > 0, "--max-requests-inflight must be positive");
         ensure!(self.max_mutating_requests_inflight > 0, "--max-mutating-requests-inflight must be positive");
         ensure!(self.request_timeout > Duration::ZERO, "--request-timeout must be positive");
@@ -338,7 +340,7 @@ impl Flags {
             min_watch_timeout: Duration::from_secs(self.min_request_timeout.get().into()),
             shutdown_delay: self.shutdown_delay_duration,
             grace_period: self.shutdown_grace_period,
-            flags: self.texts,
+            flags: runtime_config::record(&self.runtime_config, self.texts),
         })
     }
 
@@ -357,13 +359,14 @@ impl Flags {
     }
 
     fn store(&self) -> anyhow::Result<store::Config> {
-        let secure = self.etcd_servers.iter().any(|s| s.starts_with("https://"));
+        let uses_tls = |server: &String| server.starts_with("https://") || server.starts_with("unixs://");
+        let secure = self.etcd_servers.iter().any(uses_tls);
         for server in &self.etcd_servers {
             ensure!(
-                server.starts_with("https://") || server.starts_with("http://"),
-                "--etcd-servers: {server:?} must begin with http:// or https://"
+                matches!(server.split_once("://"), Some(("http" | "https" | "unix" | "unixs", _))),
+                "--etcd-servers: {server:?} must begin with http://, https://, unix:// or unixs://"
             );
-            ensure!(secure == server.starts_with("https://"), "--etcd-servers must not mix http:// and https://");
+            ensure!(secure == uses_tls(server), "--etcd-servers must not mix servers with and without TLS");
         }
         ensure!(!secure || self.etcd_cafile.is_some(), "--etcd-cafile is required for https:// etcd servers");
         ensure!(!self.etcd_prefix.trim_matches('/').is_empty(), "--etcd-prefix must not be empty");
@@ -385,32 +388,7 @@ fn text(arg: &Arg, matches: &ArgMatches) -> String {
     if matches!(arg.get_action(), ArgAction::Append) { format!("[{text}]") } else { text }
 }
 
-/// Nothing else can be switched, but `--runtime-config` may say how things are.
-fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<bool> {
-    const VERSION: &str = "scheduling.k8s.io/v1alpha2";
-    let always: Vec<String> = api::resources::all().iter().map(api::table::Resource::api_version).collect();
-    let (mut by_name, mut as_alpha, mut with_all) = (None, None, false);
-    for entry in runtime_config.iter().filter(|entry| !entry.is_empty()) {
-        let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
-        let is_on: bool = value.parse().with_context(|| format!("invalid --runtime-config={entry}"))?;
-        let is_served = always.iter().any(|version| name == version || name.starts_with(&format!("{version}/")));
-        if is_on && matches!(name, "api/all" | "api/alpha" | "api/beta") {
-            daemon::telemetry::warn_once(format!("--runtime-config={entry}: the only optional API is {VERSION}"));
-        }
-        match (name, is_on) {
-            (VERSION, _) => by_name = Some(is_on),
-            ("api/alpha", _) => as_alpha = Some(is_on),
-            ("api/all", true) => with_all = true,
-            ("api/beta", _) | ("api/ga" | "api/v1", true) => {}
-            _ if is_on == is_served && !name.starts_with("api/") => {}
-            _ => bail!("--runtime-config={entry}: only {VERSION} can be enabled or disabled"),
-        }
-    }
-    ensure!(gate || by_name != Some(true), "{VERSION} requires --feature-gates={GENERIC_WORKLOAD}=true");
-    Ok(gate && by_name.or(as_alpha).unwrap_or(with_all))
-}
-
-fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNet>> {
+fn service_ranges(given: &[IpNet], advertise: IpAddr, is_endpoint: bool) -> anyhow::Result<Vec<IpNet>> {
     const FLAG: &str = "--service-cluster-ip-range";
     let of_version_4: Vec<bool> = given.iter().map(|range| range.addr().is_ipv4()).collect();
     ensure!(
@@ -421,7 +399,7 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr) -> anyhow::Result<Vec<IpNe
     ensure!(given.iter().all(is_large), "each range of {FLAG} must contain at least 4 addresses");
     // The `kubernetes` service leads there.
     ensure!(
-        of_version_4[0] == advertise.is_ipv4(),
+        !is_endpoint || of_version_4[0] == advertise.is_ipv4(),
         "the first range of {FLAG} must have the IP family of --advertise-address {advertise}"
     );
     Ok(given.iter().map(IpNet::trunc).collect())
@@ -497,24 +475,9 @@ mod tests {
         check(&["--service-node-port-range=5"], "invalid port range");
         assert_eq!(["30000+100", "65535+1"].map(|text| port_range(text).ok()), [Some((30_000, 30_100)), None]);
         check(&["--feature-gates=kube:WatchList=false"], "always enabled");
-        check(&["--advertise-address=10.0.0.1", "--enable-admission-plugins=PodNodeSelector"], "is not implemented");
-        check(&["--token-auth-file=x"], "static tokens never expire");
+        check(&["--advertise-address=10.0.0.1", "--enable-admission-plugins=AlwaysDeny"], "is not implemented");
+        check(&["--etcd-servers-overrides=/events#http://a,/pods#http://b"], "in one etcd cluster");
         check(&["--advertise-address=10.0.0.1", "--requestheader-client-ca-file=/dev/null"], "username-headers");
         check(&["--advertise-address=10.0.0.1", "--etcd-prefix=/"], "--etcd-prefix");
-    }
-
-    #[test]
-    fn versions_may_be_asked_to_be_as_they_are() {
-        let check = |given: &str, expected: Option<bool>| {
-            let entries: Vec<String> = given.split(',').map(str::to_owned).collect();
-            assert_eq!(serves_workloads(&entries, true).ok(), expected, "{given}");
-        };
-        check("", Some(false));
-        check("apps/v1=true,batch/v1beta1=false", Some(false));
-        check("api/all=true", Some(true));
-        check("api/alpha=false,api/all=true", Some(false));
-        for refused in ["apps/v1=false", "apps/v1/deployments=false", "api/all=false", "batch/v1beta1", "v1=perhaps"] {
-            check(refused, None);
-        }
     }
 }

@@ -5,6 +5,7 @@
 mod browser_headers;
 mod compat;
 pub mod config;
+mod endpoint_reconciler;
 pub mod filters;
 mod log_check;
 pub mod memory_limit;
@@ -13,6 +14,7 @@ pub mod preauth;
 mod request_tracing;
 mod revocation;
 pub mod routes;
+mod runtime_config;
 pub mod serve;
 pub mod server;
 pub mod server_metrics;

@@ -76,7 +76,10 @@ impl Server {
     pub async fn build_with(mut config: Config, options: Options, leaving: CancellationToken) -> anyhow::Result<Self> {
         apiserver_auth::authn::jwt_provider::install();
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
-        let clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
+        let mut clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
+        if let Some(rules) = &config.front_proxies {
+            clients = clients.with_front_proxy(&rules.ca).context("failed to load --requestheader-client-ca-file")?;
+        }
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
         let tls = config.tls.build(&clients, &addresses).context("failed to set up TLS serving")?;
@@ -86,6 +89,7 @@ impl Server {
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
+        let optional = optional.into_iter().chain(crate::runtime_config::beta_resources(&config.flags));
         let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
         let health = Health::new();
         let egress = options.egress(health.metrics())?;
@@ -100,6 +104,10 @@ impl Server {
         let authenticator = config.authentication.build_via(tokens.clone(), &caches, health.metrics(), egress.clone());
         let registered = DynamicConfig::new(&caches).context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
+        if crate::endpoint_reconciler::selected(&config.flags) != control_plane::EndpointReconciler::Lease {
+            // Without leases the servers cannot be counted, so node ports are always allocated under the lock.
+            services.note_servers(usize::MAX);
+        }
         let metrics = Metrics::register(health.metrics());
         let history = Recorder::new(options.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();

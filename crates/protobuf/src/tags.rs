@@ -32,6 +32,10 @@ fn field(text: &'static str) -> Option<(u32, Tag)> {
 
 /// The fields of a message, which is named as its definition without `io.k8s.`, in lower case.
 pub fn of(message: &str) -> &'static [(u32, Tag)] {
+    // Both versions use the same field numbers.
+    if let Some(name) = message.strip_prefix("api.resource.v1beta2.") {
+        return of(&format!("api.resource.v1.{name}"));
+    }
     messages().get(message).map_or(&[], Vec::as_slice)
 }
 

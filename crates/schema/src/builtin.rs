@@ -1,5 +1,6 @@
 //! The model of the built-in kinds: structure and descriptions from the generated types, merge facts from a table.
 
+mod beta_devices;
 mod facts;
 mod kinds;
 mod read;

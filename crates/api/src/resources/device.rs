@@ -19,3 +19,19 @@ pub(super) fn rows() -> Vec<Resource> {
             .printed(device::resource_slice()),
     ]
 }
+
+/// v1beta2 has the same fields as v1, in which its objects are stored.
+pub(super) fn beta_rows() -> Vec<Resource> {
+    let stable = rows();
+    let beta = |plural: &'static str| {
+        let mut row = stable.iter().find(|row| row.plural == plural)?.clone();
+        row.version = "v1beta2".into();
+        let warning = format!("{} {} is deprecated in v1.36+, unavailable in v1.39+", row.api_version(), row.kind);
+        row.deprecated = Some(warning.into());
+        Some(row.kept_as(crate::conversion::beta_devices(plural)))
+    };
+    ["deviceclasses", "resourceclaims", "resourceclaimtemplates", "resourceslices"]
+        .into_iter()
+        .filter_map(beta)
+        .collect()
+}

@@ -33,6 +33,7 @@ const BUILTIN: &[(&str, &str, i32, i32)] = &[
     ("node.k8s.io", "v1", 16_300, 15),
     ("discovery.k8s.io", "v1", 16_200, 15),
     ("resource.k8s.io", "v1", 16_200, 21),
+    ("resource.k8s.io", "v1beta2", 16_200, 15),
     ("flowcontrol.apiserver.k8s.io", "v1", 16_100, 21),
 ];
 

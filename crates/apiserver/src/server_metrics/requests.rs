@@ -23,7 +23,8 @@ pub struct Series {
     /// In the order of `SERIES`.
     values: [Text; 7],
     is_dry_run: bool,
-    is_deprecated: bool,
+    /// Set for a deprecated API: the release that removes it, or empty if none is planned.
+    removed_release: Option<Text>,
 }
 
 impl Series {
@@ -36,14 +37,17 @@ impl Series {
         let Some((row, subresource)) = row.and_then(|row| Some((row, subresource(row)?))) else {
             let path = PATHS.into_iter().find(|path| info.path.starts_with(path)).unwrap_or_default();
             let values = ["", "", "", "", path, "", method(&request.method)].map(Text::from);
-            return Self { values, is_dry_run: false, is_deprecated: false };
+            return Self { values, is_dry_run: false, removed_release: None };
         };
         let [group, version, resource] = [&row.group, &row.version, &row.plural].map(Clone::clone);
         let (scope, verb) = (scope(info).into(), verb(request).into());
         Self {
             values: ["apiserver".into(), group, version, resource, subresource.into(), scope, verb],
             is_dry_run: request.query.get("dryRun") == Some("All"),
-            is_deprecated: row.deprecated.is_some(),
+            removed_release: row.deprecated.as_deref().map(|warning| {
+                let release = warning.split_once("unavailable in v").filter(|_| row.custom.is_none());
+                release.map_or("", |(_, release)| release.trim_end_matches('+')).to_owned().into()
+            }),
         }
     }
 
@@ -139,9 +143,9 @@ impl Requests {
             self.duration.of(series.and([dry_run()])).observe(took.as_secs_f64());
             self.own_duration.of(series.and([])).observe(took.saturating_sub(waited).as_secs_f64());
         }
-        if series.is_deprecated {
+        if let Some(release) = &series.removed_release {
             let [_, group, version, resource, subresource, ..] = series.values.clone();
-            self.deprecated.of([group, version, resource, subresource, "".into()]).set(1);
+            self.deprecated.of([group, version, resource, subresource, release.clone()]).set(1);
         }
     }
 

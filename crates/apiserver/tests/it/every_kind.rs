@@ -186,9 +186,14 @@ impl<'a> Walk<'a> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_through_every_verb() {
-    let h = Harness::with_flags(&crate::groups::SWITCHED_ON).await;
+    let h = Harness::with_flags(
+        &[&crate::groups::SWITCHED_ON[..], &["--runtime-config=resource.k8s.io/v1beta2=true"]].concat(),
+    )
+    .await;
     let c = h.admin();
-    let table = Table::new(api::resources::all().into_iter().chain(api::resources::workloads()));
+    let table = Table::new(
+        api::resources::all().into_iter().chain(api::resources::workloads()).chain(api::resources::beta_devices()),
+    );
     let mut walked = 0;
     for (group, kind, sample) in samples() {
         let rows = table.rows().iter().filter(|row| row.group == group && row.kind == kind);

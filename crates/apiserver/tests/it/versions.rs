@@ -102,3 +102,27 @@ async fn autoscalers_are_the_same_in_both_versions() {
     let (code, refused) = c.patch(&format!("{FIRST}/a"), "merge", &json!({"spec": {"maxReplicas": 0}})).await;
     assert!(code == 422 && refused["message"].as_str().is_some_and(|m| m.contains("spec.maxReplicas")), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beta_device_versions_are_optional_and_share_objects_with_v1() {
+    let plain = Harness::start().await;
+    let h = plain.beside(&["--runtime-config=resource.k8s.io/v1beta2=true"]).await;
+    h.wait_ready().await;
+    let path = |version: &str| format!("/apis/resource.k8s.io/{version}/namespaces/default/resourceclaims/a");
+    let apply = async |h: &Harness, version: &str, label: &str| {
+        let claim = json!({"apiVersion": format!("resource.k8s.io/{version}"), "kind": "ResourceClaim",
+            "metadata": {"labels": {"a": label}},
+            "spec": {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "gpu"}}]}}});
+        let (path, body) = (format!("{}?fieldManager={version}", path(version)), claim.to_string().into_bytes());
+        h.admin().send(http::Method::PATCH, &path, "application/apply-patch+yaml", body).await
+    };
+    assert_eq!(plain.admin().get("/apis/resource.k8s.io/v1beta2").await.0, 404);
+    assert_eq!(h.admin().get("/apis/resource.k8s.io").await.1["preferredVersion"]["version"], "v1");
+    let (code, mut beta) = apply(&h, "v1beta2", "x").await;
+    assert_eq!((code, &beta["spec"]["devices"]["requests"][0]["exactly"]["count"]), (201, &json!(1)), "{beta}");
+    assert_eq!(std::mem::replace(&mut beta["apiVersion"], json!("resource.k8s.io/v1")), "resource.k8s.io/v1beta2");
+    assert_eq!(plain.admin().get(&path("v1")).await.1, beta);
+    assert_eq!(apply(&h, "v1", "y").await.0, 409);
+    let (_, document) = h.admin().get("/openapi/v3/apis/resource.k8s.io/v1beta2").await;
+    assert!(document["components"]["schemas"]["io.k8s.api.resource.v1beta2.DeviceRequest"].is_object());
+}

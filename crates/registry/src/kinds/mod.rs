@@ -2,6 +2,7 @@
 
 // Written out, or rustfmt would not find them.
 pub mod api_service;
+mod beta_devices;
 pub mod certificate_signing_request;
 pub mod cluster_role;
 pub mod cluster_role_binding;
@@ -90,6 +91,9 @@ pub static TABLE: &[Row] = schema::stored_kinds!(table);
 
 /// The rules of a kind; `None` for a kind that has none here (one of a CustomResourceDefinition).
 pub fn strategy_for(group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
+    if (group, version) == ("resource.k8s.io", "v1beta2") {
+        return beta_devices::strategy_for(kind);
+    }
     let row = TABLE.iter().find(|r| r.kind == kind && r.group == group && r.version == version)?;
     Some(row.strategy)
 }

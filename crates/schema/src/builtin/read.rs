@@ -38,7 +38,8 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
         let node = reader.definition(name, body);
         definitions[name.as_str()].node.set(node).expect("each definition is filled in once");
     }
-    Schemas::new(definitions)
+    let beta = super::beta_devices::derive(&definitions);
+    Schemas::new(definitions.into_iter().chain(beta).collect())
 }
 
 /// Equal texts are kept once.

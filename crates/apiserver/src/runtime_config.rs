@@ -1,0 +1,97 @@
+//! `--runtime-config`, which enables the optional API versions. Others may only be set to their defaults.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use api::table::Resource;
+
+pub const GENERIC_WORKLOAD: &str = "GenericWorkload";
+const FLAG: &str = "runtime-config";
+const WORKLOADS: &str = "scheduling.k8s.io/v1alpha2";
+const BETA_DEVICES: &str = "resource.k8s.io/v1beta2";
+
+fn parse(entry: &str) -> anyhow::Result<(&str, bool)> {
+    let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
+    Ok((name, value.parse().with_context(|| format!("invalid --runtime-config={entry}"))?))
+}
+
+/// Returns the last value given for the first of `names` that is set. They go from specific to general.
+fn setting(entries: &[(&str, bool)], names: &[&str]) -> bool {
+    names.iter().find_map(|name| entries.iter().rfind(|(given, _)| given == name)).is_some_and(|(_, is_on)| *is_on)
+}
+
+fn resource_name(row: &Resource) -> String {
+    format!("{}/{}", row.api_version(), row.plural)
+}
+
+/// Validates the flag, and returns whether it enables Workloads and PodGroups.
+pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<bool> {
+    let always = Vec::from_iter(api::resources::all().iter().map(Resource::api_version));
+    let mut entries = Vec::new();
+    for entry in runtime_config.iter().filter(|entry| !entry.is_empty()) {
+        let (name, is_on) = parse(entry)?;
+        let is_served = always.iter().any(|version| name == version || name.starts_with(&format!("{version}/")));
+        match (name, is_on) {
+            ("api/all" | "api/alpha" | "api/beta", true) => daemon::telemetry::warn_once(format!(
+                "--runtime-config={entry}: the only optional APIs are {BETA_DEVICES} and {WORKLOADS}"
+            )),
+            (WORKLOADS | BETA_DEVICES | "api/alpha" | "api/beta", _) | ("api/ga" | "api/v1", true) => {}
+            _ if is_on == is_served && !name.starts_with("api/") => {}
+            _ if api::resources::beta_devices().iter().any(|row| resource_name(row) == name) => {}
+            _ => bail!("--runtime-config={entry}: only {BETA_DEVICES} and {WORKLOADS} can be enabled or disabled"),
+        }
+        entries.push((name, is_on));
+    }
+    ensure!(gate || !setting(&entries, &[WORKLOADS]), "{WORKLOADS} requires --feature-gates={GENERIC_WORKLOAD}=true");
+    Ok(gate && setting(&entries, &[WORKLOADS, "api/alpha", "api/all"]))
+}
+
+/// Adds the flag to the texts in `Config::flags`. `Config` is public and cannot gain a field for it.
+pub fn record(runtime_config: &[String], mut flags: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    flags.insert(FLAG.to_owned(), format!("[{}]", runtime_config.join(",")));
+    flags
+}
+
+/// Returns the beta resources that the recorded flag enables.
+pub fn beta_resources(flags: &BTreeMap<String, String>) -> Vec<Resource> {
+    let text = flags.get(FLAG).map_or("", |text| text.trim_matches(['[', ']']));
+    let entries = Vec::from_iter(text.split(',').filter_map(|entry| parse(entry).ok()));
+    let mut rows = api::resources::beta_devices();
+    rows.retain(|row| setting(&entries, &[&resource_name(row), BETA_DEVICES, "api/beta", "api/all"]));
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_may_be_asked_to_be_as_they_are() {
+        let check = |given: &str, expected: Option<bool>| {
+            let entries: Vec<String> = given.split(',').map(str::to_owned).collect();
+            assert_eq!(serves_workloads(&entries, true).ok(), expected, "{given}");
+        };
+        check("", Some(false));
+        check("apps/v1=true,batch/v1beta1=false", Some(false));
+        check("api/all=true", Some(true));
+        check("api/alpha=false,api/all=true", Some(false));
+        for refused in ["apps/v1=false", "apps/v1/deployments=false", "api/all=false", "batch/v1beta1", "v1=perhaps"] {
+            check(refused, None);
+        }
+    }
+
+    #[test]
+    fn the_most_specific_entry_enables_a_beta_resource() {
+        for (given, expected) in [
+            ("", 0),
+            ("resource.k8s.io/v1beta2=true,api/beta=false", 4),
+            ("api/beta=false,api/all=true", 0),
+            ("resource.k8s.io/v1beta2/resourceslices=false,api/all", 3),
+            ("resource.k8s.io/v1beta2/resourceclaims=true", 1),
+        ] {
+            let entries = Vec::from_iter(given.split(',').map(str::to_owned));
+            serves_workloads(&entries, false).expect("valid");
+            assert_eq!(beta_resources(&record(&entries, BTreeMap::new())).len(), expected, "{given}");
+        }
+    }
+}
