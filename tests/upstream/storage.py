@@ -25,7 +25,8 @@ class Storage:
         yield f"{STORAGE}/csidrivers", {"metadata": {"name": DRIVER}, "spec": {"storageCapacity": dice.chance(0.5)}}
         for node in self.nodes:
             driver = {"name": DRIVER, "nodeID": node} | dice.maybe(0.7, allocatable=lambda: {"count": dice.pick([1, 1, 2])})
-            yield f"{STORAGE}/csinodes", {"metadata": {"name": node}, "spec": {"drivers": [driver]}}
+            migrated = {"storage.alpha.kubernetes.io/migrated-plugins": "kubernetes.io/aws-ebs"}
+            yield f"{STORAGE}/csinodes", {"metadata": {"name": node, "annotations": migrated}, "spec": {"drivers": [driver]}}
         for name in "ab":
             zones = dice.maybe(0.5, allowedTopologies=lambda: [{"matchLabelExpressions": [{"key": ZONE, "values": ["x", "y"]}]}])
             by = {"provisioner": dice.pick([DRIVER, "kubernetes.io/aws-ebs", "kubernetes.io/no-provisioner"])}

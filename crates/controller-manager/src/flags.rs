@@ -48,7 +48,6 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("cidr-allocator-type", &["RangeAllocator"], NO_CLOUD),
     ("cloud-provider", &["external"], NO_CLOUD),
     ("enable-dynamic-provisioning", &["true"], "provisioning cannot be disabled; delete the StorageClasses instead"),
-    ("enable-hostpath-provisioner", &["false"], "use the coxswain.io/local provisioner instead"),
     ("enable-leader-migration", &["false"], NO_MIGRATION),
     ("leader-migration-config", &[], NO_MIGRATION),
     ("mirroring-max-endpoints-per-subset", &["1000"], "the mirroring limit is fixed"),
@@ -217,6 +216,10 @@ pub struct Args {
     /// the node.kubernetes.io/out-of-service taint
     #[arg(long, default_value_t = false, boolean())]
     pub disable_force_detach_on_timeout: bool,
+    /// Provision volumes under /tmp/hostpath_pv for StorageClasses with the provisioner kubernetes.io/host-path. Only for
+    /// single-node test clusters
+    #[arg(long, default_value_t = false, boolean())]
+    pub(crate) enable_hostpath_provisioner: bool,
     /// Number of concurrent workers that create and delete ResourceClaims
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     pub concurrent_resourceclaim_syncs: u16,

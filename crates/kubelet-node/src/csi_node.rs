@@ -11,6 +11,8 @@ use kubelet_devices::plugins::wire::csi::NodeGetInfoResponse as Info;
 use serde_json::json;
 
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
+/// The CSINode annotation that lists the in-tree plugins whose volumes this node mounts through CSI.
+const MIGRATED_PLUGINS: &str = "storage.alpha.kubernetes.io/migrated-plugins";
 
 /// What each driver has said of this node.
 pub type Drivers = BTreeMap<String, Info>;
@@ -50,6 +52,7 @@ async fn list(api: &Api<CSINode>, node: &Node, wanted: Vec<CSINodeDriver>) -> ku
     let Some(mut known) = api.get_opt(name).await? else {
         let mut new = CSINode::default();
         (new.metadata.name, new.metadata.owner_references, new.spec.drivers) = (Some(name.to_owned()), owners, wanted);
+        set_migrated_plugins(&mut new);
         return api.create(&post, &new).await.map(drop);
     };
     // Only `allocatable` is mutable. For other changes an entry is removed and added again.
@@ -62,9 +65,15 @@ async fn list(api: &Api<CSINode>, node: &Node, wanted: Vec<CSINodeDriver>) -> ku
         known.spec.drivers.retain(|old| !is_outdated(old));
         known = api.replace(name, &post, &known).await?;
     }
-    if known.spec.drivers != wanted || known.metadata.owner_references != owners {
+    if set_migrated_plugins(&mut known) || known.spec.drivers != wanted || known.metadata.owner_references != owners {
         (known.spec.drivers, known.metadata.owner_references) = (wanted, owners);
         api.replace(name, &post, &known).await?;
     }
     Ok(())
+}
+
+/// Returns whether the annotation changed.
+fn set_migrated_plugins(node: &mut CSINode) -> bool {
+    let names = Vec::from_iter(csi_translation::Plugin::ALL.iter().map(|plugin| plugin.name())).join(",");
+    node.metadata.annotations.get_or_insert_default().insert(MIGRATED_PLUGINS.to_owned(), names.clone()) != Some(names)
 }

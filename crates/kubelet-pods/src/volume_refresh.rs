@@ -26,7 +26,8 @@ pub struct VolumeRefresher {
 impl VolumeRefresher {
     /// Begins, if the pod may have such volumes; `is_urgent` brings the next round forward.
     pub fn keep(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<Entry>, is_urgent: bool) {
-        let may_have = || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_one(one) || one.csi.is_some());
+        let may_have =
+            || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_one(one) || volume::is_inline_csi(one));
         if self.task.is_none() && may_have() {
             self.task = Some(tokio::spawn(run(deps, entry.clone(), self.asked.clone(), self.cancel.clone())));
         }

@@ -34,7 +34,12 @@ pub fn placement(pod_dir: &Path, volume: &Volume) -> Option<Placement> {
 pub fn directory_name(pod: &Pod, volume: &Volume, pv_name: &str, may_share: bool) -> String {
     let all = || pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let is_same = |other: &Volume| claim_of(pod, other) == claim_of(pod, volume);
-    let is_mounted = |other: &Volume| other.csi.is_some() || other.nfs.is_some() || claim_of(pod, other).is_some();
+    let is_mounted = |other: &Volume| {
+        other.csi.is_some()
+            || csi_translation::Plugin::of_inline(other).is_some()
+            || other.nfs.is_some()
+            || claim_of(pod, other).is_some()
+    };
     let is_taken = all().any(|other| other.name == pv_name && is_mounted(other) && !is_same(other));
     let is_repeated = !may_share && all().take_while(|other| other.name != volume.name).any(is_same);
     // No volume or PV has a tilde in its name.

@@ -157,6 +157,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         }
     }
     let (claim, found) = interruptible(bound(deps.api(), pod, volume)).await??;
+    let found = csi_translation::persistent(&found).map_err(|error| error.to_string())?.into_owned();
     if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
     }

@@ -49,6 +49,11 @@ pub fn list(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default()
 }
 
+/// Returns whether a CSI driver serves this volume without a PVC: it is a CSI or a migrated in-tree volume.
+pub fn is_inline_csi(volume: &Volume) -> bool {
+    volume.csi.is_some() || csi_translation::Plugin::of_inline(volume).is_some()
+}
+
 /// Returns a volume's directory. A PVC has that of its PV once it is placed.
 pub(crate) fn place(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
     let name = crate::layout::placement(pod_dir, volume).map_or_else(|| volume.name.clone(), |placed| placed.name);

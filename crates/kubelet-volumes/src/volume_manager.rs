@@ -22,7 +22,7 @@ use crate::image::{self, ImageVolumeDeps};
 use crate::mounts::{self, remove_pod_dir, unmount_below};
 use crate::provisioned::reclaim::POD_REMOVED;
 use crate::provisioned::records::Records;
-use crate::volume::{Result, SetupError, VolumePath, Volumes, list, place};
+use crate::volume::{Result, SetupError, VolumePath, Volumes, is_inline_csi, list, place};
 use crate::{atomic_writer, directory, layout, nfs, projection, pvc, sub_path};
 
 dependencies! {
@@ -117,7 +117,7 @@ fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
         Volume { downward_api: Some(_), .. } => "kubernetes.io/downward-api",
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
         Volume { image: Some(_), .. } => "kubernetes.io/image",
-        _ if volume.csi.is_some() || csi::is_known(volume, pod_dir) => "kubernetes.io/csi",
+        _ if is_inline_csi(volume) || csi::is_known(volume, pod_dir) => "kubernetes.io/csi",
         _ if volume.nfs.is_some() || nfs::standing(volume, pod_dir).is_some() => "kubernetes.io/nfs",
         _ if pvc::linked(volume, pod_dir).is_some() => "kubernetes.io/local-volume",
         _ => "N/A",
@@ -135,7 +135,7 @@ pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)>
 /// Host paths outside the default StorageClass, NFS, images and read-only PVs keep their labels.
 pub fn needs_relabel(pod: &Pod, pod_dir: &Path, volumes: &Volumes, name: &str) -> bool {
     let Some(volume) = list(pod).iter().find(|volume| volume.name == name) else { return false };
-    if pvc::is_one(volume) || volume.csi.is_some() {
+    if pvc::is_one(volume) || is_inline_csi(volume) {
         let is_local = volumes.path(name) == Some(&place(pod_dir, pvc::LOCAL, volume));
         return !volumes.is_read_only(name) && (is_local || csi::needs_relabel(volume, pod_dir));
     }
@@ -151,10 +151,14 @@ pub fn failure_message(volume: &Volume, why: &str) -> String {
     format!("MountVolume.SetUp failed for volume {:?} : {why}", volume.name)
 }
 
-/// Sets up or refreshes a PVC or an inline CSI volume.
+/// Sets up or refreshes a PVC, an inline CSI volume or a migrated in-tree volume.
 pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: &Path) -> Result<VolumePath> {
-    match &volume.csi {
-        Some(inline) => csi::setup(deps, pod, volume, &csi::Source::inline(deps, pod, volume, inline).await?).await,
+    let source = match &volume.csi {
+        Some(inline) => Some(csi::Source::inline(deps, pod, volume, inline).await?),
+        None => Box::pin(csi::Source::migrated(deps, pod, volume)).await?,
+    };
+    match source {
+        Some(source) => csi::setup(deps, pod, volume, &source).await,
         None => Box::pin(pvc::setup(deps, pod, volume, dir)).await,
     }
 }
@@ -187,7 +191,7 @@ async fn one(
     if let Some(source) = &volume.host_path {
         return Ok(((directory::host_path(deps.locks(), source).await?, false), None));
     }
-    if pvc::is_one(volume) || volume.csi.is_some() {
+    if pvc::is_one(volume) || is_inline_csi(volume) {
         return Ok((Box::pin(setup_storage(deps, pod, volume, dir)).await?, None));
     }
     if let Some(source) = &volume.nfs {

@@ -178,7 +178,7 @@ impl PodInfo {
             claims: claims(pod, |_| true),
             own_claims: claims(pod, |volume| volume.ephemeral.is_some()),
             disks: Disk::of(spec),
-            migrated: migrated(spec),
+            migrated: migrated(spec, pod.metadata.namespace.as_deref().unwrap_or_default()),
             device_claims: device_claims(pod),
             extended: counted(pod),
             names_extended_claim: api::extended::status(pod).is_some(),
@@ -254,8 +254,8 @@ fn owner(pod: &core::Pod) -> Option<Owner> {
     Some(Owner { kind: owner.kind.as_str().into(), name: owner.name.as_str().into() })
 }
 
-fn migrated(spec: &core::PodSpec) -> Box<[(Box<str>, Box<str>)]> {
-    let all = spec.volumes.iter().flatten().filter_map(crate::migration::inline);
+fn migrated(spec: &core::PodSpec, namespace: &str) -> Box<[(Box<str>, Box<str>)]> {
+    let all = spec.volumes.iter().flatten().filter_map(|volume| crate::migration::inline(volume, namespace));
     all.map(|(driver, handle)| (driver.into(), handle.into())).collect()
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::volumes::{claim_of, volume_name};
+use api::volumes::volume_name;
 use client::Key;
 use client::kube::api::ListParams;
 use client::kube::{Api, Client};
@@ -33,13 +33,16 @@ const STRAY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 struct Known {
     caches: Caches,
-    /// Only pods with PVCs.
+    /// Only pods that may need an attachment.
     pods_by_node: Index<Pod>,
     pods_by_claim: Index<Pod>,
     by_node: Index<VolumeAttachment>,
     by_volume: Index<VolumeAttachment>,
     /// By their unique names.
     twins: Index<PersistentVolume>,
+    /// Pods and attachments by the unique names of their inline volumes.
+    inline_users: Index<Pod>,
+    by_inline: Index<VolumeAttachment>,
     work: Work,
 }
 
@@ -58,39 +61,41 @@ pub fn build(setup: &mut Setup) -> Built {
     let known = Known {
         caches: setup.caches.clone(),
         pods_by_node: Index::follow(&mut feeds.pods, |pod| {
-            controllers::in_use::claims(pod)
-                .next()
-                .map(|_| pods::node_name(pod).to_owned())
-                .filter(|node| !node.is_empty())
+            may_attach(pod).then(|| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty())
         }),
         pods_by_claim: setup.indexes.pods_by_claim.clone(),
         by_node: Index::follow(&mut feeds.attachments, |of| Some(of.spec.node_name.clone())),
         by_volume: Index::follow(&mut feeds.attachments, |of| of.spec.source.persistent_volume_name.clone()),
         twins: Index::follow(&mut feeds.volumes, unique_name),
+        inline_users: Index::follow(&mut feeds.pods, inline_names),
+        by_inline: Index::follow(&mut feeds.attachments, inline_name),
         work: work.clone(),
     };
     let named = |name: &str| vec![name.to_owned()];
     known.follow(&mut feeds.pods, |known, pod| {
         // Its claim or volume may be gone already.
-        let has_claims =
-            pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|of| claim_of(pod, of).is_some());
-        if has_claims && known.by_node.count(pods::node_name(pod)) > 0 {
+        if may_attach(pod) && known.by_node.count(pods::node_name(pod)) > 0 {
             known.work.add(Key::new(NODES, pods::node_name(pod)));
         }
+        known.wake(inline_names(pod));
         volumes_of(pod, known)
     });
     known.follow(&mut feeds.claims, move |_, claim| named(volume_name(claim)));
     known.follow(&mut feeds.volumes, move |_, volume| named(volume.name()));
     known.follow(&mut feeds.drivers, |known, _| {
+        known.wake(known.inline_users.names());
         known.caches.volumes.list().iter().map(|of| of.name().to_owned()).collect()
     });
     known.follow(&mut feeds.attachments, |known, of| {
         known.work.add(Key::new(NODES, &of.spec.node_name));
+        known.wake(inline_name(of));
         Vec::from_iter(of.spec.source.persistent_volume_name.clone())
     });
     known.follow(&mut feeds.nodes, |known, node| {
         known.work.add(Key::new(NODES, node.name()));
-        known.pods_on(node.name()).iter().flat_map(|pod| volumes_of(pod, known)).collect()
+        let pods = known.pods_on(node.name());
+        known.wake(pods.iter().flat_map(|pod| inline_names(pod)));
+        pods.iter().flat_map(|pod| volumes_of(pod, known)).collect()
     });
     setup.samples.time(&mut feeds.attachments, tally::attaching, |now| now.is_some());
     setup.samples.time(&mut feeds.attachments, tally::detaching, |now| now.is_none());
@@ -107,7 +112,27 @@ pub fn build(setup: &mut Setup) -> Built {
     )
 }
 
+fn may_attach(pod: &Pod) -> bool {
+    controllers::in_use::claims(pod).next().is_some() || attach::inline_volumes(pod).next().is_some()
+}
+
+fn inline_names(pod: &Pod) -> Vec<String> {
+    attach::inline_volumes(pod).filter_map(|volume| unique_name(&volume)).collect()
+}
+
+fn inline_name(of: &VolumeAttachment) -> Option<String> {
+    attach::inline_source(of).and_then(|volume| unique_name(&volume))
+}
+
 impl Known {
+    /// Wakes volumes by their unique names, and the nodes to which they are attached as inline volumes.
+    fn wake(&self, names: impl IntoIterator<Item = String>) {
+        for name in names {
+            self.work.add(Key::new(VOLUMES, &name));
+            self.by_inline.get(&name).iter().for_each(|of| self.work.add(Key::new(NODES, &of.spec.node_name)));
+        }
+    }
+
     /// A change wakes the volumes that it is about, and the nodes that have them.
     fn follow<K: Object>(
         &self,
@@ -118,7 +143,7 @@ impl Known {
         feed.on_change(move |change| {
             for volume in volumes(&known, change.object()).iter().filter(|name| !name.is_empty()) {
                 let name = known.volume(volume).and_then(|volume| unique_name(&volume));
-                name.iter().for_each(|name| known.work.add(Key::new(VOLUMES, name)));
+                known.wake(name.clone());
                 let twins = name.iter().flat_map(|name| known.twins.get(name)).filter(|twin| twin.name() != volume);
                 let attached =
                     twins.flat_map(|twin| known.by_volume.get(twin.name())).chain(known.by_volume.get(volume));
@@ -181,11 +206,10 @@ impl Controller for Shell {
     }
 }
 
-/// Whether the API server confirms that the node's pods with PVCs are all among `known`.
+/// Whether the API server confirms that the node's pods with attachable volumes are all among `known`.
 async fn has_no_other_pods(client: Client, node: &str, known: &[Arc<Pod>]) -> bool {
     let live = Api::<Pod>::all(client).list(&ListParams::default().fields(&format!("spec.nodeName={node}"))).await;
-    let is_new =
-        |pod: &Pod| controllers::in_use::claims(pod).next().is_some() && known.iter().all(|it| it.uid() != pod.uid());
+    let is_new = |pod: &Pod| may_attach(pod) && known.iter().all(|it| it.uid() != pod.uid());
     live.inspect_err(|error| tracing::warn!(%error, node, "failed to list pods before a forced detach"))
         .is_ok_and(|live| !live.items.iter().any(is_new))
 }
@@ -194,10 +218,13 @@ impl Shell {
     fn volume(&self, name: &str, now: Timestamp) -> Plan {
         let known = &self.known;
         let twins = known.twins.get(name);
-        let Some(volume) = twins.first() else {
+        let (mut users, mut attachments) = (known.inline_users.get(name), known.by_inline.get(name));
+        users.retain(|pod| !pods::node_name(pod).is_empty());
+        let inline =
+            || attach::inline_volumes(users.first()?).find(|volume| unique_name(volume).as_deref() == Some(name));
+        let Some(volume) = twins.first().cloned().or_else(inline) else {
             return Plan::default();
         };
-        let (mut users, mut attachments) = (Vec::new(), Vec::new());
         for twin in &twins {
             let claim = claim_key(twin).unwrap_or_default().to_string();
             let uses = |pod: &Arc<Pod>| volumes_of(pod, known).iter().any(|used| used == twin.name());
@@ -207,7 +234,7 @@ impl Shell {
             attachments.extend(known.by_volume.get(twin.name()));
         }
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
-        let observed = Observed { volume, attachments: &attachments, users: &users };
+        let observed = Observed { volume: &volume, attachments: &attachments, users: &users };
         let mut plan = attach::volume(&observed, known);
         if !plan.ops.is_empty() {
             // The disk may still be attached through a PV that has been deleted or replaced.

@@ -1,15 +1,18 @@
 //! One queue for claims and for volumes, which have no namespace: each of them wakes the other.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::volumes;
+use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::volume::tally;
-use controllers::volume::{claim, local_reclaim};
+use controllers::volume::{claim, host_path, local_reclaim};
 use controllers::{Failure, Plan, in_use};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 
 use super::{Built, Setup, built};
 use crate::index::Index;
@@ -24,6 +27,7 @@ struct Shell {
     /// By the keys of their claims; those that are free have an empty one.
     volumes: Index<PersistentVolume>,
     pods_by_claim: Index<Pod>,
+    provisions_host_paths: bool,
 }
 
 pub fn claim_key(volume: &PersistentVolume) -> Option<Key> {
@@ -61,7 +65,16 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     setup.samples.time(&mut setup.informers.claims, tally::provisioning, |now| now.is_some_and(api::volumes::is_bound));
     setup.samples.time(&mut setup.informers.volumes, tally::deleting, |now| now.is_none());
-    built(work, 1, Shell { caches: setup.caches.clone(), volumes, pods_by_claim: setup.indexes.pods_by_claim.clone() })
+    built(
+        work,
+        1,
+        Shell {
+            caches: setup.caches.clone(),
+            volumes,
+            pods_by_claim: setup.indexes.pods_by_claim.clone(),
+            provisions_host_paths: setup.flags.enable_hostpath_provisioner,
+        },
+    )
 }
 
 impl Controller for Shell {
@@ -71,7 +84,8 @@ impl Controller for Shell {
             let Some(volume) = volumes.get(key) else { return Plan::default() };
             let claim = claim_key(&volume).and_then(|key| claims.get(&key));
             let node = local_reclaim::node_name(&volume).and_then(|name| nodes.get(&Key::new("", name)));
-            return local_reclaim::plan(&volume, claim.as_deref(), node.as_deref());
+            return host_path::reclaim(&volume, claim.as_deref())
+                .unwrap_or_else(|| local_reclaim::plan(&volume, claim.as_deref(), node.as_deref()));
         }
         let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));
@@ -81,9 +95,38 @@ impl Controller for Shell {
             named => Vec::from_iter(volumes.get(&Key::new("", named))),
         };
         let (classes, users) = (&storage_classes.list(), &self.pods_by_claim.get(&key.to_string()));
-        claim::plan(
+        claim::plan_with(
             &found,
             &claim::Observed { volumes, class: class.as_deref(), classes, node: node.as_deref(), users },
+            self.provisions_host_paths,
         )
+    }
+
+    fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+        let volume = self.caches.volumes.get(key)?;
+        host_path::directory_to_delete(&volume, self.caches.claims.get(&claim_key(&volume)?).as_deref())?;
+        let client = client.clone();
+        Some(Box::pin(async move {
+            delete_host_path(client, volume.name()).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, volume = volume.name(), "failed to delete a hostPath volume");
+                false
+            })
+        }))
+    }
+}
+
+/// Deletes the data of a provisioned hostPath PV. Returns false if the API server shows that it is still needed.
+async fn delete_host_path(client: Client, name: &str) -> anyhow::Result<bool> {
+    let Some(volume) = Api::<PersistentVolume>::all(client.clone()).get_opt(name).await? else { return Ok(true) };
+    let Some(key) = claim_key(&volume) else { return Ok(false) };
+    let claim = Api::<PersistentVolumeClaim>::namespaced(client, &key.namespace).get_opt(&key.name).await?;
+    let Some(path) = host_path::directory_to_delete(&volume, claim.as_ref()).map(PathBuf::from) else {
+        return Ok(false);
+    };
+    // Any local user can create the parent directory, which is in /tmp.
+    anyhow::ensure!(!path.parent().is_some_and(Path::is_symlink), "the parent of {} is a symlink", path.display());
+    match tokio::task::spawn_blocking(move || std::fs::remove_dir_all(path)).await? {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
+        _ => Ok(true),
     }
 }

@@ -6,12 +6,16 @@
 //! VolumeAttachment's UID on the Node. Then that UID is deleted. No leader lists a recorded attachment again, so a new pod
 //! waits for a new one, which a delayed request cannot delete.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use api::volumes::{claim_of, claim_ref, is_bound, is_promised, volume_name};
+use csi_translation::Plugin;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{
+    CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
+};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
@@ -94,8 +98,35 @@ fn needs_volumes(pod: &Pod) -> bool {
     !pods::is_terminal(pod) && (may_run || !pod.deleting())
 }
 
-fn csi(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
-    volume.spec.as_ref()?.csi.as_ref()
+/// Returns a pod's migrated in-tree volumes, as PVs without a name. The kubelet reports those that cannot be translated.
+pub fn inline_volumes(pod: &Pod) -> impl Iterator<Item = Arc<PersistentVolume>> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let specs = volumes.filter_map(|volume| csi_translation::inline(volume, pod.namespace()).ok()?);
+    specs.map(|spec| Arc::new(PersistentVolume { spec: Some(spec), ..PersistentVolume::default() }))
+}
+
+/// Returns the volume of an attachment that was created for one of the [`inline_volumes`].
+pub fn inline_source(of: &VolumeAttachment) -> Option<Arc<PersistentVolume>> {
+    let is_migrated = || Plugin::ALL.iter().any(|plugin| plugin.driver() == of.spec.attacher);
+    let spec = of.spec.source.inline_volume_spec.as_ref().filter(|_| is_migrated())?;
+    Some(Arc::new(PersistentVolume { spec: Some(spec.clone()), ..PersistentVolume::default() }))
+}
+
+fn all_volumes(pod: &Pod, cluster: &impl Cluster) -> impl Iterator<Item = Arc<PersistentVolume>> {
+    volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).chain(inline_volumes(pod))
+}
+
+fn csi(volume: &PersistentVolume) -> Option<Cow<'_, CSIPersistentVolumeSource>> {
+    csi_translation::source(volume).ok()?
+}
+
+/// Names a volume in events: by its PV, or by its handle if it is inline.
+fn display_name<'a>(pv_name: Option<&'a str>, spec: Option<&'a PersistentVolumeSpec>) -> &'a str {
+    pv_name.or_else(|| Some(&*spec?.csi.as_ref()?.volume_handle)).unwrap_or_default()
+}
+
+fn source_name(of: &VolumeAttachment) -> &str {
+    display_name(of.spec.source.persistent_volume_name.as_deref(), of.spec.source.inline_volume_spec.as_ref())
 }
 
 /// As a node's status calls it; several PersistentVolumes may be one volume.
@@ -114,7 +145,7 @@ fn needed(node: &str, cluster: &impl Cluster) -> Needed {
         driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
     };
     for pod in pods.iter().filter(|pod| needs_volumes(pod)) {
-        let volumes = volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).filter(is_attached);
+        let volumes = all_volumes(pod, cluster).filter(is_attached);
         volumes
             .filter_map(|volume| unique_name(&volume))
             .for_each(|name| needed.entry(name).or_default().push(pod.clone()));
@@ -182,6 +213,7 @@ impl<'a> Attached<'a> {
         let owner = owner.filter(|(namespace, name)| !cluster.claim(namespace, name).is_some_and(is_rebound));
         cluster.pods_on(&self.attachment.spec.node_name).iter().filter(|pod| needs_volumes(pod)).any(|pod| {
             volumes_of(pod, cluster).iter().any(|name| name == self.pv_name())
+                || inline_volumes(pod).any(|volume| unique_name(&volume) == self.name)
                 || crate::in_use::claims(pod).any(|name| owner == Some((pod.namespace(), &*name)))
         })
     }
@@ -256,7 +288,8 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
 /// Whether a VolumeAttachment has the form that this controller creates. Others are never listed or deleted.
 fn is_ours(of: &VolumeAttachment) -> bool {
     let is_hash = |hash: &str| hash.len() == 64 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-    of.name().strip_prefix("csi-").is_some_and(is_hash) && of.spec.source.persistent_volume_name.is_some()
+    of.name().strip_prefix("csi-").is_some_and(is_hash)
+        && (of.spec.source.persistent_volume_name.is_some() || inline_source(of).is_some())
 }
 
 /// Whether the volume has not been attached, and its driver now has `attachRequired: false`.
@@ -280,7 +313,7 @@ fn list<'a>(node: &'a Node, staying: &'a [Attached], needed: &Needed, plan: &mut
         BTreeMap::from_iter(all.filter(|of| !of.name.starts_with(CSI)).map(|of| (&*of.name, &*of.device_path)));
     for it in staying.iter().filter(|it| super::tally::is_attached(it.attachment)) {
         let Some(name) = &it.name else { continue };
-        let message = format!("AttachVolume.Attach succeeded for volume {:?} ", it.pv_name());
+        let message = format!("AttachVolume.Attach succeeded for volume {:?} ", source_name(it.attachment));
         let told = needed.get(name).into_iter().flatten().filter(|_| !it.is_listed);
         plan.events.extend(told.map(|pod| normal(&reference(&**pod), "SuccessfulAttachVolume", &message)));
         if it.is_listed || needed.contains_key(name) {
@@ -344,7 +377,7 @@ pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
         }
         let message = format!(
             "AttachVolume.Attach failed for volume {:?} : timed out waiting for external-attacher of {} CSI driver",
-            spec.source.persistent_volume_name.as_deref().unwrap_or_default(),
+            source_name(attachment),
             spec.attacher
         );
         let waiting = observed.users.iter().filter(|pod| needs_volumes(pod) && pods::node_name(pod) == spec.node_name);
@@ -362,32 +395,33 @@ fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Pl
     let is_managed = |node: &str| cluster.node(node).is_some_and(|node| node.annotation(MANAGED).is_some());
     let is_served = |node: &str| is_managed(node) && needed(node, cluster).contains_key(name);
     for pod in users.iter().filter(|pod| needs_volumes(pod) && is_served(pods::node_name(pod))) {
-        let mut volumes = volumes_of(pod, cluster).into_iter().filter_map(|volume| cluster.volume(&volume));
+        let mut volumes = all_volumes(pod, cluster);
         let Some(volume) = volumes.find(|volume| unique_name(volume).as_deref() == Some(name)) else { continue };
         let (node, about) = (pods::node_name(pod), reference(&**pod));
+        let shown = display_name(volume.metadata.name.as_deref(), volume.spec.as_ref());
         if !served.contains(&node) && (nodes.iter().all(|other| *other == node) || (all_share && is_shared(&volume))) {
-            plan.ops.extend(csi(&volume).map(|csi| Op::create(&attachment(&volume, csi, node)).or_exists()));
+            plan.ops.extend(csi(&volume).map(|csi| Op::create(&attachment(&volume, &csi, node)).or_exists()));
             nodes.push(node);
             served.push(node);
             all_share &= is_shared(&volume);
         } else if !served.contains(&node) {
-            let message =
-                format!("Multi-Attach error for volume {:?} {}", volume.name(), in_the_way(pod, users, &nodes));
+            let message = format!("Multi-Attach error for volume {shown:?} {}", in_the_way(pod, users, &nodes));
             plan.events.push(warning(&about, FAILED, message));
         }
         let own = attachments.iter().find(|attachment| attachment.spec.node_name == node);
         if let Some(why) = own.and_then(|own| own.status.as_ref()?.attach_error.as_ref()?.message.as_ref()) {
-            let message = format!("AttachVolume.Attach failed for volume {:?} : {why}", volume.name());
+            let message = format!("AttachVolume.Attach failed for volume {shown:?} : {why}");
             plan.events.push(warning(&about, FAILED, message));
         }
     }
 }
 
 fn source(of: &VolumeAttachment, cluster: &impl Cluster) -> Option<Arc<PersistentVolume>> {
-    cluster.volume(of.spec.source.persistent_volume_name.as_deref()?)
+    inline_source(of).or_else(|| cluster.volume(of.spec.source.persistent_volume_name.as_deref()?))
 }
 
 fn is_shared(volume: &PersistentVolume) -> bool {
+    let Ok(volume) = csi_translation::persistent(volume) else { return false };
     volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
 
@@ -414,8 +448,10 @@ fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
 
 fn attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {
     let name = attachment_name(&csi.driver, &csi.volume_handle, node);
-    let source =
-        VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
+    let source = VolumeAttachmentSource {
+        persistent_volume_name: volume.metadata.name.clone(),
+        inline_volume_spec: volume.spec.as_ref().filter(|_| volume.metadata.name.is_none()).cloned(),
+    };
     VolumeAttachment {
         metadata: ObjectMeta { name: Some(name), ..ObjectMeta::default() },
         spec: VolumeAttachmentSpec { attacher: csi.driver.clone(), node_name: node.to_owned(), source },

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::{BY_CONTROLLER, provision, release};
+use super::{BY_CONTROLLER, host_path, migration, provision, release};
 use crate::meta::Meta;
 use crate::metrics::{LATE_CLASS_ERRORS, LATE_CLASSES};
 use crate::node_match::reaches;
@@ -33,8 +33,18 @@ pub struct Observed<'a> {
     pub users: &'a [Arc<Pod>],
 }
 
+/// Binds a PVC, or provisions a volume for it.
 pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
+    plan_with(claim, observed, false)
+}
+
+/// Like [`plan`], given the value of `--enable-hostpath-provisioner`.
+pub fn plan_with(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool) -> Plan {
     let mut plan = Plan::default();
+    if let Some(op) = migration::annotate_claim(claim) {
+        plan.push(op);
+        return plan;
+    }
     let named = volume_name(claim);
     let volume = observed.volumes.iter().find(|volume| !named.is_empty() && volume.name() == named);
     if claim.annotation(BOUND).is_some() {
@@ -42,7 +52,7 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
     } else if claim.deleting() {
         return plan;
     } else if named.is_empty() {
-        seek(claim, observed, &mut plan);
+        seek(claim, observed, provisions_host_paths, &mut plan);
     } else {
         take(claim, volume, &mut plan);
     }
@@ -90,7 +100,7 @@ fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
 }
 
 /// Any volume will do that the first pod can reach, or a new one.
-fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
+fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool, plan: &mut Plan) {
     let (about, class) = (reference(claim), class_of(claim));
     let selected = selected_node(claim);
     // Which volume is near the first pod is the scheduler's to say, unless somebody has said so already.
@@ -127,6 +137,9 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, plan: &mut Plan) {
             let mut free = claim.clone();
             free.metadata.annotations.get_or_insert_default().remove(SELECTED_NODE);
             plan.push(Op::update(&free));
+        }
+        (Some(class), _) if class.provisioner == host_path::PROVISIONER => {
+            host_path::provision(claim, class, provisions_host_paths, plan);
         }
         (Some(class), selected) => provision::plan(claim, class, selected.and(observed.node), plan),
     }

@@ -28,6 +28,9 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     if wanted <= held || !volumes::is_promised(volume, claim) {
         return plan;
     }
+    if let Some(plugin) = csi_translation::Plugin::of_pv(volume) {
+        return super::migration::expand(claim, plugin);
+    }
     if volume.annotation(PROVISIONED_BY) != Some(LOCAL) {
         let message = "waiting for an external controller to expand this PVC";
         plan.events.push(normal(&reference(claim), "ExternalExpanding", message));

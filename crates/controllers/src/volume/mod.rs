@@ -6,7 +6,9 @@
 pub mod attach;
 pub mod claim;
 pub mod expand;
+pub mod host_path;
 pub mod local_reclaim;
+mod migration;
 pub mod provision;
 pub mod release;
 pub mod tally;
@@ -14,3 +16,6 @@ pub mod tally;
 use api::volumes::BY_CONTROLLER;
 
 pub use api::volumes::PROVISIONED_BY;
+
+/// Keeps a PV until the in-tree plugin that provisioned it has deleted its data.
+const IN_TREE_FINALIZER: &str = "kubernetes.io/pv-controller";

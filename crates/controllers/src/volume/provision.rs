@@ -28,6 +28,9 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
 
 pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&Node>, plan: &mut Plan) {
     let about = reference(claim);
+    if let Some(plugin) = csi_translation::Plugin::named(&class.provisioner) {
+        return ask(claim, plugin.driver(), plan);
+    }
     if class.provisioner.starts_with("kubernetes.io/") {
         let message = format!("no volume plugin matched name: {}", class.provisioner);
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
@@ -48,18 +51,24 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
         let message = format!("StorageClass annotation {VOLUME_TYPE} must be local or hostPath, not {other:?}");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
-    let message = format!("Successfully provisioned volume {{name}} using {LOCAL}");
+    plan.push(create(claim, &local(claim, class, node), LOCAL));
+}
+
+/// Creates a provisioned PV, and reports the result on its PVC.
+pub(super) fn create(claim: &PersistentVolumeClaim, volume: &PersistentVolume, provisioner: &str) -> Op {
+    let about = reference(claim);
+    let message = format!("Successfully provisioned volume {{name}} using {provisioner}");
     let failed =
         format!("Error creating provisioned PV object for claim {}/{}: {{error}}", claim.namespace(), claim.name());
-    let made = Op::create(&local(claim, class, node))
+    let made = Op::create(volume)
         .or_exists()
-        .else_counted([tally::operation(&VOLUME_ERRORS, "provision", LOCAL)])
+        .else_counted([tally::operation(&VOLUME_ERRORS, "provision", provisioner)])
         .on_failure(warning(&about, "ProvisioningFailed", failed));
-    plan.push(made.on_success(normal(&about, "ProvisioningSucceeded", message)));
+    made.on_success(normal(&about, "ProvisioningSucceeded", message))
 }
 
 /// A restore that ended in an empty volume would look as if it had gone well.
-fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+pub(super) fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let asked = [
         (spec.data_source.is_some() || spec.data_source_ref.is_some(), "dataSource"),
@@ -94,8 +103,6 @@ fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
 fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> PersistentVolume {
     let name = format!("pvc-{}", claim.uid());
     let directory = class.parameters.as_ref().and_then(|given| given.get("path")).map_or(DIRECTORY, String::as_str);
-    let wanted = claim.spec.clone().unwrap_or_default();
-    let size = wanted.resources.and_then(|resources| resources.requests).unwrap_or_default();
     let path = format!("{}/{name}", directory.trim_end_matches('/'));
     // Kubelets that do not list their volumes create directories only for hostPath PVs.
     let is_local = class.annotation(VOLUME_TYPE) == Some("local") && node.annotation(HELD).is_some();
@@ -108,19 +115,28 @@ fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Pe
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeSpec {
-            access_modes: wanted.access_modes,
-            capacity: Some(size.into_iter().filter(|(resource, _)| resource == "storage").collect()),
-            claim_ref: Some(reference(claim)),
             local: is_local.then(|| LocalVolumeSource { path: path.clone(), fs_type: None }),
             host_path: (!is_local).then(|| HostPathVolumeSource { path, type_: Some("DirectoryOrCreate".to_owned()) }),
             mount_options: class.mount_options.clone(),
             node_affinity: Some(local_volumes::affinity(node.name(), hostname)),
-            persistent_volume_reclaim_policy: class.reclaim_policy.clone(),
-            storage_class_name: class.metadata.name.clone(),
-            volume_mode: wanted.volume_mode,
-            ..PersistentVolumeSpec::default()
+            ..requested(claim, class)
         }),
         status: None,
+    }
+}
+
+/// Returns the spec of a new PV for `claim`, without a volume source.
+pub(super) fn requested(claim: &PersistentVolumeClaim, class: &StorageClass) -> PersistentVolumeSpec {
+    let wanted = claim.spec.clone().unwrap_or_default();
+    let size = wanted.resources.and_then(|resources| resources.requests).unwrap_or_default();
+    PersistentVolumeSpec {
+        access_modes: wanted.access_modes,
+        capacity: Some(size.into_iter().filter(|(resource, _)| resource == "storage").collect()),
+        claim_ref: Some(reference(claim)),
+        persistent_volume_reclaim_policy: class.reclaim_policy.clone(),
+        storage_class_name: class.metadata.name.clone(),
+        volume_mode: wanted.volume_mode,
+        ..PersistentVolumeSpec::default()
     }
 }
 
@@ -144,7 +160,8 @@ mod tests {
         };
         check(LOCAL, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
         check(LOCAL, None, &[], "ProvisioningFailed");
-        check("kubernetes.io/aws-ebs", None, &[], "ProvisioningFailed");
+        check("kubernetes.io/rbd", None, &[], "ProvisioningFailed");
+        check("kubernetes.io/aws-ebs", None, &["update persistentvolumeclaims/x"], "ExternalProvisioning");
         check("example.com/p", None, &["update persistentvolumeclaims/x"], "ExternalProvisioning");
     }
 

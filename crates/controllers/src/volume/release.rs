@@ -4,7 +4,7 @@ use api::volumes::{claim_ref, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 
 use super::provision::LOCAL;
-use super::{BY_CONTROLLER, PROVISIONED_BY, tally};
+use super::{BY_CONTROLLER, PROVISIONED_BY, migration, tally};
 use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};
@@ -12,6 +12,10 @@ use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};
 /// `claim` is the one of the name that the volume has.
 pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) -> Plan {
     let mut plan = Plan::default();
+    if let Some(op) = migration::annotate_volume(volume) {
+        plan.push(op);
+        return plan;
+    }
     let Some(of) = claim_ref(volume).filter(|of| of.uid.as_deref().is_some_and(|uid| !uid.is_empty())) else {
         set_phase(volume, "Available", None, &mut plan);
         return plan;
@@ -75,7 +79,7 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
     }
     let has_driver = volume.spec.as_ref().is_some_and(|spec| spec.csi.is_some());
     match (policy(volume), volume.annotation(PROVISIONED_BY)) {
-        _ if volume.deleting() => {}
+        _ if volume.deleting() || volume.annotation(migration::MIGRATED_TO).is_some() => {}
         // `local_reclaim` delays this until the node has deleted the data. Other provisioners delete their own PVs.
         ("Delete", Some(LOCAL)) => plan.push(Op { guard, ..Op::delete_unchanged(volume) }),
         ("Delete", None) if !has_driver => {

@@ -217,11 +217,11 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
         let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(name);
         (all.join(&source.driver).join(source::hash(&source.handle)).join("globalmount"), own.join("mount"))
     };
-    let can = |ability| source.claim.is_some() && driver.abilities.contains(&ability);
+    let can = |ability| source.is_persistent() && driver.abilities.contains(&ability);
     VolumeState {
         driver: source.driver.clone(),
         handle: source.handle.clone(),
-        is_attached: source.claim.is_some() && source.rules.attach_required != Some(false),
+        is_attached: source.is_persistent() && source.rules.attach_required != Some(false),
         staging: can(NodeCapability::StageUnstageVolume).then_some(staging),
         target,
         read_only: source.read_only

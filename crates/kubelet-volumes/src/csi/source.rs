@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use api::volumes::claim_of;
 use client::Key;
 use k8s_openapi::api::core::v1::{
-    CSIPersistentVolumeSource, CSIVolumeSource, PersistentVolume, PersistentVolumeClaim, Pod, Secret, SecretReference,
-    ServiceAccountTokenProjection, Volume,
+    CSIPersistentVolumeSource, CSIVolumeSource, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
+    Secret, SecretReference, ServiceAccountTokenProjection, Volume,
 };
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec};
 use kube::Api;
@@ -34,7 +34,7 @@ pub struct Source {
     pub read_only: bool,
     pub is_block: bool,
     pub rules: CSIDriverSpec,
-    /// `None`: the volume lives and goes with the pod.
+    /// `None` for a volume that the pod defines inline.
     pub claim: Option<Box<(PersistentVolumeClaim, PersistentVolume)>>,
     pub stage_secret: Option<Key>,
     pub expand_secret: Option<Key>,
@@ -42,6 +42,7 @@ pub struct Source {
     fs_type: String,
     mount_options: Vec<String>,
     access_modes: Vec<String>,
+    is_migrated_inline: bool,
 }
 
 pub fn hash(text: &str) -> String {
@@ -92,8 +93,6 @@ impl Source {
         (claim, bound): (PersistentVolumeClaim, PersistentVolume),
         csi: CSIPersistentVolumeSource,
     ) -> Result<Self> {
-        let key =
-            |of: Option<SecretReference>| of.and_then(|of| Some(Key { namespace: of.namespace?, name: of.name? }));
         let said = bound.spec.clone().unwrap_or_default();
         // A pod may name one claim twice; it is published once, and each mount is read-only by itself.
         let uses = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
@@ -102,19 +101,42 @@ impl Source {
             uses.all(|of| of.persistent_volume_claim.as_ref().is_some_and(|of| of.read_only == Some(true)));
         Ok(Self {
             name: bound.metadata.name.clone().unwrap_or_default(),
+            read_only: is_only_read || csi.read_only == Some(true),
+            claim: Some(Box::new((claim, bound))),
+            ..Self::of_spec(deps, said, csi).await?
+        })
+    }
+
+    /// Translates a pod's in-tree volume, which is attached and staged like a PV. Returns `None` for other types.
+    pub(crate) async fn migrated(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume) -> Result<Option<Self>> {
+        let translated = csi_translation::inline(volume, spec::namespace(pod)).map_err(|error| error.to_string())?;
+        let Some((csi, translated)) = translated.and_then(|mut it| Some((it.csi.take()?, it))) else { return Ok(None) };
+        let source = Self::of_spec(deps, translated, csi).await?;
+        Ok(Some(Self { name: volume.name.clone(), is_migrated_inline: true, ..source }))
+    }
+
+    /// Whether the volume outlives the pod.
+    pub(super) fn is_persistent(&self) -> bool {
+        self.claim.is_some() || self.is_migrated_inline
+    }
+
+    async fn of_spec(deps: &dyn CsiDeps, said: PersistentVolumeSpec, csi: CSIPersistentVolumeSource) -> Result<Self> {
+        let key =
+            |of: Option<SecretReference>| of.and_then(|of| Some(Key { namespace: of.namespace?, name: of.name? }));
+        Ok(Self {
             rules: rules(deps.api(), &csi.driver, "Persistent").await?,
             driver: csi.driver,
             handle: csi.volume_handle,
             attributes: csi.volume_attributes.into_iter().flatten().collect(),
-            read_only: is_only_read || csi.read_only == Some(true),
+            read_only: csi.read_only == Some(true),
             is_block: said.volume_mode.as_deref() == Some("Block"),
-            claim: Some(Box::new((claim, bound))),
             stage_secret: key(csi.node_stage_secret_ref),
             expand_secret: key(csi.node_expand_secret_ref),
             publish_secret: key(csi.node_publish_secret_ref),
             fs_type: csi.fs_type.unwrap_or_default(),
             mount_options: said.mount_options.unwrap_or_default(),
             access_modes: said.access_modes.unwrap_or_default(),
+            ..Self::default()
         })
     }
 
@@ -142,7 +164,7 @@ impl Source {
 
     /// The group that the kubelet is to give the files to: https://kubernetes-csi.github.io/docs/support-fsgroup.html
     pub(super) fn group(&self, pod: &Pod, driver: &CsiDriver) -> Option<Group> {
-        let is_own = self.claim.is_none() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
+        let is_own = !self.is_persistent() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
         let is_wanted = match self.rules.fs_group_policy.as_deref() {
             Some("File") => true,
             Some("None") => false,
@@ -189,7 +211,7 @@ impl Source {
             ("pod.namespace", spec::namespace(pod)),
             ("pod.uid", spec::uid(pod)),
             ("serviceAccount.name", account),
-            ("ephemeral", if self.claim.is_none() { "true" } else { "false" }),
+            ("ephemeral", if self.is_persistent() { "false" } else { "true" }),
         ];
         all.map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value.to_owned()))
     }

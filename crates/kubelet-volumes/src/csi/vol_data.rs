@@ -23,7 +23,7 @@ pub(super) fn write(settings: &Settings, source: &Source, held: &VolumeState) ->
     data["nodeName"] = json!(settings.node_name);
     data["attachmentID"] = json!(attachment_name(settings, held));
     if !source.is_block {
-        data["volumeLifecycleMode"] = json!(if source.claim.is_some() { "Persistent" } else { "Ephemeral" });
+        data["volumeLifecycleMode"] = json!(if source.is_persistent() { "Persistent" } else { "Ephemeral" });
     }
     ensure(&of_block(&held.target).unwrap_or_else(|| held.target.with_file_name(FILE)), &data.to_string())
 }

@@ -32,8 +32,7 @@ fn volume_of<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'a
 }
 
 fn source<'a>(storage: &'a Storage, volume: &str) -> Option<(&'a str, String)> {
-    let (driver, handle) = migration::persistent(storage.volumes.get(volume)?.spec.as_ref()?)?;
-    Some((driver, handle.to_owned()))
+    migration::persistent(storage.volumes.get(volume)?)
 }
 
 fn collect<'a>(storage: &'a Storage, pod: &'a PodInfo, into: &mut Attached<'a>) {

@@ -212,7 +212,9 @@ fn need<'a>(
             .volumes
             .get(volume_name(claim))
             .ok_or_else(|| format!("persistentvolume {:?} not found", volume_name(claim)))?;
-        needs.bound.push(places(found));
+        let translated =
+            csi_translation::persistent(found).map_err(|error| format!("could not translate pv: {error}"))?;
+        needs.bound.push(places(&translated));
         return Ok(());
     }
     // One that names its volume waits for the binder, not for a pod.
@@ -271,6 +273,21 @@ mod tests {
         let class = json!({"metadata": {"name": "c"}, "provisioner": provisioner, "volumeBindingMode": mode});
         storage.classes.insert("c".into(), Arc::new(serde_json::from_value(class).expect("a class")));
         snapshot
+    }
+
+    #[test]
+    fn an_in_tree_pv_follows_the_topology_of_its_csi_driver() {
+        let zoned = |name| node(name, json!({"metadata": {"labels": {"topology.gke.io/zone": name}}}));
+        let mut snapshot = cluster([zoned("a"), zoned("b")], []);
+        let claim = json!({"metadata": {"annotations": {api::volumes::BOUND: "yes"}}, "spec": {"volumeName": "v"}});
+        let volume = json!({"metadata": {"labels": {"failure-domain.beta.kubernetes.io/zone": "b"}},
+            "spec": {"gcePersistentDisk": {"pdName": "d"}}});
+        let storage = &mut snapshot.storage;
+        storage.claims.insert(("default".into(), "x".into()), Arc::new(serde_json::from_value(claim).expect("a PVC")));
+        storage.volumes.insert("v".into(), Arc::new(serde_json::from_value(volume).expect("a PV")));
+        let user = pod("p", json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}]}}));
+        let found = verdicts("VolumeBinding", Value::Null, &snapshot, &user);
+        assert_eq!(Vec::from_iter(found.iter().map(Option::as_deref)), [Some(CONFLICT), None]);
     }
 
     #[test]

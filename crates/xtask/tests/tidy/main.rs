@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 18] = [
+const PURE: [&str; 19] = [
     "api",
     "bolt",
     "codec",
     "controllers",
+    "csi-translation",
     "diagnosis",
     "gosyntax",
     "local-volumes",

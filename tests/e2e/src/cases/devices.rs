@@ -175,18 +175,18 @@ pub fn a_class_serves_an_extended_resource(c: &Cluster) -> anyhow::Result<()> {
     driver.stop()
 }
 
-fn set_status(c: &Cluster, of: &str, status: &str) -> anyhow::Result<()> {
+pub fn set_status(c: &Cluster, of: &str, status: &str) -> anyhow::Result<()> {
     c.k(&format!("patch {of} --subresource=status --type=merge -p {{\"status\":{status}}}")).map(drop)
 }
 
 /// As the driver's controller would.
-fn attach(c: &Cluster) -> anyhow::Result<()> {
+pub fn attach(c: &Cluster) -> anyhow::Result<()> {
     c.await_json("volumeattachments", "{.items[*].spec.nodeName}", "node-2")?;
     ensure!(c.k("get node node-2 -o=jsonpath={.status.volumesAttached}")?.is_empty(), "before it is attached");
     set_status(c, c.k("get volumeattachments -o=name")?.trim(), r#"{"attached":true,"attachmentMetadata":{"lun":"4"}}"#)
 }
 
-fn is_detached(c: &Cluster) -> anyhow::Result<()> {
+pub fn is_detached(c: &Cluster) -> anyhow::Result<()> {
     c.await_json("volumeattachments", "{.items[*].metadata.name}", "")?;
     ensure!(!c.k("get node node-2 -o=yaml")?.contains("kubernetes.io/csi/"), "detached while the node listed it");
     Ok(())

@@ -3,6 +3,7 @@
 mod accounts;
 mod bad_input;
 mod clients;
+mod csi_migration;
 mod customs;
 mod deployments;
 mod devices;
@@ -150,6 +151,7 @@ cases![ALL:
     node_features::dra_device_health_reaches_the_pod_status,
     node_features::optional_kubelet_features_work_together,
     devices::a_volume_is_attached_for_as_long_as_it_is_used,
+    csi_migration::in_tree_volumes_use_their_csi_driver,
     volumes::staging_errors_do_not_block_deletion,
     volumes::selinux_labels_reach_the_driver_or_the_runtime,
     workloads::an_autoscaler_follows_the_load,

@@ -76,7 +76,7 @@ def unbind(target):
         subprocess.run(["umount", target], check=True)
 
 
-def volumes():
+def volumes(name: str = "disk.example.com", topology_key: str = "disk.example.com/rack") -> None:
     csi, csi_grpc = grpc.protos_and_services("csi.proto")
 
     def disk(request):
@@ -85,7 +85,7 @@ def volumes():
 
     class Node(csi_grpc.NodeServicer):
         def NodeGetInfo(self, request, context):
-            rack = {"segments": {"disk.example.com/rack": "r7"}}
+            rack = {"segments": {topology_key: "r7"}}
             limit = 3 if os.path.exists(f"{node}/fewer-volumes") else 5
             return csi.NodeGetInfoResponse(node_id="machine-2", max_volumes_per_node=limit, accessible_topology=rack)
 
@@ -125,7 +125,11 @@ def volumes():
         def NodeExpandVolume(self, request):
             return csi.NodeExpandVolumeResponse()
 
-    register("disk.example.com", "CSIPlugin", "1.0.0", (csi_grpc.add_NodeServicer_to_server, Node()))
+    register(name, "CSIPlugin", "1.0.0", (csi_grpc.add_NodeServicer_to_server, Node()))
+
+
+def ebs() -> None:
+    volumes("ebs.csi.aws.com", "topology.ebs.csi.aws.com/zone")
 
 
 def claims(version="v1", service="dra.proto"):
@@ -206,4 +210,4 @@ def devices():
         server.stop(0).wait()
 
 
-{"volumes": volumes, "claims": claims, "beta-claims": beta_claims, "devices": devices}[kind]()
+{"volumes": volumes, "ebs": ebs, "claims": claims, "beta-claims": beta_claims, "devices": devices}[kind]()

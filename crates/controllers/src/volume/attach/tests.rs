@@ -72,7 +72,7 @@ impl World {
     fn attached(&self, node: &str, attached: bool) -> Arc<VolumeAttachment> {
         let volume = self.volume("v").expect("there");
         let status = Some(object(json!({"attached": attached})));
-        let mut made = attachment(&volume, csi(&volume).expect("it is"), node);
+        let mut made = attachment(&volume, &csi(&volume).expect("it is"), node);
         made.metadata.uid = Some("first".into());
         Arc::new(VolumeAttachment { status, ..made })
     }
