@@ -1,6 +1,7 @@
 //! The admission chain: built-in plugins, then policies and webhooks, then quota.
 
 use std::ops::Deref;
+use std::time::Instant;
 
 use api::ApiError;
 use apiserver_auth::authz::escalation;
@@ -10,19 +11,26 @@ use apiserver_model::options::Deletion;
 use apiserver_request::flow_control;
 use apiserver_request::request::Writer;
 use futures::future::BoxFuture;
+use schema::Gvk;
 use serde_json::{Value, json};
 
-use crate::config::PluginId;
+use crate::config::OptionalPlugin::{
+    ExtendedResourceToleration, ImagePolicyWebhook, LimitPodHardAntiAffinityTopology, NamespaceAutoProvision,
+    NamespaceExists, OwnerReferencesPermissionEnforcement, PodNodeSelector, PodTolerationRestriction,
+};
+use crate::config::{OptionalPlugin, PluginId};
 use crate::dynamic::{DynamicAdmission, DynamicContext};
 use crate::metrics::Step;
 use crate::metrics::pod_security::PodSecurityMetrics;
 use crate::operation::Operation;
 use crate::plugin::{AdmissionPlugin, Attributes, PluginRuntime, run};
 use crate::plugins::{
-    admin_access, always_pull_images, certificates, claim_resize, claim_status, custom_warnings, declared_features,
-    default_classes, default_tolerations, deny_external_ips, event_rate_limit, limit_ranger, namespace_lifecycle,
-    node_restriction, node_token, pod_groups, pod_resize, pod_security, policy_parameters, priority, privileged,
-    runtime_class, service_account, storage_protection, taint_nodes, topology_labels,
+    admin_access, always_pull_images, anti_affinity_topology, certificates, claim_resize, claim_status,
+    custom_warnings, declared_features, default_classes, default_tolerations, deny_external_ips, event_rate_limit,
+    extended_resource_toleration, image_policy, limit_ranger, namespace_exists, namespace_lifecycle, node_restriction,
+    node_token, owner_references, pod_groups, pod_node_selector, pod_resize, pod_security, policy_parameters, priority,
+    privileged, runtime_class, service_account, storage_protection, taint_nodes, toleration_restriction,
+    topology_labels,
 };
 use crate::resource_quota;
 use crate::resource_quota::evaluator::{Charge, QuotaEvaluator, QuotaStorage};
@@ -37,6 +45,16 @@ pub trait AdmissionContext: DynamicContext + QuotaStorage {
 
     /// Returns the counters of the PodSecurity plugin.
     fn pod_security_metrics(&self) -> &PodSecurityMetrics;
+
+    /// Creates a namespace as the API server itself, unless it exists. The default returns an error.
+    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(async move { Err(ApiError::internal(format!("this server cannot create namespace {name}"))) })
+    }
+
+    /// Returns the plural of a kind that an aggregated API serves, and whether it is namespaced.
+    fn aggregated_resource(&self, _kind: &Gvk) -> Option<(String, bool)> {
+        None
+    }
 }
 
 impl<P: Deref<Target: AdmissionContext> + Send + Sync> AdmissionContext for P {
@@ -51,10 +69,20 @@ impl<P: Deref<Target: AdmissionContext> + Send + Sync> AdmissionContext for P {
     fn pod_security_metrics(&self) -> &PodSecurityMetrics {
         (**self).pod_security_metrics()
     }
+
+    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<(), ApiError>> {
+        (**self).create_namespace(name)
+    }
+
+    fn aggregated_resource(&self, kind: &Gvk) -> Option<(String, bool)> {
+        (**self).aggregated_resource(kind)
+    }
 }
 
 /// Runs the built-in mutating plugins in order.
-async fn mutating_plugins(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+async fn mutating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
+    let provision = namespace_exists::provision(a, object, |name| api.create_namespace(name));
+    optional(api, a, NamespaceAutoProvision, Step::Admit, provision).await?;
     admit::<namespace_lifecycle::NamespaceLifecycle>(api, a, object).await?;
     admit::<limit_ranger::LimitRanger>(api, a, object).await?;
     admit::<service_account::ServiceAccount>(api, a, object).await?;
@@ -62,8 +90,11 @@ async fn mutating_plugins(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &
     admit::<node_restriction::NodeRestriction>(api, a, object).await?;
     admit::<taint_nodes::TaintNodesByCondition>(api, a, object).await?;
     admit::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
+    optional(api, a, PodNodeSelector, Step::Admit, pod_node_selector::admit(a, object)).await?;
     admit::<priority::Priority>(api, a, object).await?;
     admit::<default_tolerations::DefaultTolerationSeconds>(api, a, object).await?;
+    optional(api, a, PodTolerationRestriction, Step::Admit, toleration_restriction::admit(a, object)).await?;
+    optional(api, a, ExtendedResourceToleration, Step::Admit, extended_resource_toleration::admit(a, object)).await?;
     admit::<storage_protection::StorageObjectInUseProtection>(api, a, object).await?;
     admit::<pod_groups::PodGroupProtection>(api, a, object).await?;
     admit::<runtime_class::RuntimeClass>(api, a, object).await?;
@@ -73,24 +104,57 @@ async fn mutating_plugins(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &
 }
 
 /// Runs the built-in validating plugins in order.
-async fn validating_plugins(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+async fn validating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     check::<namespace_lifecycle::NamespaceLifecycle>(api, a, object).await?;
+    optional(api, a, NamespaceExists, Step::Validate, namespace_exists::validate(a, object)).await?;
+    optional(api, a, LimitPodHardAntiAffinityTopology, Step::Validate, anti_affinity_topology::validate(a, object))
+        .await?;
     check::<limit_ranger::LimitRanger>(api, a, object).await?;
     check::<priority::Priority>(api, a, object).await?;
     check::<service_account::ServiceAccount>(api, a, object).await?;
     check::<privileged::Privileged>(api, a, object).await?;
+    check::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
+    optional(api, a, ImagePolicyWebhook, Step::Validate, image_policy::validate(a, object)).await?;
     check::<pod_security::PodSecurity>(api, a, object).await?;
+    optional(api, a, PodNodeSelector, Step::Validate, pod_node_selector::validate(a, object)).await?;
+    optional(api, a, PodTolerationRestriction, Step::Validate, toleration_restriction::validate(a, object)).await?;
+    check::<event_rate_limit::EventRateLimit>(api, a, object).await?;
+    let owners = owner_references::validate(a, object, |kind: &Gvk| resource_of(api, kind));
+    optional(api, a, OwnerReferencesPermissionEnforcement, Step::Validate, owners).await?;
     check::<certificates::Certificates>(api, a, object).await?;
     check::<claim_resize::PersistentVolumeClaimResize>(api, a, object).await?;
     check::<pod_groups::PodGroupWorkloadExists>(api, a, object).await?;
     check::<declared_features::NodeDeclaredFeatureValidator>(api, a, object).await?;
     check::<pod_resize::PodResizeValidator>(api, a, object).await?;
-    check::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
-    check::<event_rate_limit::EventRateLimit>(api, a, object).await?;
     check::<deny_external_ips::DenyServiceExternalIPs>(api, a, object).await?;
     check::<admin_access::AdminAccess>(api, a, object).await?;
     check::<claim_status::ResourceClaimStatus>(api, a, object).await?;
     check::<policy_parameters::PolicyParameters>(api, a, object).await
+}
+
+/// Runs and times one phase of an optional plugin, if the plugin is enabled.
+async fn optional(
+    api: &dyn AdmissionContext,
+    a: &Attributes<'_>,
+    plugin: OptionalPlugin,
+    step: Step,
+    phase: impl Future<Output = Result<(), ApiError>>,
+) -> Result<(), ApiError> {
+    if !a.flags.enables(plugin) {
+        return Ok(());
+    }
+    let started = Instant::now();
+    let result = phase.await;
+    let series = api.admission_metrics().series(Some(plugin.name()), step, a.operation, result.is_err());
+    series.observe(started.elapsed().as_secs_f64());
+    result
+}
+
+/// Returns the plural of a built-in, custom or aggregated kind, and whether it is namespaced.
+fn resource_of(api: &dyn AdmissionContext, kind: &Gvk) -> Option<(String, bool)> {
+    let catalog = api.catalog();
+    let row = catalog.table.by_kind(&kind.group, &kind.version, &kind.kind);
+    row.map(|row| (row.plural.to_string(), row.namespaced())).or_else(|| api.aggregated_resource(kind))
 }
 
 /// Builds the attributes that plugins receive for a write.

@@ -24,12 +24,12 @@ use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::webhook::{Clients, ServiceAddress, WebhookTransport};
 use apiserver_request::audit::Auditor;
 use apiserver_request::flow_control::Flow;
-use apiserver_rest::bootstrap::control_plane::ControlPlaneContext;
+use apiserver_rest::bootstrap::control_plane::{ControlPlaneContext, EndpointReconciler};
 use apiserver_rest::call::{RestContext, RestOptions};
 use apiserver_rest::proxy::Backend;
 use apiserver_rest::quota_storage;
-use apiserver_rest::write::WriteContext;
 use apiserver_rest::write::allocation::ServiceAllocator;
+use apiserver_rest::write::{WriteContext, loopback};
 use apiserver_storage::cache::{Cache, Caches};
 use apiserver_storage::keyed_mutex::KeyedMutex;
 use apiserver_storage::listers::Listers;
@@ -41,7 +41,7 @@ use daemon::CancellationToken;
 use daemon::health::Health;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::config::{Config, Options};
 use crate::memory_limit::MemoryLimit;
@@ -179,6 +179,18 @@ impl AdmissionContext for Api {
     fn pod_security_metrics(&self) -> &PodSecurityMetrics {
         &self.metrics.pod_security
     }
+
+    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<(), ApiError>> {
+        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+        loopback::ensure(self, Listers::kind(self, "", "v1", "namespaces"), namespace, &|old, _| old.clone())
+    }
+
+    fn aggregated_resource(&self, kind: &schema::Gvk) -> Option<(String, bool)> {
+        let versions = self.aggregated.versions();
+        let state = versions.remotes().find(|it| *it.group == *kind.group && *it.version == *kind.version)?.known();
+        let found = state.resources.iter().flatten().find(|it| it["responseKind"]["kind"] == *kind.kind)?;
+        Some((found["resource"].as_str()?.to_owned(), found["scope"] == "Namespaced"))
+    }
 }
 
 impl DynamicContext for Api {
@@ -253,6 +265,10 @@ impl ControlPlaneContext for Api {
 
     fn service_ranges(&self) -> &[IpNet] {
         &self.config.service_ranges
+    }
+
+    fn endpoint_reconciler(&self) -> EndpointReconciler {
+        crate::endpoint_reconciler::selected(&self.config.flags)
     }
 }
 

@@ -5,12 +5,20 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use apiserver_model::config_file::VERSIONS;
 use apiserver_model::webhook::Users;
+use clap::ValueEnum as _;
 use registry::pod_security::{PREFIX, Policy};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
+use super::OptionalPlugin;
 use super::event_limits::Limit;
+use super::image_policy::ImagePolicy;
+use super::pod_placement::{NodeSelectors, Tolerations};
+
+/// The plugins whose settings have no `kind`, and their top-level keys. These may also be the whole file.
+const UNVERSIONED: [(&str, &str); 2] =
+    [("ImagePolicyWebhook", "imagePolicy"), ("PodNodeSelector", "podNodeSelectorPluginConfig")];
 
 #[derive(Debug, Default)]
 pub struct Settings {
@@ -19,6 +27,9 @@ pub struct Settings {
     /// Whom webhooks of either sort are told that this server is.
     pub for_mutating: Users,
     pub for_validating: Users,
+    pub image_policy: Option<ImagePolicy>,
+    pub node_selectors: NodeSelectors,
+    pub tolerations: Tolerations,
 }
 
 #[derive(Debug, Default)]
@@ -75,10 +86,17 @@ struct WebhooksFile {
 }
 
 impl Settings {
-    pub fn load(path: &Path) -> anyhow::Result<Self> {
-        let file: File = daemon::config::load_any(path, VERSIONS, "AdmissionConfiguration")?;
+    /// Skips the settings of an [`OptionalPlugin`] that is not enabled, because the files they name need not exist.
+    pub(crate) fn load(path: &Path, is_enabled: &dyn Fn(OptionalPlugin) -> bool) -> anyhow::Result<Self> {
+        let entries = match daemon::config::load_any::<File>(path, VERSIONS, "AdmissionConfiguration") {
+            Ok(file) => file.plugins,
+            Err(error) => unversioned_entries(path).ok_or(error)?,
+        };
         let mut settings = Self::default();
-        for entry in file.plugins {
+        for entry in entries {
+            if OptionalPlugin::from_str(&entry.name, false).is_ok_and(|plugin| !is_enabled(plugin)) {
+                continue;
+            }
             let name = entry.name.clone();
             settings
                 .take(entry, path)
@@ -93,16 +111,52 @@ impl Settings {
             "EventRateLimit" => self.event_limits = entry.read::<LimitsFile>(from, "Configuration")?.limits,
             "MutatingAdmissionWebhook" => self.for_mutating = entry.users(from)?,
             "ValidatingAdmissionWebhook" => self.for_validating = entry.users(from)?,
+            "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::new(entry.section(from)?)?),
+            "PodNodeSelector" => self.node_selectors = NodeSelectors::new(entry.section(from)?)?,
+            "PodTolerationRestriction" => {
+                self.tolerations = entry.read::<Tolerations>(from, "Configuration")?.validated()?
+            }
             _ => bail!(
-                "only PodSecurity, EventRateLimit, MutatingAdmissionWebhook and ValidatingAdmissionWebhook can be \
-                 configured"
+                "only EventRateLimit, ImagePolicyWebhook, PodNodeSelector, PodSecurity, PodTolerationRestriction, \
+                 MutatingAdmissionWebhook and ValidatingAdmissionWebhook can be configured"
             ),
         }
         Ok(())
     }
 }
 
+fn read_yaml(path: &Path) -> anyhow::Result<Value> {
+    Ok(daemon::config::yaml(&std::fs::read_to_string(path).with_context(|| path.display().to_string())?)?)
+}
+
+/// Reads the older format, in which the file has the settings of [`UNVERSIONED`] plugins instead of a plugin list.
+fn unversioned_entries(path: &Path) -> Option<Vec<Entry>> {
+    let file = read_yaml(path).ok().filter(|file| file.get("plugins").is_none())?;
+    let present = UNVERSIONED.into_iter().filter(|(_, key)| file.get(key).is_some());
+    let entries =
+        present.map(|(name, _)| Entry { name: name.to_owned(), configuration: Some(file.clone()), path: None });
+    Some(Vec::from_iter(entries)).filter(|entries| !entries.is_empty())
+}
+
 impl Entry {
+    fn document(self, from: &Path) -> anyhow::Result<Value> {
+        match (self.configuration, self.path) {
+            (Some(given), _) => Ok(given),
+            (None, path) => {
+                read_yaml(&from.with_file_name("").join(path.context("either configuration or path is required")?))
+            }
+        }
+    }
+
+    /// Reads the settings of an [`UNVERSIONED`] plugin. An empty document has the defaults.
+    fn section<T: DeserializeOwned + Default>(self, from: &Path) -> anyhow::Result<T> {
+        let (_, key) = UNVERSIONED.into_iter().find(|(name, _)| *name == self.name).context("a kind is required")?;
+        let given = self.document(from)?;
+        let is_empty = given.is_null() || given.as_object().is_some_and(serde_json::Map::is_empty);
+        ensure!(is_empty || given.get(key).is_some(), "{key} is required");
+        Ok(Option::<T>::deserialize(&given[key]).context(key)?.unwrap_or_default())
+    }
+
     fn users(self, from: &Path) -> anyhow::Result<Users> {
         let path = self.read::<WebhooksFile>(from, "WebhookAdmissionConfiguration")?.kube_config_file;
         ensure!(path.is_absolute(), "kubeConfigFile must be an absolute path");
@@ -110,13 +164,7 @@ impl Entry {
     }
 
     fn read<T: DeserializeOwned>(self, from: &Path, kind: &str) -> anyhow::Result<T> {
-        let mut given = match (self.configuration, self.path) {
-            (Some(given), _) => given,
-            (None, path) => {
-                let path = from.with_file_name("").join(path.context("either configuration or path is required")?);
-                daemon::config::yaml(&std::fs::read_to_string(&path).with_context(|| path.display().to_string())?)?
-            }
-        };
+        let mut given = self.document(from)?;
         ensure!(given["kind"] == kind, "the kind must be {kind}");
         given.as_object_mut().into_iter().for_each(|all| all.retain(|key, _| key != "kind" && key != "apiVersion"));
         Ok(serde_json::from_value(given)?)

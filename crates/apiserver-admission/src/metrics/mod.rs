@@ -103,7 +103,9 @@ impl AdmissionMetrics {
     ) -> Result<T, E> {
         let begun = Instant::now();
         let result = work.await;
-        let (took, find) = (begun.elapsed().as_secs_f64(), || self.series(plugin, step, operation, result.is_err()));
+        let (took, find) = (begun.elapsed().as_secs_f64(), || {
+            self.series(plugin.map(PluginId::name), step, operation, result.is_err())
+        });
         match plugin.filter(|_| result.is_ok()) {
             Some(plugin) => {
                 self.passed[plugin as usize][step as usize][operation as usize].get_or_init(find).observe(took)
@@ -113,11 +115,17 @@ impl AdmissionMetrics {
         result
     }
 
-    fn series(&self, plugin: Option<PluginId>, step: Step, operation: Operation, is_refused: bool) -> Histogram {
+    pub(crate) fn series(
+        &self,
+        plugin: Option<&'static str>,
+        step: Step,
+        operation: Operation,
+        is_refused: bool,
+    ) -> Histogram {
         let step = Text::from(if step == Step::Admit { "admit" } else { "validate" });
         let (operation, rejected) = (operation.name().into(), truth(is_refused));
         match plugin {
-            Some(plugin) => self.plugins.of([plugin.name().into(), step, operation, rejected]),
+            Some(plugin) => self.plugins.of([plugin.into(), step, operation, rejected]),
             None => self.steps.of([step, operation, rejected]),
         }
     }

@@ -4,12 +4,15 @@
 pub(crate) mod testing;
 
 use std::ops::Deref;
+use std::sync::Arc;
 
+use api::status::GroupResource;
 use api::{ApiError, meta};
 use apiserver_model::authz::Authorize;
 use apiserver_model::catalog::Kind;
 use apiserver_model::options::Deletion;
 use apiserver_request::request::Writer;
+use apiserver_storage::cache::Entry;
 use apiserver_storage::listers::Listers;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
@@ -70,6 +73,23 @@ impl Attributes<'_> {
     /// A write of the main resource of a kind of the legacy group.
     pub(crate) fn is(&self, operation: Operation, plural: &str) -> bool {
         self.operation == operation && self.subresource.is_empty() && self.kind.is("", plural)
+    }
+
+    /// Whether this creates or updates a pod, other than through a subresource.
+    pub(crate) fn writes_pod(&self) -> bool {
+        self.is(Operation::Create, "pods") || self.is(Operation::Update, "pods")
+    }
+
+    /// Returns a namespace, or a 404 error if it does not exist.
+    pub(crate) async fn namespace(&self, name: &str) -> Result<Arc<Entry>, ApiError> {
+        let cache = self.listers.cached("namespaces");
+        self.listers.caches().own_writes(cache).await?;
+        if let Some(found) = cache.get(name) {
+            return Ok(found);
+        }
+        // Another API server may have just created it.
+        self.listers.caches().fresh().await?;
+        cache.get(name).ok_or_else(|| ApiError::not_found(GroupResource { group: "", resource: "namespaces" }, name))
     }
 
     pub(crate) fn is_on(&self, plugin: PluginId) -> bool {

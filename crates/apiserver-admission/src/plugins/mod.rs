@@ -2,6 +2,7 @@
 
 pub(crate) mod admin_access;
 pub(crate) mod always_pull_images;
+pub(crate) mod anti_affinity_topology;
 pub(crate) mod certificates;
 pub(crate) mod claim_resize;
 pub(crate) mod claim_status;
@@ -11,12 +12,17 @@ pub(crate) mod default_classes;
 pub(crate) mod default_tolerations;
 pub(crate) mod deny_external_ips;
 pub(crate) mod event_rate_limit;
+pub(crate) mod extended_resource_toleration;
+pub(crate) mod image_policy;
 pub(crate) mod limit_ranger;
 mod mountable_secrets;
+pub(crate) mod namespace_exists;
 pub(crate) mod namespace_lifecycle;
 pub(crate) mod node_restriction;
 pub(crate) mod node_token;
+pub(crate) mod owner_references;
 pub(crate) mod pod_groups;
+pub(crate) mod pod_node_selector;
 pub(crate) mod pod_resize;
 pub(crate) mod pod_security;
 pub(crate) mod policy_parameters;
@@ -26,6 +32,7 @@ pub(crate) mod runtime_class;
 pub(crate) mod service_account;
 pub(crate) mod storage_protection;
 pub(crate) mod taint_nodes;
+pub(crate) mod toleration_restriction;
 pub(crate) mod topology_labels;
 
 use serde_json::Value;
@@ -33,4 +40,11 @@ use serde_json::Value;
 /// Iterates over a JSON array. A missing array has no items.
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+/// Returns the response that upstream sends when a plugin's error has no status code.
+fn plain_error(message: String) -> api::ApiError {
+    let mut status = api::ApiError::new(500, "", message).into_status();
+    status.reason = None;
+    status.into()
 }

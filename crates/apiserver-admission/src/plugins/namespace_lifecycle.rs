@@ -1,7 +1,6 @@
 //! NamespaceLifecycle: nothing is created in a namespace that is missing or on its way out, and the namespaces that a
 //! cluster cannot do without are not deleted.
 
-use api::status::GroupResource;
 use api::{ApiError, meta};
 use apiserver_storage::cache::Entry;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
@@ -12,7 +11,6 @@ use crate::operation::Operation;
 use crate::plugin::{AdmissionPlugin, Attributes};
 
 const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
-const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
 
 /// Rejects new objects in missing or terminating namespaces, and protects the system namespaces.
 pub struct NamespaceLifecycle;
@@ -39,17 +37,7 @@ pub async fn open_at(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, 
     if a.operation != Operation::Create || namespace.is_empty() || is_access_review(a) {
         return Ok(None);
     }
-    let cache = a.listers.cached("namespaces");
-    a.listers.caches().own_writes(cache).await?;
-    let found = match cache.get(namespace) {
-        Some(found) => Some(found),
-        None => {
-            // It may have been made a moment ago.
-            a.listers.caches().fresh().await?;
-            cache.get(namespace)
-        }
-    };
-    let found = found.ok_or_else(|| ApiError::not_found(NAMESPACES, namespace))?;
+    let found = a.namespace(namespace).await?;
     if is_going(&found) { Err(terminating(a, object, namespace)) } else { Ok(Some(found.revision)) }
 }
 

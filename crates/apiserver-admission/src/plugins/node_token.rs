@@ -55,7 +55,9 @@ fn driver(listers: &dyn Listers, pod: &Value, volume: &Value) -> Value {
     };
     let claim = cached(listers, "persistentvolumeclaims", &format!("{}/{claim}", meta::namespace(pod)));
     let bound = cached(listers, "persistentvolumes", text(&claim["spec"]["volumeName"]));
-    cached(listers, "csidrivers", text(&volume.get("csi").unwrap_or(&bound["spec"]["csi"])["driver"]))
+    let source = bound.get("spec").unwrap_or(volume);
+    let migrated = csi_translation::Plugin::ALL.iter().find(|plugin| source[plugin.field()].is_object());
+    cached(listers, "csidrivers", migrated.map_or(text(&source["csi"]["driver"]), |plugin| plugin.driver()))
 }
 
 /// Null when there is none.

@@ -75,7 +75,8 @@ pub(crate) fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
-pub(crate) fn is_extended(name: &str) -> bool {
+/// Returns whether `name` is an extended resource, such as `example.com/gpu`.
+pub fn is_extended(name: &str) -> bool {
     !is_native(name) && !name.starts_with("requests.") && names::qualified_name(&format!("requests.{name}")).is_empty()
 }
 
