@@ -38,6 +38,21 @@ pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)
     let mut all = Layers::default();
     let drop_ins = flags.config_dir.as_deref().map(drop_ins).transpose().context("--config-dir")?.unwrap_or_default();
     flags.config.iter().chain(&drop_ins).try_for_each(|path| all.add_file(path))?;
+    finish(all, flags)
+}
+
+/// Like [`read`], with `document` in the place of `--config`. `--config-dir` may be missing on this host.
+pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
+    anyhow::ensure!(document["apiVersion"] == API_VERSION, "apiVersion must be {API_VERSION}");
+    let mut all = Layers::default();
+    all.add_document(document, &str::to_owned)?;
+    let drop_ins = flags.config_dir.as_deref().and_then(|dir| drop_ins(dir).ok()).unwrap_or_default();
+    drop_ins.iter().try_for_each(|path| all.add_file(path))?;
+    finish(all, flags)
+}
+
+/// Applies the flags to the layers from files.
+fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
     for (flag, path, shape, _) in FLAGS {
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
         let mut names = path.split('.');
@@ -85,15 +100,16 @@ impl Layers {
                 *named = std::path::absolute(path)?.with_file_name(&*named).display().to_string();
             }
         }
-        for (field, value) in file.as_object().into_iter().flatten() {
+        self.add_document(&file, &|field| {
             let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
-            let place = || {
-                format!(
-                    "{}:{}: {field}",
-                    path.display(),
-                    daemon::config::lines(&text).position(names_it).unwrap_or(0) + 1
-                )
-            };
+            format!("{}:{}: {field}", path.display(), daemon::config::lines(&text).position(names_it).unwrap_or(0) + 1)
+        })
+    }
+
+    /// Adds the fields of a document. `locate` describes a field for error messages.
+    fn add_document(&mut self, document: &Value, locate: &dyn Fn(&str) -> String) -> anyhow::Result<()> {
+        for (field, value) in document.as_object().into_iter().flatten() {
+            let place = || locate(field);
             match unsupported::judge(field, value) {
                 Ok(_) => self.add(field, unset_zeros(field, value)).with_context(place)?,
                 Err(error) => drop(self.refused.insert(field.clone(), error.context(place()))),

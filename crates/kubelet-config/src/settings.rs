@@ -42,7 +42,26 @@ pub struct Settings {
 
 impl Settings {
     pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
-        let (mut config, mut idle) = layers::read(flags)?;
+        let settings = Self::new(layers::read(flags)?, flags)?;
+        if settings.config.fail_swap_on {
+            let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
+            ensure!(
+                swaps.lines().count() <= 1,
+                "running with swap on is not supported, please disable swap or set failSwapOn to false"
+            );
+        }
+        Ok(Settings { credential_providers: credential_provider::read(flags)?, ..settings })
+    }
+
+    /// Validates a `KubeletConfiguration` with the kubelet's flags, and returns the fields that would be ignored.
+    ///
+    /// # Errors
+    /// Fails as [`Settings::load`] would, except for the host's swap and credential providers.
+    pub fn check(document: &serde_json::Value, flags: &Flags) -> anyhow::Result<Vec<String>> {
+        Ok(Self::new(layers::read_document(document, flags)?, flags)?.idle)
+    }
+
+    fn new((mut config, mut idle): (KubeletConfiguration, Vec<String>), flags: &Flags) -> anyhow::Result<Settings> {
         idle.extend(remove_containerfs_thresholds(&mut config));
         if config.merge_default_eviction_settings {
             config.eviction_hard = eviction::defaults().into_iter().chain(config.eviction_hard).collect();
@@ -81,7 +100,7 @@ impl Settings {
             cert_dir: std::path::absolute(flags.cert_dir.clone().unwrap_or_else(|| flags.root_dir.join("pki")))?,
             bootstrap_kubeconfig: flags.bootstrap_kubeconfig.clone(),
             has_cloud: flags.cloud_provider == "external",
-            credential_providers: credential_provider::read(flags)?,
+            credential_providers: Vec::new(),
             idle,
             root_dir: std::path::absolute(&flags.root_dir)?,
             kubeconfig: flags.kubeconfig.clone(),
@@ -182,13 +201,6 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     config.tls_policy()?;
     cri_endpoint(&config.container_runtime_endpoint)?;
     thresholds(config)?;
-    if config.fail_swap_on {
-        let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
-        ensure!(
-            swaps.lines().count() <= 1,
-            "running with swap on is not supported, please disable swap or set failSwapOn to false"
-        );
-    }
     Ok(())
 }
 

@@ -86,7 +86,8 @@ pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
 /// All images that may go at all, and which of them containers or volumes are made of.
 async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet<String>)> {
     let containers = cri.list_containers(ListContainersRequest::default()).await?.containers;
-    let mut names: BTreeSet<String> = containers.into_iter().map(|container| container.image_ref).collect();
+    // CRI-O's `image_ref` is a repository digest, which an image loses when its tag moves.
+    let mut names = BTreeSet::from_iter(containers.into_iter().flat_map(|it| [it.image_ref, it.image_id]));
     for pod in pods.active_except("") {
         let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default();
         names.extend(volumes.iter().filter_map(|volume| volume.image.as_ref()?.reference.clone()));

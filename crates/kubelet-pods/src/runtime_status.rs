@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cri::v1::{
     ContainerFilter, ContainerState, ContainerStatus, ContainerStatusRequest, ListContainersRequest,
-    ListPodSandboxRequest, PodSandbox, PodSandboxFilter, PodSandboxState, PodSandboxStatusRequest,
+    ListPodSandboxRequest, PodSandbox, PodSandboxFilter, PodSandboxState, PodSandboxStatusRequest, VersionRequest,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, PodStatus};
@@ -36,6 +36,7 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 pub struct Observer {
     /// Until something may have changed it.
     last: Option<PodRuntime>,
+    runtime_name: String,
     exited: BTreeMap<String, Container>,
     addresses: BTreeMap<String, Vec<String>>,
     /// The paths that are mounted recursively read-only, by container ID.
@@ -55,9 +56,17 @@ impl Observer {
         self.last = None;
     }
 
+    /// The runtime's name, such as `cri-o`. It is known once [`Observer::observe`] has succeeded.
+    pub(crate) fn runtime_name(&self) -> &str {
+        &self.runtime_name
+    }
+
     pub async fn observe(&mut self, deps: &dyn ObserverDeps, uid: &str) -> cri::Result<PodRuntime> {
         if let Some(last) = &self.last {
             return Ok(last.clone());
+        }
+        if self.runtime_name.is_empty() {
+            self.runtime_name = deps.cri().version(VersionRequest::default()).await?.runtime_name;
         }
         let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
         let sandboxes = deps.cri().list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) });
@@ -209,9 +218,9 @@ fn user(told: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
 
 /// The termination message: from its file, or from the log's end if the container failed silently.
 fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &ContainerStatus) -> String {
-    // Another kubelet may have named the file; it is the last of the mounts.
-    let mounted = status.mounts.last().map(|mount| PathBuf::from(&mount.host_path));
-    let mounted = mounted.filter(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
+    // Another kubelet may have named the file; CRI-O does not keep the order of mounts.
+    let mut paths = status.mounts.iter().map(|mount| PathBuf::from(&mount.host_path));
+    let mounted = paths.rfind(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
     let written =
         end_of(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
     let policy = status.annotations.get(labels::TERMINATION_MESSAGE_POLICY).map(String::as_str);

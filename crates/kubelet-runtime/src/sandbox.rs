@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
-use cri::v1::{
-    LinuxContainerResources, LinuxPodSandboxConfig, PodSandboxConfig, PodSandboxMetadata, PortMapping, Protocol,
-};
+use cri::v1::{LinuxPodSandboxConfig, PodSandboxConfig, PodSandboxMetadata, PortMapping, Protocol};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasNode, HasSettings};
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
-use podsync::{labels, pod as spec, resources};
+use podsync::{labels, pod as spec};
 
 use crate::cgroups::{Cgroups, HasCgroups};
 use crate::pod_cidrs::{self, ANNOTATION};
@@ -68,19 +66,12 @@ fn ports(pod: &Pod) -> Vec<PortMapping> {
 fn linux(settings: &Settings, cgroups: &Cgroups, pod: &Pod) -> LinuxPodSandboxConfig {
     let context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let sysctls = context.and_then(|c| c.sysctls.as_deref()).unwrap_or_default();
-    let limits = resources::pod_limits(pod);
     LinuxPodSandboxConfig {
         cgroup_parent: cgroups.parent(pod),
         security_context: Some(security::sandbox(pod, &settings.root_dir)),
         sysctls: sysctls.iter().map(|s| (podsync::sysctl::dotted(&s.name), s.value.clone())).collect(),
-        overhead: None,
-        resources: Some(LinuxContainerResources {
-            cpu_shares: limits.cpu_shares,
-            cpu_quota: limits.cpu_quota,
-            cpu_period: limits.cpu_period,
-            memory_limit_in_bytes: limits.memory_bytes,
-            ..LinuxContainerResources::default()
-        }),
+        overhead: Some(cgroups.for_overhead(pod)),
+        resources: Some(cgroups.for_sandbox(pod)),
     }
 }
 

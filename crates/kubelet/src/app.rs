@@ -206,7 +206,10 @@ async fn start_plugins(
     let all = futures::future::join5(
         follow_device_health(ctx.clone(), pods.clone()),
         watcher.run(),
-        device_plugin::run(ctx.clone(), socket),
+        futures::future::join(
+            device_plugin::run(ctx.clone(), socket),
+            device_plugin::run_at_standard_path(ctx.clone()),
+        ),
         dra::withdraw_slices(ctx.clone(), None),
         async move {
             while changes.changed().await.is_ok() {

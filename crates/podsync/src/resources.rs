@@ -156,6 +156,32 @@ pub fn pod_limits(pod: &Pod) -> Limits {
     }
 }
 
+/// The resources of a pod's sandbox, without overhead. Runtimes such as Kata size their VM by them.
+///
+/// Unlike in [`pod_limits`], a container without a limit counts as zero instead of making the pod unlimited.
+pub fn sandbox_limits(pod: &Pod) -> Limits {
+    let total = |name: &str| {
+        let sum = || of_containers(pod, |container| limit(container, name).map_or(0, quantity::milli));
+        whole(pod, name).1.map_or_else(sum, quantity::milli)
+    };
+    limits_from_milli(pod_request_milli(pod, "cpu") - overhead(pod, "cpu"), total("cpu"), total("memory"))
+}
+
+/// The overhead of a pod's RuntimeClass, if it has any, with equal requests and limits.
+pub fn overhead_limits(pod: &Pod) -> Option<Limits> {
+    pod.spec.as_ref()?.overhead.as_ref()?;
+    Some(limits_from_milli(overhead(pod, "cpu"), overhead(pod, "cpu"), overhead(pod, "memory")))
+}
+
+fn limits_from_milli(cpu_request: i64, cpu_limit: i64, memory_limit: i64) -> Limits {
+    Limits {
+        cpu_shares: cpu_shares(cpu_request),
+        cpu_quota: cpu_quota(cpu_limit),
+        cpu_period: CPU_PERIOD,
+        memory_bytes: memory_limit.unsigned_abs().div_ceil(1000).cast_signed(),
+    }
+}
+
 /// How large a volume in memory may grow: its own limit, but never more than the pod may use, or all pods of the node.
 pub fn memory_volume_bytes(
     pod: &Pod,
@@ -355,5 +381,22 @@ mod tests {
         assert_eq!(pod_huge_page_limits(&pod_of(spec.clone())), [("2MB".to_owned(), 4 << 20)]);
         spec["resources"] = json!({"limits": {"hugepages-2Mi": "6Mi", "hugepages-1Gi": "1Gi"}});
         assert_eq!(pod_huge_page_limits(&pod_of(spec)), [("1GB".to_owned(), 1 << 30), ("2MB".to_owned(), 6 << 20)]);
+    }
+
+    #[test]
+    fn a_sandbox_sums_the_limits_that_are_set_and_excludes_overhead() {
+        let numbers = |limits: Limits| (limits.cpu_shares, limits.cpu_quota, limits.memory_bytes >> 20);
+        let resources = json!({"requests": {"cpu": "500m"}, "limits": {"cpu": "1", "memory": "1Gi"}});
+        let mut spec = json!({
+            "initContainers": [{"name": "i"}, {"name": "s", "restartPolicy": "Always", "resources": resources}],
+            "containers": [{"name": "a", "resources": resources}, {"name": "b"}]});
+        assert_eq!(overhead_limits(&pod_of(spec.clone())), None);
+        spec["overhead"] = json!({"cpu": "250m", "memory": "160Mi"});
+        let pod = pod_of(spec.clone());
+        assert_eq!(numbers(sandbox_limits(&pod)), (1024, 200_000, 2048));
+        assert_eq!(overhead_limits(&pod).map(numbers), Some((256, 25_000, 160)));
+        assert_eq!(numbers(pod_limits(&pod)), (1280, 0, 0));
+        spec["resources"] = json!({"requests": {"cpu": "2"}, "limits": {"memory": "3Gi"}});
+        assert_eq!(numbers(sandbox_limits(&pod_of(spec))), (2048, 200_000, 3072));
     }
 }

@@ -17,9 +17,6 @@ use crate::restart::{self, Cut};
 use crate::runtime::{Container, Exit, State};
 use crate::{qos, resize, resources, shutdown, vanished};
 
-/// containerd's ids, as every client parses them.
-const ID_PREFIX: &str = "containerd://";
-
 /// For the termination messages of a pod, in equal shares.
 const MESSAGE_BYTES: usize = 12 << 10;
 
@@ -30,7 +27,13 @@ const STRANDED: &str =
 /// The node's addresses, IPv4 or the preferred family first.
 pub type HostIps<'a> = &'a [String];
 
+/// Returns [`for_runtime`] for a pod that runs on containerd.
 pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
+    for_runtime(input, plan, host_ips, "containerd")
+}
+
+/// Computes a pod's status. `runtime_name` comes from CRI's `Version` call, and is the scheme of container IDs.
+pub fn for_runtime(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str) -> PodStatus {
     let pod = input.pod;
     let old = pod.status.clone().unwrap_or_default();
     // What a pod that has ended left here may be gone; its report stays.
@@ -38,7 +41,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
     let input = &Input { runtime: &vanished::restored(input), ..*input };
-    let view = View { input, plan };
+    let view = View { input, plan, runtime_name };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
     main.sort_by(|a, b| a.name.cmp(&b.name));
@@ -178,6 +181,7 @@ fn pod_ips(input: &Input, host_ips: HostIps) -> Vec<String> {
 struct View<'a> {
     input: &'a Input<'a>,
     plan: &'a Plan,
+    runtime_name: &'a str,
 }
 
 impl View<'_> {
@@ -243,7 +247,8 @@ impl View<'_> {
     }
 
     fn of_instance(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
-        let id = id_of(container);
+        let id = id_of(self.runtime_name, container);
+        let terminated = |spec, container, exit| terminated(self.runtime_name, spec, container, exit);
         let before = |skip: &str| {
             let previous = self.input.runtime.containers.iter().filter(|c| c.name == spec.name && c.id != skip);
             previous.filter_map(|c| Some(terminated(spec, c, c.exit()?))).next()
@@ -251,7 +256,7 @@ impl View<'_> {
         // What was collected meanwhile lives on in the last report.
         let launching = self.input.memory.launching.contains(&spec.name);
         let is_earlier =
-            |state: &&ContainerState| state.terminated.as_ref().is_some_and(|end| end.container_id != id_of(container));
+            |state: &&ContainerState| state.terminated.as_ref().is_some_and(|end| !is_same_id(&end.container_id, &id));
         let remembered = || old.and_then(|s| s.state.iter().chain(&s.last_state).find(is_earlier)).cloned();
         let (state, last_state) = match &container.state {
             State::Running { started_at } if !launching => {
@@ -286,8 +291,8 @@ impl View<'_> {
             image_id: container.image_id.clone(),
             container_id: id.clone(),
             restart_count: i32::try_from(container.restart_count).unwrap_or(i32::MAX),
-            ready: self.ready(spec, container, old.filter(|s| s.container_id == id)),
-            started: Some(self.started(spec, container, old.filter(|s| s.container_id == id))),
+            ready: self.ready(spec, container, old.filter(|s| is_same_id(&s.container_id, &id))),
+            started: Some(self.started(spec, container, old.filter(|s| is_same_id(&s.container_id, &id)))),
             state: Some(state),
             last_state: Some(last_state.unwrap_or_default()),
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
@@ -356,9 +361,15 @@ impl View<'_> {
     }
 }
 
-/// One that has vanished may be known without.
-fn id_of(container: &Container) -> Option<String> {
-    (!container.id.is_empty()).then(|| format!("{ID_PREFIX}{}", container.id))
+/// Compares container IDs without their scheme, which earlier releases reported as `containerd` for every runtime.
+pub(crate) fn is_same_id(one: &Option<String>, other: &Option<String>) -> bool {
+    let [one, other] = [one, other].map(|id| id.as_deref()?.rsplit("://").next());
+    one == other
+}
+
+/// Returns the ID for the API. A container that has vanished may have none.
+fn id_of(runtime_name: &str, container: &Container) -> Option<String> {
+    (!container.id.is_empty()).then(|| format!("{runtime_name}://{}", container.id))
 }
 
 /// Their file goes with the volumes of a pod that has ended, so the next kubelet cannot read them again.
@@ -366,7 +377,9 @@ fn keep_last_words(status: &mut ContainerStatus, old: Option<&ContainerStatus>) 
     let before = || old.into_iter().flat_map(|old| old.state.iter().chain(&old.last_state));
     for end in status.state.iter_mut().chain(&mut status.last_state).filter_map(|state| state.terminated.as_mut()) {
         let mut ends = before().filter_map(|state| state.terminated.as_ref());
-        if let Some(said) = ends.find(|said| said.container_id == end.container_id && said.message.is_some()) {
+        if let Some(said) =
+            ends.find(|said| is_same_id(&said.container_id, &end.container_id) && said.message.is_some())
+        {
             end.message.clone_from(&said.message);
         }
     }
@@ -401,11 +414,11 @@ fn waiting(reason: Reason) -> ContainerState {
     }
 }
 
-fn terminated(spec: &Spec, container: &Container, exit: &Exit) -> ContainerState {
+fn terminated(runtime_name: &str, spec: &Spec, container: &Container, exit: &Exit) -> ContainerState {
     let message = exit.told(spec);
     ContainerState {
         terminated: Some(ContainerStateTerminated {
-            container_id: id_of(container),
+            container_id: id_of(runtime_name, container),
             exit_code: exit.code,
             reason: Some(exit.reason.clone()).filter(|r| !r.is_empty()),
             message: Some(message).filter(|m| !m.is_empty()),

@@ -26,6 +26,10 @@ impl Case {
     }
 
     fn status_after(&self, old: Option<PodStatus>) -> PodStatus {
+        self.status_on("containerd", old)
+    }
+
+    fn status_on(&self, runtime_name: &str, old: Option<PodStatus>) -> PodStatus {
         let pod = Pod { status: old, ..pod_of(self.spec.clone()) };
         let runtime =
             PodRuntime { sandboxes: vec![sandbox("sb", self.sandbox_ready)], containers: self.containers.clone() };
@@ -38,7 +42,7 @@ impl Case {
             probes: &probes,
             now: at(100),
         };
-        status(&input, &plan(&input), &["192.168.0.1".to_owned()])
+        for_runtime(&input, &plan(&input), &["192.168.0.1".to_owned()], runtime_name)
     }
 }
 
@@ -406,4 +410,18 @@ fn allocated_resources_sum_the_requests_of_a_pod_without_pod_level_resources() {
     let status = case(json!({"containers": [container("a"), container("b")]}), vec![]).status();
     assert_eq!(json!(status.allocated_resources), json!({"cpu": "4m", "memory": "2Mi", "example.com/device": "2"}));
     assert_eq!(case(one("Always"), vec![]).status().allocated_resources, None);
+}
+
+#[test]
+fn container_ids_take_the_runtime_name_without_losing_readiness() {
+    let containers = vec![running("a", 1), exited("a", 0, 3, 50)];
+    let old = case(one("Always"), containers.clone()).status();
+    let mut probed = one("Always");
+    probed["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["true"]}});
+    let new = case(probed, containers).status_on("cri-o", Some(old.clone()));
+    let container = &json!(new)["containerStatuses"][0];
+    assert_eq!(container["containerID"], "cri-o://a-1");
+    assert_eq!(container["lastState"]["terminated"]["containerID"], "cri-o://a-0");
+    assert_eq!(container["ready"], true);
+    assert!(crate::transitions::terminations(&old, &new).is_empty());
 }

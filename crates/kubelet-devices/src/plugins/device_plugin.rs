@@ -29,6 +29,8 @@ dependencies! {
 
 /// The names of all resources that plugins have had here, a line each: after a start they are known to have no devices.
 const NAMES: &str = "resources";
+/// The directory that plugins have compiled in, whatever the kubelet's `--root-dir` is.
+const STANDARD_DIR: &str = "/var/lib/kubelet/device-plugins";
 const ASK: Duration = Duration::from_secs(10);
 /// A plugin may announce itself a moment before it listens.
 const DIALS: u32 = 20;
@@ -79,31 +81,65 @@ fn dir(settings: &Settings) -> PathBuf {
     settings.root_dir.join("device-plugins")
 }
 
+/// Listens on `device-plugins/kubelet.sock` in `--root-dir`, and restores the names of known resources.
 pub fn bind(settings: &Settings, plugins: &Plugins) -> anyhow::Result<UnixListener> {
     let dir = dir(settings);
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(&dir);
-    made.with_context(|| format!("failed to create directory {}", dir.display()))?;
-    for entry in std::fs::read_dir(&dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|is| is.is_socket())) {
-        std::fs::remove_file(entry.path())
-            .with_context(|| format!("failed to remove stale socket {}", entry.path().display()))?;
-    }
     let names = std::fs::read_to_string(dir.join(NAMES)).unwrap_or_default();
     let names = names.lines().filter(|name| check_name(name).is_ok());
     plugins.devices.by_name.lock().extend(names.map(|name| (name.to_owned(), Resource::default())));
+    listen(&dir)
+}
+
+/// Removes all sockets in `dir`, which makes their plugins register again, and creates `kubelet.sock`.
+fn listen(dir: &Path) -> anyhow::Result<UnixListener> {
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(dir);
+    made.with_context(|| format!("failed to create directory {}", dir.display()))?;
+    for entry in std::fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|is| is.is_socket())) {
+        std::fs::remove_file(entry.path())
+            .with_context(|| format!("failed to remove stale socket {}", entry.path().display()))?;
+    }
     // By way of the open directory: the path of a socket may have 107 bytes, that of the root directory more.
-    let open = std::fs::File::open(&dir)?;
+    let open = std::fs::File::open(dir)?;
     let short = format!("/proc/self/fd/{}/kubelet.sock", std::os::fd::AsRawFd::as_raw_fd(&open));
     UnixListener::bind(short).with_context(|| format!("failed to listen on {}/kubelet.sock", dir.display()))
 }
 
+/// Like [`listen`], but leaves a directory alone that this kubelet or another one on the host already serves.
+async fn listen_if_free(dir: &Path) -> anyhow::Result<Option<UnixListener>> {
+    match tokio::net::UnixStream::connect(dir.join("kubelet.sock")).await.map_err(|error| error.kind()) {
+        Ok(_) | Err(std::io::ErrorKind::WouldBlock) => Ok(None),
+        Err(_) => listen(dir).map(Some),
+    }
+}
+
+/// Serves registrations on the socket that [`bind`] returned.
 pub async fn run(deps: Arc<dyn RegistrationDeps>, listener: UnixListener) {
+    accept(&deps, listener, &dir(deps.settings())).await;
+}
+
+/// Serves registrations at the standard path, for a kubelet with another `--root-dir`. Call it after [`bind`].
+pub async fn run_at_standard_path(deps: Arc<dyn RegistrationDeps>) {
+    // Tests set the variable to stay out of the host's directory.
+    let standard = std::env::var_os("COXSWAIN_DEVICE_PLUGIN_DIR").unwrap_or_else(|| STANDARD_DIR.into());
+    let standard = Path::new(&standard);
+    if dir(deps.settings()) == standard {
+        return;
+    }
+    match listen_if_free(standard).await {
+        Ok(Some(listener)) => accept(&deps, listener, standard).await,
+        Ok(None) => tracing::info!(dir = ?standard, "a kubelet already serves the device plugin directory"),
+        Err(error) => tracing::warn!(error = format!("{error:#}"), "device plugins can register only in --root-dir"),
+    }
+}
+
+async fn accept(deps: &Arc<dyn RegistrationDeps>, listener: UnixListener, dir: &Path) {
     loop {
         let Ok((socket, _)) = listener.accept().await else {
             tokio::time::sleep(DIAL_AGAIN).await;
             continue;
         };
-        let deps = deps.clone();
-        tokio::spawn(registration_socket::serve(socket, move |asked| register(&deps, asked)));
+        let (deps, dir) = (deps.clone(), dir.to_owned());
+        tokio::spawn(registration_socket::serve(socket, move |asked| register(&deps, &dir, asked)));
     }
 }
 
@@ -112,12 +148,12 @@ pub fn check_name(name: &str) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err(format!("the ResourceName {name:?} is invalid")) }
 }
 
-fn register(deps: &Arc<dyn RegistrationDeps>, asked: RegisterRequest) -> Result<(), String> {
+fn register(deps: &Arc<dyn RegistrationDeps>, dir: &Path, asked: RegisterRequest) -> Result<(), String> {
     if asked.version != "v1beta1" {
         return Err(format!("requested API version {:?} is not supported by kubelet; use v1beta1", asked.version));
     }
     check_name(&asked.resource_name)?;
-    let (deps, socket) = (deps.clone(), dir(deps.settings()).join(asked.endpoint.trim_start_matches('/')));
+    let (deps, socket) = (deps.clone(), dir.join(asked.endpoint.trim_start_matches('/')));
     tokio::spawn(async move { follow(deps.settings(), deps.plugins(), &asked.resource_name, &socket).await });
     Ok(())
 }
@@ -190,5 +226,21 @@ impl Drop for Connection<'_> {
             resource.plugin = None;
             resource.devices.values_mut().for_each(|healthy| *healthy = false);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_is_taken_over_only_from_a_kubelet_that_has_stopped() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let first = listen_if_free(dir.path()).await.expect("writable").expect("free");
+        let plugin = dir.path().join("plugin.sock");
+        let _plugin = UnixListener::bind(&plugin).expect("writable");
+        assert!(listen_if_free(dir.path()).await.expect("readable").is_none() && plugin.exists());
+        drop(first);
+        assert!(listen_if_free(dir.path()).await.expect("writable").is_some() && !plugin.exists());
     }
 }

@@ -58,7 +58,9 @@ pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> R
     let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
     let (command, args) = (expand(&container.command)?, expand(&container.args)?);
     let mounts = mounts(deps.settings(), wanted, &environment).await?;
-    let huge = resources::huge_page_limits(pod, container, &deps.machine().capacity);
+    let mut huge = resources::huge_page_limits(pod, container, &deps.machine().capacity);
+    // containerd drops limits that the host cannot enforce, but CRI-O would fail to create any container.
+    huge.retain(|(_, limit)| *limit > 0 || deps.cgroups().can_limit_huge_pages());
     let mut config = ContainerConfig {
         metadata: Some(ContainerMetadata { name: container.name.clone(), attempt: wanted.restart_count }),
         image: Some(ImageSpec {

@@ -147,7 +147,7 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     ensure!(!has_ended(old) || phase(old) == phase(new), "the phase changed from {} to {}", phase(old), phase(new));
     ensure!(!has_ended(new) || world.running(uid).next().is_none(), "reported as ended while a container runs");
     for instance in world.running(uid).filter(|it| awaits_post_start(new, it)) {
-        let id = Some(format!("containerd://{}", instance.status.id));
+        let id = Some(format!("simulated://{}", instance.status.id));
         let is_started = statuses(new).any(|it| it.container_id == id && (it.ready || it.started == Some(true)));
         ensure!(!is_started, "reported as started before its postStart hook succeeded");
     }
@@ -212,7 +212,7 @@ fn pod_converged(world: &World, pod: &Pod) -> Result<()> {
 fn container_converged(world: &World, pod: &Pod, container: &Container) -> Result<()> {
     let last = runs(world, spec::uid(pod), &container.name).pop().context("never started")?;
     let status = statuses(pod).find(|status| status.name == container.name).context("no status")?;
-    ensure!(status.container_id == Some(format!("containerd://{}", last.status.id)), "the status has an old ID");
+    ensure!(status.container_id == Some(format!("simulated://{}", last.status.id)), "the status has an old ID");
     ensure!(status.restart_count.unsigned_abs() == attempt(last), "the restart count is wrong");
     ensure!(status.ready == last.is_running(), "the readiness is wrong");
     if !last.is_running() {

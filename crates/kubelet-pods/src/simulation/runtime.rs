@@ -41,6 +41,9 @@ impl FakeRuntime for Runtime {
             {
                 return run_hook(&world, &exec.container_id, hook).await.map(boxed);
             }
+            if name == "version" {
+                return Ok(boxed(cri::v1::VersionResponse { runtime_name: "simulated".into(), ..Default::default() }));
+            }
             let _call = InFlight::new(&world, name);
             transmit(&world, name, Fault::FailedCall).await?;
             let response = match name {

@@ -322,7 +322,7 @@ impl Worker {
         let mut plan = podsync::plan(&input);
         let mut status = match &self.rejected {
             Some(why) => podsync::admit::rejected(&pod, why, now),
-            None => podsync::status(&input, &plan, &self.deps.host_ips()),
+            None => podsync::status::for_runtime(&input, &plan, &self.deps.host_ips(), self.observer.runtime_name()),
         };
         device_manager::tell_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
         podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);

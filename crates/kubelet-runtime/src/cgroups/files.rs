@@ -88,10 +88,10 @@ impl Hierarchy {
         self.dir(controller, path).join(name)
     }
 
-    /// A file of the group in `path` that has `id` in its name.
+    /// Reads a file of the cgroup that the runtime created in `path` for a container or sandbox.
     pub fn read_child(&self, controller: &str, path: &str, id: &str, file: &str) -> Option<String> {
         let mut children = std::fs::read_dir(self.dir(controller, path)).ok()?.flatten();
-        let child = children.find(|child| child.file_name().to_string_lossy().contains(id))?;
+        let child = children.find(|child| is_container_cgroup(&child.file_name().to_string_lossy(), id))?;
         std::fs::read_to_string(child.path().join(file)).ok()
     }
 
@@ -121,6 +121,11 @@ impl Hierarchy {
             .map(|root| root.join(path.trim_start_matches('/')))
             .collect()
     }
+}
+
+/// CRI-O creates a second cgroup with the container's ID, for its monitor process.
+fn is_container_cgroup(name: &str, id: &str) -> bool {
+    name.contains(id) && !name.starts_with("crio-conmon")
 }
 
 fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()> {
@@ -254,5 +259,11 @@ mod tests {
         assert!(leaves_room(dir.path(), 4095).is_err_and(|error| error.to_string().contains("below current usage")));
         std::fs::write(dir.path().join("memory.stat"), "anon 1024\ninactive_file 3072\n").expect("writable");
         assert!(leaves_room(dir.path(), 1024).is_ok() && leaves_room(dir.path(), 1023).is_err());
+    }
+
+    #[test]
+    fn the_cgroup_of_conmon_is_not_the_containers() {
+        let names = ["f00", "cri-containerd-f00.scope", "crio-f00", "crio-conmon-f00.scope", "crio-ba5"];
+        assert_eq!(names.map(|name| is_container_cgroup(name, "f00")), [true, true, true, false, false]);
     }
 }

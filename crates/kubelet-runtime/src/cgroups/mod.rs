@@ -161,6 +161,32 @@ impl Cgroups {
         linux
     }
 
+    /// Whether a mounted hierarchy can have the hugetlb controller. Some cgroups v1 hosts have none.
+    pub fn can_limit_huge_pages(&self) -> bool {
+        self.hierarchy.file("hugetlb", "", "cgroup.procs").exists()
+    }
+
+    /// Returns the `resources` of a pod's sandbox configuration.
+    pub(crate) fn for_sandbox(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
+        let mut limits = resources::sandbox_limits(pod);
+        if pod_limits(pod, self.gives_processors).cpu_quota == NO_QUOTA {
+            limits.cpu_quota = NO_QUOTA;
+        }
+        self.without_swap(limits)
+    }
+
+    /// Returns the `overhead` of a pod's sandbox configuration.
+    pub(crate) fn for_overhead(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
+        resources::overhead_limits(pod).map(|limits| self.without_swap(limits)).unwrap_or_default()
+    }
+
+    fn without_swap(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
+        let mut linux = self.for_runtime(limits);
+        linux.unified.remove("memory.swap.max");
+        let cpu_period = if self.has_quotas { self.cpu_period } else { 0 };
+        cri::v1::LinuxContainerResources { cpu_period, memory_swap_limit_in_bytes: 0, ..linux }
+    }
+
     /// The path a sandbox is told as its parent.
     pub fn parent(&self, pod: &Pod) -> String {
         driver_path(*self.driver.lock(), &if self.per_qos { self.of(pod) } else { self.root.clone() })

@@ -9,9 +9,9 @@ mod system_containers;
 pub mod volumes;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use cri::v1::{ContainerStats, CpuUsage, ListContainerStatsRequest, MemoryUsage};
+use cri::v1::{ContainerStats, CpuUsage, ListContainerStatsRequest, MemoryUsage, UInt64Value};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::deps::{HasCri, HasMachine, HasSettings};
@@ -54,6 +54,7 @@ pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::
     let listed = cri.list_container_stats(ListContainerStatsRequest::default()).await?.stats;
     let by_id = |stats: ContainerStats| stats.cpu.and(Some((stats.attributes.as_ref()?.id.clone(), stats)));
     let mut stats: HashMap<String, ContainerStats> = listed.into_iter().filter_map(by_id).collect();
+    add_cpu_rates(&mut stats, &mut CONTAINER_CPU_RATES.lock());
     let of_pod = |entry: Arc<Entry>| {
         let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
         let sandbox = runtime.current_sandbox(spec::host_network(&pod)).cloned();
@@ -73,11 +74,31 @@ pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::
     Ok(pods.all().into_iter().filter_map(of_pod).collect())
 }
 
+/// The previous CPU sample of each container, by ID.
+static CONTAINER_CPU_RATES: LazyLock<Mutex<HashMap<String, Rate>>> = LazyLock::new(Mutex::default);
+
+/// Computes the CPU usage rate where the runtime reports only a counter, as CRI-O does.
+fn add_cpu_rates(stats: &mut HashMap<String, ContainerStats>, rates: &mut HashMap<String, Rate>) {
+    rates.retain(|id, _| stats.contains_key(id));
+    for (id, stats) in stats {
+        if let Some(cpu) = stats.cpu.as_mut().filter(|cpu| cpu.usage_nano_cores.is_none())
+            && let Some(count) = cpu.usage_core_nano_seconds
+            && let Ok(time) = Timestamp::from_nanosecond(cpu.timestamp.into())
+        {
+            let rate = rates.entry(id.clone()).or_default().rate(time, count.value);
+            cpu.usage_nano_cores = rate.map(|value| UInt64Value { value });
+        }
+    }
+}
+
 impl Running {
-    /// As the process sees it that holds the sandbox.
+    /// Reads the network counters through a process of the pod. CRI-O's sandboxes usually have no process.
     pub fn network(&self, deps: &dyn HasCgroups) -> Option<Network> {
-        let processes = deps.cgroups().read(&self.pod, &self.sandbox.as_ref()?.id, "memory", "cgroup.procs")?;
-        Network::of(processes.lines().next()?)
+        let containers = self.containers.iter().map(|sample| &sample.container.id);
+        let ids = std::iter::once(&self.sandbox.as_ref()?.id).chain(containers);
+        // crun moves the processes into a child cgroup.
+        let mut files = ids.flat_map(|id| [(id, "cgroup.procs"), (id, "container/cgroup.procs")]);
+        files.find_map(|(id, file)| Network::of(deps.cgroups().read(&self.pod, id, "memory", file)?.lines().next()?))
     }
 
     /// Lines of a name and a number.
@@ -149,5 +170,22 @@ mod tests {
         assert_eq!(rate.rate(at(2000), 9_000_000), Some(1_000_000));
         assert_eq!(rate.rate(at(2001), 99_000_000), Some(1_000_000));
         assert_eq!(rate.rate(at(5), 99_000_000), None, "the clock was set back");
+    }
+
+    #[test]
+    fn a_missing_cpu_rate_is_computed_from_the_counter() {
+        let mut rates = HashMap::new();
+        let mut sample = |id: &str, seconds: i64, value: u64| {
+            let cpu = CpuUsage {
+                timestamp: seconds * 1_000_000_000,
+                usage_core_nano_seconds: Some(UInt64Value { value }),
+                usage_nano_cores: None,
+            };
+            let mut stats = HashMap::from([(id.to_owned(), ContainerStats { cpu: Some(cpu), ..Default::default() })]);
+            add_cpu_rates(&mut stats, &mut rates);
+            stats[id].cpu.and_then(|cpu| cpu.usage_nano_cores).map(|rate| rate.value)
+        };
+        assert_eq!([sample("a", 1, 0), sample("a", 3, 8000), sample("b", 5, 9000)], [None, Some(4000), None]);
+        assert_eq!(rates.len(), 1);
     }
 }

@@ -196,6 +196,7 @@ authentication:
             .arg(self.path("kubeconfig"))
             .arg("--root-dir")
             .arg(self.path("kubelet"))
+            .env("COXSWAIN_DEVICE_PLUGIN_DIR", self.path("device-plugins"))
             .args(["--hostname-override", NODE, "--node-ip", "127.0.0.1", "-v", "2"])
             .stdout(log(self.dir.path(), "kubelet.log"))
             .stderr(log(self.dir.path(), "kubelet.log"))
