@@ -65,7 +65,7 @@ pub struct Flags {
     /// IP address and port of the metrics server; empty to disable [default: 127.0.0.1:10249]
     #[arg(long)]
     pub metrics_bind_address: Option<String>,
-    /// Proxy mode: iptables (the default) or nftables
+    /// Proxy mode: iptables (the default) or nftables. ipvs selects nftables, with a warning
     #[arg(long)]
     pub proxy_mode: Option<String>,
     /// Minimum interval between proxy rule syncs, in both iptables and nftables mode [default: 1s]
@@ -192,13 +192,34 @@ impl Config {
             Some(path) => read(path)?,
             None => File::default(),
         };
+        Self::new(file, flags, overrides)
+    }
+
+    /// Validates a `KubeProxyConfiguration`.
+    ///
+    /// # Errors
+    /// Fails if kube-proxy would not start with the document as its `--config`.
+    pub fn check(document: &Value) -> anyhow::Result<()> {
+        ensure!(document["apiVersion"] == API_VERSION, "apiVersion must be {API_VERSION}");
+        let file = decode(document.clone())?;
+        check_fields(&file)?;
+        Self::new(file, &clap::Parser::try_parse_from(["kube-proxy"])?, &Overrides::default()).map(drop)
+    }
+
+    fn new(mut file: File, flags: &Flags, overrides: &Overrides) -> anyhow::Result<(Self, Gates)> {
         let gates = gates(&file, &flags.feature_gates)?;
-        let mode = mode(flags.proxy_mode.as_deref().unwrap_or(&file.mode))?;
+        let requested = flags.proxy_mode.as_deref().unwrap_or(&file.mode);
+        let (mode, is_ipvs) = (mode(requested)?, requested == "ipvs");
+        if is_ipvs {
+            tracing::warn!("{IPVS_WARNING}");
+            file.nftables = ipvs_section(&file);
+        }
         ensure!(file.nftables.localhost_node_ports.is_none(), "nftables: unknown field \"localhostNodePorts\"");
         let section = if mode == Mode::Nftables { &file.nftables } else { &file.iptables };
         let kubeconfig = flags.kubeconfig.clone().unwrap_or(file.client.kubeconfig);
         let sync_period = |flag: &Option<String>, field: &str, name: &'static str, default| {
-            duration(flag.as_deref().unwrap_or(field), default).with_context(|| format!("{}.{name}", mode.as_str()))
+            duration(flag.as_deref().unwrap_or(field), default)
+                .with_context(|| format!("{}.{name}", if is_ipvs { "ipvs" } else { mode.as_str() }))
         };
         let address = |flag: &Option<String>, field: &Option<String>, ip: [u8; 4], port: u16| {
             let given = flag.as_ref().or(field.as_ref().filter(|said| !said.is_empty())).map(String::as_str);
@@ -241,7 +262,11 @@ impl Config {
                         .unwrap_or(file.detect_local.interface_name_prefix),
                 },
             )?,
-            node_port_addresses: node_port_addresses(&flags.nodeport_addresses, file.node_port_addresses, mode)?,
+            node_port_addresses: node_port_addresses(
+                &flags.nodeport_addresses,
+                file.node_port_addresses,
+                mode == Mode::Nftables && !is_ipvs,
+            )?,
             healthz_address: address(
                 &flags.healthz_bind_address,
                 &file.healthz_bind_address,
@@ -276,6 +301,20 @@ impl Config {
     }
 }
 
+/// The warning for `mode: ipvs`.
+pub const IPVS_WARNING: &str = "proxy mode ipvs is deprecated; using nftables, which selects endpoints at random";
+
+/// Collects the settings that upstream's IPVS mode reads from the `iptables` and `ipvs` sections.
+fn ipvs_section(file: &File) -> Section {
+    let period = |name: &str| file.rest.get("ipvs").and_then(|ipvs| ipvs[name].as_str()).unwrap_or_default().to_owned();
+    Section {
+        sync_period: period("syncPeriod"),
+        min_sync_period: period("minSyncPeriod"),
+        localhost_node_ports: None,
+        ..file.iptables
+    }
+}
+
 /// The feature gate that, when disabled, makes kube-proxy ignore the `externalIPs` of Services.
 pub const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
 
@@ -299,17 +338,44 @@ fn gates(file: &File, flag: &str) -> anyhow::Result<Gates> {
 }
 
 fn read(path: &std::path::Path) -> anyhow::Result<File> {
-    let file: File = daemon::config::load(path, API_VERSION, KIND)?;
+    let file = match daemon::config::load(path, API_VERSION, KIND) {
+        Ok(file) => file,
+        Err(_) => decode(daemon::config::load(path, API_VERSION, KIND)?).with_context(|| path.display().to_string())?,
+    };
+    check_fields(&file).with_context(|| path.display().to_string())?;
+    Ok(file)
+}
+
+/// Decodes a document as Go does, where a field without a value is unset.
+fn decode(mut document: Value) -> anyhow::Result<File> {
+    remove_nulls(&mut document);
+    // Errors name the field, because a position in the re-encoded document would mislead.
+    for (field, value) in document.as_object().into_iter().flatten() {
+        if let Err(error) = daemon::config::yaml::<File>(&serde_json::json!({field: value}).to_string()) {
+            bail!("{field}: {}", error.without_snippet().to_string().split(" at line").next().unwrap_or_default());
+        }
+    }
+    Ok(daemon::config::yaml(&document.to_string())?)
+}
+
+fn remove_nulls(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, value| !value.is_null());
+        fields.values_mut().for_each(remove_nulls);
+    }
+}
+
+fn check_fields(file: &File) -> anyhow::Result<()> {
     for (field, value) in &file.rest {
         if matches!(field.as_str(), "apiVersion" | "kind") {
             continue;
         }
-        ensure!(IGNORED.contains(&field.as_str()), "{}: unknown field {field:?}", path.display());
+        ensure!(IGNORED.contains(&field.as_str()), "unknown field {field:?}");
         if !is_empty(value) {
             tracing::warn!(%field, "ignoring unsupported field in the configuration file");
         }
     }
-    Ok(file)
+    Ok(())
 }
 
 /// As the zero values that kubeadm writes for everything it does not set.
@@ -327,8 +393,8 @@ fn is_empty(value: &Value) -> bool {
 fn mode(name: &str) -> anyhow::Result<Mode> {
     match name {
         "" | "iptables" => Ok(Mode::Iptables),
-        "nftables" => Ok(Mode::Nftables),
-        other => bail!("mode: unsupported proxy mode {other:?}, must be iptables or nftables"),
+        "nftables" | "ipvs" => Ok(Mode::Nftables),
+        other => bail!("mode: unsupported proxy mode {other:?}, must be iptables, nftables or ipvs"),
     }
 }
 
@@ -380,11 +446,11 @@ fn detect_local(mode: &str, config: DetectLocal) -> anyhow::Result<DetectLocalMo
 fn node_port_addresses(
     flag: &Option<Vec<String>>,
     file: Option<Vec<String>>,
-    mode: Mode,
+    defaults_to_primary: bool,
 ) -> anyhow::Result<Vec<String>> {
     let listed: Vec<_> =
         flag.clone().or(file).unwrap_or_default().into_iter().filter(|address| !address.is_empty()).collect();
-    if listed.is_empty() && mode == Mode::Nftables {
+    if listed.is_empty() && defaults_to_primary {
         return Ok(vec!["primary".to_owned()]);
     }
     if listed.iter().any(|address| address == "primary") {
@@ -476,7 +542,7 @@ mod tests {
         check("iptables:\n  masqueradeBits: 1\n", &[], "masqueradeBits");
         check("iptables:\n  syncPeriod: soon\n", &[], "iptables.syncPeriod: invalid duration");
         check("", &["--feature-gates=A=true"], "unrecognized feature gate: A");
-        check("", &["--proxy-mode=ipvs"], "unsupported proxy mode \"ipvs\"");
+        check("", &["--proxy-mode=userspace"], "unsupported proxy mode \"userspace\"");
         check("", &["--cluster-cidr=10.0.0.0/8,11.0.0.0/8"], "only one CIDR per IP family");
         check("", &["--nodeport-addresses=primary,10.0.0.0/8"], "cannot be combined");
         assert_eq!(load(None, &[]).expect("in-cluster").kubeconfig, PathBuf::new());
@@ -504,5 +570,15 @@ mod tests {
         assert!(allowed("featureGates: {NFTablesProxyMode: enabled}", "") && allowed("featureGates: []", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: false}", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: true}", "AllowServiceExternalIPs=false"));
+    }
+
+    #[test]
+    fn ipvs_runs_nftables_with_the_settings_of_ipvs_mode() {
+        let yaml = "mode: ipvs\nclientConnection:\n  kubeconfig:\niptables: {masqueradeAll: true, masqueradeBit: 3}\n\
+                    ipvs: {syncPeriod: 9s, scheduler: rr}\n";
+        let config = load(Some(yaml), &["--v=1"]).expect("valid");
+        assert_eq!((config.mode, config.masquerade_bit, config.sync_period.as_secs()), (Mode::Nftables, 3, 9));
+        assert!(config.masquerade_all && config.node_port_addresses.is_empty());
+        assert_eq!(config.kubeconfig, PathBuf::new());
     }
 }
