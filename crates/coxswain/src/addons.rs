@@ -1,17 +1,22 @@
 //! Applies the add-on manifests: RBAC for the node daemons, DNS, metrics and the default StorageClass.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kubeadm::built_ins::{self, Disabled};
+use kubeadm::dns_pods::DnsPods;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, DOMAIN};
 use crate::config::BuiltIn;
+use crate::pod_routes;
 
 const RETRY: Duration = Duration::from_secs(2);
+/// Combines bursts of events into one reconciliation.
+const MIN_INTERVAL: Duration = Duration::from_millis(200);
 const BUILT_IN: [(&str, &str); 4] = [
     ("storage.yaml", include_str!("../../../deploy/addons/storage.yaml")),
     ("rbac.yaml", include_str!("../../../deploy/addons/rbac.yaml")),
@@ -35,6 +40,12 @@ pub fn apply(cluster: &Cluster, extra: Option<&Path>) -> anyhow::Result<()> {
     let is_new = api.find("/apis/rbac.authorization.k8s.io/v1/clusterroles/system:kube-podnet")?.is_none();
     objects.retain(|object| is_new || object["kind"] != "StorageClass");
     objects.push(kubeadm_config(cluster));
+    if cluster.has_dns_pods() {
+        let mut pods = DnsPods::default();
+        pods.args = vec![format!("--cluster-domain={DOMAIN}"), format!("--allow-from={}", cluster.pod_cidr())];
+        pods.args.extend(cluster.settings.extra_args.get("kube-dns").into_iter().flatten().cloned());
+        pods.add_to(&mut objects);
+    }
     let disabled = Disabled { dns: !cluster.has(BuiltIn::Dns), metrics: !cluster.has(BuiltIn::Metrics) };
     built_ins::apply(&api, &objects, disabled)?;
     let files = extra.into_iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
@@ -63,11 +74,36 @@ fn kubeadm_config(cluster: &Cluster) -> Value {
     })
 }
 
-/// Starts threads that make the built-ins yield as soon as an add-on replaces them. They end with the process.
+/// Starts threads that make the built-ins yield as soon as an add-on replaces them, and that route to the pods of
+/// another CNI plugin. They end with the process.
 pub fn watch(cluster: &Cluster, log: fn(&str)) {
+    follow(cluster, &built_ins::watches(), log, |cluster| {
+        cluster.api().and_then(|api| built_ins::reconcile(&api)).context("failed to check for replaced built-ins")
+    });
+    if cluster.has(BuiltIn::Podnet) {
+        return;
+    }
+    let mut reported = BTreeSet::new();
+    follow(cluster, &[pod_routes::WATCH.to_owned()], log, move |cluster| {
+        let conflicts = pod_routes::sync(cluster).context("failed to update the routes to pods")?;
+        for address in conflicts.difference(&reported) {
+            log(&format!("the API server cannot reach the pod at {address}: the host has another route to it"));
+        }
+        reported = conflicts;
+        Ok(())
+    });
+}
+
+/// Calls `reconcile` after events of the watch requests `paths`, and again if it fails.
+fn follow(
+    cluster: &Cluster,
+    paths: &[String],
+    log: fn(&str),
+    mut reconcile: impl FnMut(&Cluster) -> anyhow::Result<()> + Send + 'static,
+) {
     let (wake, woken) = std::sync::mpsc::sync_channel(1);
-    for path in built_ins::watches() {
-        let (cluster, wake) = (cluster.clone(), wake.clone());
+    for path in paths {
+        let (cluster, path, wake) = (cluster.clone(), path.clone(), wake.clone());
         std::thread::spawn(move || {
             let changed = || wake.try_send(()).unwrap_or_default();
             loop {
@@ -81,11 +117,12 @@ pub fn watch(cluster: &Cluster, log: fn(&str)) {
     let cluster = cluster.clone();
     std::thread::spawn(move || {
         for () in woken {
-            if let Err(error) = cluster.api().and_then(|api| built_ins::reconcile(&api)) {
-                log(&format!("failed to check for replaced built-ins, will retry: {error:#}"));
+            if let Err(error) = reconcile(&cluster) {
+                log(&format!("{error:#}; will retry"));
                 std::thread::sleep(RETRY);
                 wake.try_send(()).unwrap_or_default();
             }
+            std::thread::sleep(MIN_INTERVAL);
         }
     });
 }

@@ -45,7 +45,7 @@ enum Format {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create a cluster, or resume an existing one with its data and settings
-    Up(Box<config::Flags>),
+    Up(Box<config::UpFlags>),
     /// Stop a cluster and its pods gracefully, and keep its data
     Down {
         /// Also delete the cluster's data and its merged kubeconfig context. Mounted host directories are never deleted.
@@ -157,8 +157,8 @@ impl Cli {
         let Self { command, selector, output } = self;
         host::set_umask();
         match command {
-            Command::Up(flags) => {
-                let cluster = up::run(&selector, &flags, None)?;
+            Command::Up(args) => {
+                let cluster = up::run_with(&selector, &args.flags, args.switches, None)?;
                 output.print(&json!(Status::of(&cluster)), &next_steps(&cluster))?;
             }
             Command::Down { wipe, grace } => {

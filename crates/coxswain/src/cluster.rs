@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{BuiltIn, Config, Proxy};
 use crate::ports::Ports;
+use crate::switches::Switches;
 use crate::{catalog, host};
 
 pub const SERVICE_CIDR: &str = "10.96.0.0/12";
@@ -227,6 +228,16 @@ impl Cluster {
     /// Whether a built-in is enabled. The load balancer needs kube-podnet, which announces its addresses.
     pub fn has(&self, built_in: BuiltIn) -> bool {
         !self.settings.disable.contains(&built_in) && (built_in != BuiltIn::LoadBalancer || self.has(BuiltIn::Podnet))
+    }
+
+    /// Whether nodes run kube-proxy.
+    pub(crate) fn has_kube_proxy(&self) -> bool {
+        !Switches::load(&self.dir).no_proxy
+    }
+
+    /// Whether cluster DNS runs as pods.
+    pub(crate) fn has_dns_pods(&self) -> bool {
+        self.has(BuiltIn::Dns) && Switches::load(&self.dir).dns_pods
     }
 
     /// A `coxswain` command line for this cluster, for use in messages.

@@ -3,6 +3,7 @@
 mod flags;
 mod mount;
 mod port;
+mod up_flags;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use flags::Flags;
 pub use mount::Mount;
 pub use port::{Port, Protocol};
+pub(crate) use up_flags::UpFlags;
 
 use crate::cluster::{MAX_NODES, Store};
 
@@ -57,7 +59,7 @@ pub struct Config {
     pub registries: BTreeMap<String, Registry>,
     pub proxy: Proxy,
     pub extra_args: BTreeMap<String, Vec<String>>,
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", deserialize_with = "up_flags::built_ins")]
     pub disable: BTreeSet<BuiltIn>,
 }
 
@@ -116,8 +118,12 @@ impl Proxy {
 impl Config {
     /// Reads a configuration file. Relative paths in it are relative to the file's directory.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
+        Self::from_file(path, &read_text(path)?)
+    }
+
+    fn from_file(path: &Path, text: &str) -> anyhow::Result<Self> {
         let invalid = || format!("invalid configuration file {}", path.display());
-        let mut config = Self::parse(&read_text(path)?).with_context(invalid)?;
+        let mut config = Self::parse(text).with_context(invalid)?;
         let file = std::path::absolute(path)?;
         let sources = config.mounts.iter_mut().map(|mount| &mut mount.source);
         for path in sources.chain(config.registries.values_mut().filter_map(|registry| registry.ca_file.as_mut())) {

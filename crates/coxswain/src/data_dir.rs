@@ -14,7 +14,7 @@ const MAX_SOCKET_PATH: usize = 104;
 const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 /// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
 /// deletion can be repeated.
-const ENTRIES: [&str; 19] = [
+const ENTRIES: [&str; 21] = [
     "nodes",
     "volumes",
     "images",
@@ -32,6 +32,8 @@ const ENTRIES: [&str; 19] = [
     "addons.yaml",
     "kube-controller-manager.identity",
     "kube-scheduler.identity",
+    crate::switches::NO_PROXY,
+    crate::switches::DNS_PODS,
     "lock",
     RECORD,
 ];

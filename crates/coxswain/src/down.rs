@@ -150,7 +150,8 @@ pub(crate) fn stop_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     stop_units(cluster, |name| name == node.unit("containerd"));
     stop_units(cluster, is_own);
     sweep::cgroups(std::slice::from_ref(node))?;
-    network::remove_node(node)
+    network::remove_node(node)?;
+    network::route_pod_subnet(cluster)
 }
 
 /// Deletes a stopped cluster's data, name and reservation.

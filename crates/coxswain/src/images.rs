@@ -17,6 +17,7 @@ use crate::{host, image_archive, unit};
 
 /// The directory of loaded archives. Each is named `SEQUENCE-HASH.tar`, after the hash of its image names.
 const LOADED: &str = "images/loaded";
+const DNS_ARCHIVE: &str = "images/kube-dns.tar";
 
 /// Reads a program that must run without shared libraries. Fails if it is dynamically linked.
 pub fn static_binary(path: &Path) -> anyhow::Result<Vec<u8>> {
@@ -47,6 +48,14 @@ pub(crate) fn build_pause(cluster: &Cluster) -> anyhow::Result<()> {
     Store::create(&cluster.dir.join("images/oci"))?.add(&pause(&cluster.bin)?)
 }
 
+/// Writes the archive of the DNS pods' image, if the cluster has such pods.
+pub(crate) fn build_dns(cluster: &Cluster) -> anyhow::Result<()> {
+    if !cluster.has_dns_pods() {
+        return Ok(());
+    }
+    kubeadm::dns_pods::image::write(&cluster.bin.join("kube-dns"), &cluster.dir.join(DNS_ARCHIVE))
+}
+
 /// Imports an archive into the containerd that listens on `socket`.
 pub fn import(archive: &Path, socket: &Path) -> anyhow::Result<()> {
     let (archive, socket) = (archive.to_string_lossy(), socket.to_string_lossy());
@@ -63,9 +72,12 @@ fn loaded(cluster: &Cluster) -> Vec<(u64, PathBuf)> {
     all
 }
 
-/// Imports the sandbox image, and the loaded archives that a node does not have yet.
+/// Imports the built-in images, and the loaded archives that a node does not have yet.
 pub(crate) fn sync(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     import(&cluster.dir.join("images/pause-3.10.tar"), &node.socket())?;
+    if cluster.has_dns_pods() {
+        import(&cluster.dir.join(DNS_ARCHIVE), &node.socket())?;
+    }
     let last: u64 = fs::read_to_string(checkpoint(node)).unwrap_or_default().parse().unwrap_or(0);
     for (sequence, archive) in loaded(cluster).into_iter().filter(|(sequence, _)| *sequence > last) {
         import(&archive, &node.socket())?;

@@ -30,14 +30,20 @@ pub(crate) fn spawn_init(netns: &str, command: &mut Command) -> anyhow::Result<C
     })
 }
 
-/// Starts a command as a child of this process, in the namespaces of the process `init`.
+/// Starts a command as a child of this process, in the namespaces and cgroups of the process `init`.
 #[allow(unsafe_code)]
 pub fn spawn_inside(init: i32, command: &mut Command) -> anyhow::Result<Child> {
     let open =
         |kind: &str| File::open(format!("/proc/{init}/ns/{kind}")).context("failed to open the node's namespaces");
-    let (pid, others) = (open("pid")?, [open("net")?, open("uts")?, open("ipc")?, open("mnt")?]);
+    let (pid, others) = (open("pid")?, [open("net")?, open("uts")?, open("ipc")?, open("cgroup")?, open("mnt")?]);
+    let cgroups = crate::node_cgroup::membership_files(init)?;
     // SAFETY: the closure only makes system calls, and does not allocate.
-    unsafe { command.pre_exec(move || Ok(others.iter().try_for_each(|other| setns(other, CloneFlags::empty()))?)) };
+    unsafe {
+        command.pre_exec(move || {
+            cgroups.iter().try_for_each(|file| nix::unistd::write(file, b"0").map(drop))?;
+            Ok(others.iter().try_for_each(|other| setns(other, CloneFlags::empty()))?)
+        });
+    }
     on_thread(|| {
         setns(pid, CloneFlags::CLONE_NEWPID).context("failed to enter the node's PID namespace")?;
         Ok(command.spawn()?)

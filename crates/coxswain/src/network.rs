@@ -9,6 +9,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, MAX_NODES, Node};
+use crate::config::BuiltIn;
 use crate::host::run;
 use crate::reservation::lock_host;
 use crate::subnets::Used;
@@ -20,7 +21,7 @@ const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 pub(crate) const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 /// Routes with a shorter prefix are default routes. VPN clients install two /1 routes.
-const SHORTEST_PREFIX: u8 = 8;
+pub(crate) const SHORTEST_PREFIX: u8 = 8;
 
 fn is_mounted() -> anyhow::Result<bool> {
     Ok(kubeadm::system::mounts_below("/run".as_ref())?.iter().any(|point| point == Path::new(NAMESPACES)))
@@ -37,11 +38,11 @@ fn unmount_if_unused() -> anyhow::Result<()> {
     kubeadm::files::remove(MOUNTED_FOR_US)
 }
 
-fn ip(command: &str) -> anyhow::Result<String> {
+pub(crate) fn ip(command: &str) -> anyhow::Result<String> {
     run("ip", &command.split(' ').collect::<Vec<_>>())
 }
 
-fn ip_json(command: &str) -> anyhow::Result<Vec<Value>> {
+pub(crate) fn ip_json(command: &str) -> anyhow::Result<Vec<Value>> {
     serde_json::from_str(&ip(&format!("-json {command}"))?)
         .with_context(|| format!("unexpected output of ip {command}"))
 }
@@ -204,6 +205,15 @@ pub(crate) fn route_via(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyho
     let Ok(net) = pod_cidr.parse::<Ipv6Net>() else { return route_pods(node, pod_cidr) };
     let Some(prefix) = cluster.ipv6() else { return Ok(()) };
     ip(&format!("route replace {net} via {}", prefix.address(node.address))).map(drop)
+}
+
+/// Routes the pod subnet through the first connected node, because another CNI plugin may ignore the nodes' pod CIDRs.
+///
+/// This serves clusters without a supervisor, which would add a route for each pod.
+pub(crate) fn route_pod_subnet(cluster: &Cluster) -> anyhow::Result<()> {
+    let first = cluster.nodes().into_iter().find(|node| link_exists(&node.link));
+    let Some(node) = first.filter(|_| !cluster.has(BuiltIn::Podnet)) else { return Ok(()) };
+    cluster.pod_cidrs().split(',').try_for_each(|cidr| route_via(cluster, &node, cidr))
 }
 
 /// Removes what [`ensure_node`] created.

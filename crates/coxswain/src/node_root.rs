@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
 use crate::node_config::{self, Layout};
-use crate::{data_dir, host, unit, units};
+use crate::{data_dir, host, node_cgroup, unit, units};
 
 /// The mount point of the host's root while the node's root is assembled.
 const HOST: &str = "/.host";
@@ -106,7 +106,8 @@ pub(crate) fn run_init(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     ensure!(std::process::id() == 1, "this command is internal; use `coxswain node start`");
     let node = cluster.find_node(name)?;
     prepare_directories(cluster, &node)?;
-    let entries = [system_entries(&node)?, node_entries(cluster, &node)?].into_iter().flatten();
+    node_cgroup::create_namespace(&node.cgroup)?;
+    let entries = [system_entries(&node)?, cgroup_entries(&node)?, node_entries(cluster, &node)?].into_iter().flatten();
 
     let namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC;
     unshare(namespaces).context("failed to create the node's namespaces")?;
@@ -161,7 +162,6 @@ fn system_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
     let mut all = vec![
         ("/proc", Entry::Filesystem("proc", String::new())),
         ("/sys", Entry::Filesystem("sysfs", String::new())),
-        ("/sys/fs/cgroup", bind("/sys/fs/cgroup", MsFlags::MS_REC)?),
         ("/dev", bind("/dev", MsFlags::MS_REC)?),
         ("/dev/shm", tmpfs("1777")),
         ("/run", tmpfs("755")),
@@ -185,6 +185,23 @@ fn system_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
     }
     for path in read_only.into_iter().filter(|path| path.exists()) {
         all.push((path.clone(), bind(path, MsFlags::MS_REC | MsFlags::MS_RDONLY)?));
+    }
+    Ok(all)
+}
+
+/// The host's cgroup hierarchies, each with the node's cgroup as its root.
+fn cgroup_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+    let (top, mut all) = (Path::new(node_cgroup::MOUNT_POINT), Vec::new());
+    let hierarchies = node_cgroup::hierarchies(top);
+    if hierarchies != [top] {
+        all.push((top.to_owned(), tmpfs("755")));
+        let paths = fs::read_dir(top)?.flatten().map(|entry| entry.path());
+        all.extend(paths.filter_map(|path| Some((path.clone(), Entry::Link(fs::read_link(path).ok()?)))));
+    }
+    for hierarchy in hierarchies {
+        // The node has no cgroup in a read-only hierarchy.
+        let own = Some(hierarchy.join(&node.cgroup)).filter(|own| own.exists());
+        all.push((hierarchy.clone(), bind(own.unwrap_or(hierarchy), MsFlags::empty())?));
     }
     Ok(all)
 }

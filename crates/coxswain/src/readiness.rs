@@ -66,10 +66,7 @@ pub fn node(cluster: &Cluster, node: &Node, booted: Option<Timestamp>) -> anyhow
     })?;
     let route = |cidr: &str| network::route_via(cluster, node, cidr);
     each(&object["spec"]["podCIDRs"]).filter_map(Value::as_str).try_for_each(route)?;
-    if !cluster.has(BuiltIn::Podnet) && cluster.nodes().first() == Some(node) {
-        // Another plugin may assign addresses outside the nodes' pod CIDRs.
-        cluster.pod_cidrs().split(',').try_for_each(route)?;
-    }
+    network::route_pod_subnet(cluster)?;
     Ok(pressures(&object))
 }
 
@@ -80,8 +77,8 @@ fn pressures(node: &Value) -> Vec<&'static str> {
 /// Waits until kube-dns answers, directly and through its Service from the first node.
 pub fn dns(cluster: &Cluster) -> anyhow::Result<()> {
     until(cluster, || query(cluster.address()))?;
-    // A broken DNS add-on must not keep the cluster from starting, or it could not be repaired.
-    if !kubeadm::built_ins::Dns::fetch(&cluster.api()?)?.is_built_in_only() {
+    // A broken DNS or proxy add-on must not keep the cluster from starting, or it could not be repaired.
+    if !cluster.has_kube_proxy() || !kubeadm::built_ins::Dns::fetch(&cluster.api()?)?.is_built_in_only() {
         return Ok(());
     }
     let node = cluster.nodes().into_iter().next().context("the cluster has no node")?;

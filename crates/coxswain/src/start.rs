@@ -62,6 +62,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
     control_plane(steps, cluster)?;
     migrate::run(cluster)?;
     steps.step("apply the add-ons", cluster, &[], || {
+        images::build_dns(cluster)?;
         addons::apply(cluster, development.map(|development| development.addons))?;
         ensure_all(cluster, &units::addons(cluster))
     })?;

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::{Cluster, Node};
-use crate::unit;
+use crate::{node_cgroup, unit};
 
 /// The time between SIGTERM and SIGKILL for processes that remain after the pods were stopped, or that are wiped.
 const GRACE: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ const DAEMONS: [&str; 11] = [
 ];
 const SHIM_SOCKETS: &str = "/run/containerd/s/";
 
-/// Ends every process in the node's cgroups.
+/// Ends every process of the nodes' pods.
 pub fn containers(nodes: &[Node]) -> anyhow::Result<()> {
     terminate(nodes, GRACE).map(drop)
 }
@@ -42,7 +42,7 @@ pub(crate) fn has_processes(node: &Node) -> bool {
     cgroup_roots(node).iter().any(|root| !processes(root).is_empty())
 }
 
-/// Sends SIGTERM to every process in the nodes' cgroups, and SIGKILL after `grace`. Returns true if any was killed.
+/// Sends SIGTERM to every process of the nodes' pods, and SIGKILL after `grace`. Returns true if any was killed.
 pub(crate) fn terminate(nodes: &[Node], grace: Duration) -> anyhow::Result<bool> {
     let roots: Vec<PathBuf> = nodes.iter().flat_map(cgroup_roots).collect();
     end(grace, || roots.iter().flat_map(|root| processes(root)).collect())
@@ -157,10 +157,11 @@ fn cgroup_roots(node: &Node) -> Vec<PathBuf> {
     roots
 }
 
+/// The processes in a cgroup and below it, except for a node's daemons.
 fn processes(cgroup: &Path) -> Vec<i32> {
     let text = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
     let mut pids: Vec<i32> = text.lines().filter_map(|line| line.parse().ok()).collect();
-    for child in children(cgroup) {
+    for child in children(cgroup).into_iter().filter(|child| !child.ends_with(node_cgroup::DAEMONS)) {
         pids.extend(processes(&child));
     }
     pids

@@ -17,7 +17,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, setsid};
 
 use crate::cluster::{Cluster, Node};
-use crate::{namespaces, node_root};
+use crate::{namespaces, node_cgroup, node_root};
 
 /// The interval at which commands check a condition that they wait for.
 pub const POLL: Duration = Duration::from_millis(10);
@@ -89,9 +89,11 @@ impl Unit {
         written
             .inspect_err(|_| signal(pid, Signal::SIGKILL))
             .with_context(|| format!("failed to write {}", file.display()))?;
-        crate::sweep::leave_session(cluster, pid);
         if matches!(self.place, Place::NodeInit(_)) {
             self.wait(cluster, START_DEADLINE, || node_root::is_ready(pid))?;
+        }
+        if !node_cgroup::contains(pid) {
+            crate::sweep::leave_session(cluster, pid);
         }
         Ok(true)
     }
@@ -112,7 +114,11 @@ impl Unit {
         let child = match &self.place {
             Place::Host => command.spawn()?,
             Place::Network(netns) => namespaces::in_network(netns, || Ok(command.spawn()?))?,
-            Place::NodeInit(node) => namespaces::spawn_init(&node.netns, &mut command)?,
+            Place::NodeInit(node) => {
+                // After a crash, the node's v2 cgroup still delegates controllers, so init could not enter it.
+                crate::sweep::cgroups(std::slice::from_ref(node))?;
+                namespaces::spawn_init(&node.netns, &mut command)?
+            }
             Place::Node(node) => {
                 node_root::set_environment(node, &mut command);
                 return namespaces::daemonize_inside(node_root::init_pid(cluster, node)?, command);

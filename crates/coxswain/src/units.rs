@@ -9,8 +9,19 @@ use crate::host::which;
 use crate::node_config::Layout;
 use crate::unit::{Place, Unit};
 
+const PRIVATE_NETWORKS: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7";
+
+/// A daemon on the host. It inherits the shell's proxy, which webhooks and extenders on private networks bypass.
 fn host_unit(cluster: &Cluster, name: &str) -> Unit {
-    Unit::new(name, cluster.bin.join(name))
+    let env = vec![("NO_PROXY".to_owned(), format!("{},{PRIVATE_NETWORKS}", no_proxy(cluster)))];
+    Unit { env, ..Unit::new(name, cluster.bin.join(name)) }
+}
+
+/// The configured proxy exceptions, and the cluster's own networks and domains.
+fn no_proxy(cluster: &Cluster) -> String {
+    let networks = [cluster.node_cidrs(), cluster.pod_cidrs(), cluster.service_cidrs()].join(",");
+    let own = format!("localhost,{networks},.svc,.{DOMAIN}");
+    Vec::from_iter(cluster.proxy().no_proxy.into_iter().chain([own])).join(",")
 }
 
 fn node_unit(cluster: &Cluster, node: &Node, name: &str) -> Unit {
@@ -60,7 +71,8 @@ pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
 /// The Kubernetes daemons of a node.
 pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     let layout = Layout::standard();
-    let mut all = vec![kubelet(cluster, node, &layout), proxy(cluster, node)];
+    let mut all = vec![kubelet(cluster, node, &layout)];
+    all.extend(cluster.has_kube_proxy().then(|| proxy(cluster, node)));
     all.extend(cluster.has(BuiltIn::Podnet).then(|| podnet(cluster, node, &layout)));
     all
 }
@@ -129,6 +141,7 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
         .flag("kubelet-certificate-authority", pki.join("ca.crt"))
         .flag("kubelet-client-certificate", pki.join("apiserver-kubelet-client.crt"))
         .flag("kubelet-client-key", pki.join("apiserver-kubelet-client.key"))
+        .flag("kubelet-preferred-address-types", "InternalIP,ExternalIP,Hostname,InternalDNS,ExternalDNS")
         .flag("proxy-client-cert-file", pki.join("front-proxy-client.crt"))
         .flag("proxy-client-key-file", pki.join("front-proxy-client.key"))
         .flag("requestheader-client-ca-file", pki.join("front-proxy-ca.crt"))
@@ -224,10 +237,7 @@ pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
 
 /// The proxy variables for image pulls. The cluster's own networks bypass the proxy.
 fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
-    let proxy = cluster.proxy();
-    let networks = [cluster.node_cidrs(), cluster.pod_cidrs(), cluster.service_cidrs()].join(",");
-    let own = format!("localhost,{networks},.svc,.{DOMAIN}");
-    let bypass = Vec::from_iter(proxy.no_proxy.into_iter().chain([own])).join(",");
+    let (proxy, bypass) = (cluster.proxy(), no_proxy(cluster));
     let values = [("HTTP_PROXY", proxy.http), ("HTTPS_PROXY", proxy.https), ("NO_PROXY", Some(bypass))];
     let both_cases = |(name, value): (&str, Option<String>)| {
         [name.to_owned(), name.to_lowercase()].map(|name| (name, value.clone().unwrap_or_default()))

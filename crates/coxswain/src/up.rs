@@ -6,9 +6,10 @@ use anyhow::{bail, ensure};
 
 use crate::catalog::{self, Catalog, Selector};
 use crate::cluster::{Cluster, FORMAT_VERSION, Store};
-use crate::config::{Config, Flags, Proxy};
+use crate::config::{BuiltIn, Config, Flags, Proxy};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
+use crate::switches::{Requested, Switches};
 use crate::{data_dir, down, host, interrupt, network, preflight, start, supervisor, unit, units};
 
 /// The additions that `hack/up` makes to a cluster.
@@ -25,11 +26,23 @@ pub struct Development<'a> {
 ///
 /// If this fails, a new cluster is deleted, and a cluster that was stopped is stopped again with its old settings.
 pub fn run(selector: &Selector, flags: &Flags, development: Option<&Development<'_>>) -> anyhow::Result<Cluster> {
+    run_with(selector, flags, Requested::default(), development)
+}
+
+/// Like [`run`], with the settings that [`Flags`] does not hold.
+pub(crate) fn run_with(
+    selector: &Selector,
+    flags: &Flags,
+    mut requested: Requested,
+    development: Option<&Development<'_>>,
+) -> anyhow::Result<Cluster> {
     let dir = selector.directory()?;
     let lock = Cluster::load(&dir)?.map(|_| Cluster::lock(&dir)).transpose()?;
     let previous = Cluster::load(&dir)?;
-    let config = flags.resolve(previous.as_ref().map(|cluster| cluster.settings.clone()))?;
+    let config = flags.resolve_with(previous.as_ref().map(|cluster| cluster.settings.clone()), &mut requested)?;
     let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config)?;
+    let defaults = Switches { no_proxy: false, dns_pods: !cluster.has(BuiltIn::Podnet) };
+    let switches = if previous.is_some() { Switches::load(&dir) } else { defaults }.with(requested);
     cluster.test_registry = development.is_some_and(|development| development.serve_images);
     if cluster.is_legacy() || !unit::any_running(&cluster) {
         (cluster.bin, cluster.environment_proxy) = (host::bin_dir()?, Proxy::from_environment());
@@ -37,8 +50,8 @@ pub fn run(selector: &Selector, flags: &Flags, development: Option<&Development<
     data_dir::check_path(&dir, cluster.has_nodes())?;
     preflight::check(&cluster)?;
     let _lock = interrupt::catching(|| match &previous {
-        Some(previous) => resume(&mut cluster, previous, development).map(|()| lock),
-        None => create(&mut cluster, development).map(Some),
+        Some(previous) => resume(&mut cluster, previous, switches, development).map(|()| lock),
+        None => create(&mut cluster, switches, development).map(Some),
     })?;
     if flags.no_restart || cluster.is_legacy() {
         down::stop_units(&cluster, |name| name == supervisor::UNIT);
@@ -107,7 +120,11 @@ fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) 
 }
 
 /// Creates and starts a new cluster, and returns its lock.
-fn create(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<std::fs::File> {
+fn create(
+    cluster: &mut Cluster,
+    switches: Switches,
+    development: Option<&Development<'_>>,
+) -> anyhow::Result<std::fs::File> {
     if let Ok(catalog) = Catalog::open() {
         catalog.check_unused(&cluster.name, &cluster.dir)?;
     }
@@ -118,7 +135,7 @@ fn create(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyho
     ensure!(Cluster::load(&cluster.dir)?.is_none(), "another command has just created this cluster; run `up` again");
     let allocated = if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) };
     let was_allocated = allocated.is_ok();
-    let Err(error) = allocated.and_then(|()| cold_start(cluster, development)) else { return Ok(lock) };
+    let Err(error) = allocated.and_then(|()| cold_start(cluster, switches, development)) else { return Ok(lock) };
     undo(if was_allocated { down::stop(cluster) } else { Ok(()) }.and_then(|()| down::delete(cluster)));
     for dir in created {
         let _ = std::fs::remove_dir(dir);
@@ -126,7 +143,12 @@ fn create(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyho
     Err(error)
 }
 
-fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+fn resume(
+    cluster: &mut Cluster,
+    previous: &Cluster,
+    switches: Switches,
+    development: Option<&Development<'_>>,
+) -> anyhow::Result<()> {
     data_dir::restrict(cluster)?;
     if cluster.has_nodes() {
         data_dir::check_store(cluster)?;
@@ -139,7 +161,8 @@ fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Develo
         Reservations::default().retake(cluster)?;
     }
     let (is_running, name, stop) = (unit::any_running(previous), &previous.name, previous.command("down"));
-    let is_unchanged = cluster.settings == previous.settings;
+    let saved = Switches::load(&cluster.dir);
+    let is_unchanged = cluster.settings == previous.settings && switches == saved;
     ensure!(
         !is_running || is_unchanged,
         "cluster {name} is running with other settings; run `{stop}` first, which keeps its data"
@@ -159,9 +182,9 @@ fn resume(cluster: &mut Cluster, previous: &Cluster, development: Option<&Develo
         preflight::check_routes(cluster)?;
         cluster.ip_forward = network::original_forwarding()?;
     }
-    cold_start(cluster, development).inspect_err(|_| {
+    cold_start(cluster, switches, development).inspect_err(|_| {
         cluster.settings = previous.settings.clone();
-        undo(cluster.save().and(down::stop_gracefully(cluster)));
+        undo(cluster.save().and(saved.save(&cluster.dir)).and(down::stop_gracefully(cluster)));
     })
 }
 
@@ -180,7 +203,7 @@ fn complete(cluster: &mut Cluster, previous: &Cluster, development: Option<&Deve
     start::cluster(cluster, development)
 }
 
-fn cold_start(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+fn cold_start(cluster: &mut Cluster, switches: Switches, development: Option<&Development<'_>>) -> anyhow::Result<()> {
     let mut held = Vec::new();
     if !cluster.has_nodes() {
         let (ports, sockets) = Ports::reserve(cluster.store.members(), cluster.free_ports.clone())?;
@@ -188,6 +211,7 @@ fn cold_start(cluster: &mut Cluster, development: Option<&Development<'_>>) -> a
         held.extend(sockets);
     }
     cluster.save()?;
+    switches.save(&cluster.dir)?;
     if let Err(error) = Catalog::open().and_then(|catalog| catalog.register(cluster)) {
         eprintln!("warning: `coxswain list` will not show this cluster, so select it with --dir: {error:#}");
     }

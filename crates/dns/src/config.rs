@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use daemon::flags::BooleanArg as _;
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
@@ -17,8 +18,8 @@ const DNS_PORT: u16 = 53;
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "kube-dns", version = daemon::VERSION, args_override_self = true)]
 pub struct Flags {
-    /// Path to the kubeconfig file with authorization information
-    #[arg(long)]
+    /// Path to the kubeconfig file with authorization information. Without it, the pod's ServiceAccount is used
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub kubeconfig: PathBuf,
     /// Comma-separated IP addresses, each with an optional port, on which to serve DNS over UDP and TCP
     #[arg(long, value_delimiter = ',', default_value = "0.0.0.0:53")]

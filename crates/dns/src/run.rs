@@ -29,7 +29,7 @@ const STARTING: Duration = Duration::from_secs(1);
 /// Runs until the token is cancelled, and its time as a lame duck is over.
 pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<()> {
     let token = daemon::shutdown::after(config.lameduck, &leaving);
-    let client = client::connect(&config.kubeconfig, "kube-dns")?;
+    let client = client::connect::connect_at(&config.kubeconfig, "", "kube-dns")?;
     let sockets = Sockets::bind(&config.bind_addresses).await?;
     let forwarder = Arc::new(Forwarder::new(config.upstreams.clone()).with_stubs(config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));

@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use crate::built_ins::{self, Disabled, Dns};
 use crate::config::{Host, Servers, documents};
+use crate::dns_pods::DnsPods;
 use crate::rest::Api;
+use crate::{daemons, paths, release};
 
 pub const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 const MANIFESTS: [&str; 5] = [
@@ -45,7 +47,14 @@ pub fn cluster_info(server: &str, bundle: &str) -> Value {
 pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Result<()> {
     let is_wanted = |object: &Value| object["kind"] != "EndpointSlice" && (is_new || object["kind"] != "StorageClass");
     let disabled = Disabled { dns: host.cluster.dns.is_off(), metrics: host.cluster.metrics.is_off() };
-    built_ins::apply(api, &Vec::from_iter(objects(host, bundle).into_iter().filter(is_wanted)), disabled)
+    let mut objects = Vec::from_iter(objects(host, bundle).into_iter().filter(is_wanted));
+    if let Some(dns) = daemons::of(host).find(|daemon| daemon.name == "kube-dns" && host.cluster.dns.has_pods()) {
+        // Hosts are upgraded one at a time, and each then has a new image.
+        let revision = format!("{}/{}", host.name(), release::behind(paths::CURRENT).unwrap_or_default());
+        DnsPods { args: dns.args(host)?, ipv6: host.is_ipv6(), control_plane_only: true, revision }
+            .add_to(&mut objects);
+    }
+    built_ins::apply(api, &objects, disabled)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,15 +5,18 @@
 
 use serde_json::{Value, json};
 
+use crate::dns_pods;
 use crate::rest::{Api, each};
 
 const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
 const DNS_SLICES: &str = "labelSelector=kubernetes.io/service-name%3Dkube-dns";
+const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
 const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 const METRICS_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1beta1.metrics.k8s.io";
 /// Earlier releases created this role, whose name metrics-server and prometheus-adapter use too.
 const OLD_READER: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregated-metrics-reader";
+const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
 const IS_DEFAULT_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// Marks the built-in StorageClass while another class is the default in its place.
@@ -39,7 +42,7 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
     let owns_metrics_api = metrics_api.is_none_or(|live| live["spec"]["service"]["name"] == "kube-metrics");
     for object in objects {
         let is_wanted = match object["metadata"]["name"].as_str() {
-            Some("kube-dns") => serves_dns,
+            Some("kube-dns" | dns_pods::NAME) => serves_dns,
             Some("kube-metrics") => !disabled.metrics,
             Some("v1beta1.metrics.k8s.io") => !disabled.metrics && owns_metrics_api,
             _ => true,
@@ -52,7 +55,7 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
     if disabled.dns {
         let dns = Dns::fetch(api)?;
         obsolete.extend(dns.slice().map(|_| format!("{SLICES}/kube-dns")));
-        obsolete.extend(dns.is_built_in_only().then(|| format!("{SERVICES}/kube-dns")));
+        obsolete.extend((dns.is_built_in_only() || dns.uses_pods()).then(|| format!("{SERVICES}/kube-dns")));
     }
     if disabled.metrics {
         obsolete.extend(owns_metrics_api.then(|| METRICS_API.to_owned()));
@@ -68,8 +71,9 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
 /// Whether an add-on's Service has the name or the cluster IP of the built-in DNS Service.
 fn is_dns_address_taken(api: &Api, wanted: &Value) -> anyhow::Result<bool> {
     let address = wanted["spec"]["clusterIP"].as_str().unwrap_or_default();
-    Ok(match api.find(&format!("{SERVICES}/kube-dns"))? {
-        Some(live) => has_selector(&live) || live["spec"]["clusterIP"] != address,
+    let dns = Dns::fetch(api)?;
+    Ok(match &dns.service {
+        Some(live) => (has_selector(live) && !dns.uses_pods()) || live["spec"]["clusterIP"] != address,
         None => !api.list(&format!("/api/v1/services?fieldSelector=spec.clusterIP%3D{address}"))?.is_empty(),
     })
 }
@@ -102,17 +106,39 @@ pub fn watches() -> [String; 3] {
     ]
 }
 
-/// Withdraws the built-in DNS endpoints and default StorageClass if an add-on has replaced them.
+/// Withdraws the built-in DNS endpoints, DNS pods and default StorageClass if an add-on has replaced them.
 pub fn reconcile(api: &Api) -> anyhow::Result<()> {
+    // In this order, a DaemonSet that is being created is never seen without its Service.
+    let has_pods = api.find(&format!("{DAEMON_SETS}/{}", dns_pods::NAME))?.is_some();
     let dns = Dns::fetch(api)?;
+    if has_pods && !dns.uses_pods() {
+        remove_dns_pods(api, &dns)?;
+    }
     if dns.slice().is_some() && !dns.wants_slice() {
         api.delete(&format!("{SLICES}/kube-dns"))?;
-        tracing::info!("removed the endpoints of kube-dns, because its Service was replaced or deleted");
+        tracing::info!("removed the host endpoints of kube-dns, because its Service has ready pods or was deleted");
     }
     if let Some(patch) = default_class_patch(&api.list(CLASSES)?) {
         api.merge(&format!("{CLASSES}/local"), &patch)?;
     }
     Ok(())
+}
+
+/// Deletes the DNS pods. The DaemonSet goes last, so that an interrupted removal is repeated.
+fn remove_dns_pods(api: &Api, dns: &Dns) -> anyhow::Result<()> {
+    match &dns.service {
+        Some(service) if has_selector(service) => {
+            let patch = json!({"metadata": {"annotations": {dns_pods::ANNOTATION: null}}});
+            api.merge(&format!("{SERVICES}/kube-dns"), &patch)?;
+        }
+        // The controllers leave their endpoints behind when a Service loses its selector.
+        Some(_) => {
+            api.delete("/api/v1/namespaces/kube-system/endpoints/kube-dns")?;
+            api.delete(&format!("{SLICES}?{DNS_SLICES},{MANAGED_BY}%3Dendpointslice-controller.k8s.io"))?;
+        }
+        None => {}
+    }
+    api.delete(&format!("{DAEMON_SETS}/{}", dns_pods::NAME)).map(drop)
 }
 
 /// The Service `kube-system/kube-dns` and its EndpointSlices.
@@ -123,7 +149,7 @@ pub struct Dns {
 }
 
 fn is_built_in(slice: &Value) -> bool {
-    slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] == "addons.coxswain.io"
+    slice["metadata"]["labels"][MANAGED_BY] == "addons.coxswain.io"
 }
 
 impl Dns {
@@ -144,12 +170,27 @@ impl Dns {
         self.slices.iter().find(|slice| is_built_in(slice))
     }
 
-    /// Whether that slice should exist. After an add-on adds a selector, it stays until the first pod is ready.
+    /// The ready endpoints other than the built-in servers on hosts.
+    pub(crate) fn ready_pods(&self) -> impl Iterator<Item = &Value> {
+        let pods = self.slices.iter().filter(|slice| !is_built_in(slice)).flat_map(|slice| each(&slice["endpoints"]));
+        pods.filter(|pod| pod["conditions"]["ready"] != false)
+    }
+
+    /// Whether the Service selects the built-in DNS pods, and no add-on's pod is ready to replace them.
+    pub(crate) fn uses_pods(&self) -> bool {
+        let Some(service) = &self.service else { return false };
+        let is_ours =
+            |pod: &Value| pod["targetRef"]["name"].as_str().is_none_or(|name| name.starts_with(dns_pods::NAME));
+        service["metadata"]["annotations"][dns_pods::ANNOTATION] == "true"
+            && service["spec"]["selector"] == dns_pods::selector()
+            && self.ready_pods().all(is_ours)
+    }
+
+    /// Whether the built-in slice should exist. After an add-on adds a selector, it stays until the first pod is ready.
+    /// With the built-in DNS pods, it returns whenever none of them is ready.
     pub(crate) fn wants_slice(&self) -> bool {
         let Some(service) = &self.service else { return false };
-        let mut pods =
-            self.slices.iter().filter(|slice| !is_built_in(slice)).flat_map(|slice| each(&slice["endpoints"]));
-        !has_selector(service) || (self.slice().is_some() && pods.all(|pod| pod["conditions"]["ready"] == false))
+        !has_selector(service) || ((self.slice().is_some() || self.uses_pods()) && self.ready_pods().next().is_none())
     }
 }
 
@@ -190,6 +231,23 @@ mod tests {
         ] {
             let dns = Dns { service, slices };
             assert_eq!((dns.wants_slice(), dns.is_built_in_only()), (wants_slice, is_built_in_only), "{dns:?}");
+        }
+    }
+
+    #[test]
+    fn dns_pods_fall_back_to_the_hosts_and_yield_to_an_add_on() {
+        for (app, pod, ready, uses_pods, wants_slice) in [
+            ("kube-dns", "coxswain-dns-a", false, true, true),
+            ("kube-dns", "coxswain-dns-a", true, true, false),
+            ("kube-dns", "coredns-a", false, true, true),
+            ("kube-dns", "coredns-a", true, false, false),
+            ("other", "coredns-a", false, false, false),
+        ] {
+            let metadata = json!({"annotations": {dns_pods::ANNOTATION: "true"}});
+            let service = Some(json!({"metadata": metadata, "spec": {"selector": {"k8s-app": app}}}));
+            let slices = vec![json!({"endpoints": [{"targetRef": {"name": pod}, "conditions": {"ready": ready}}]})];
+            let dns = Dns { service, slices };
+            assert_eq!((dns.uses_pods(), dns.wants_slice()), (uses_pods, wants_slice), "{dns:?}");
         }
     }
 

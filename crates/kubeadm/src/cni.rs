@@ -1,6 +1,10 @@
 //! Locates the CNI plugins on a host, and conflicting CNI configurations.
 
+pub(crate) mod setup;
+
 use std::path::{Path, PathBuf};
+
+use serde_json::Value;
 
 /// The plugin directories of Debian, of upstream's archives, and of Fedora and SUSE.
 pub const STANDARD_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
@@ -46,10 +50,21 @@ pub(crate) fn problem(searched: &[String]) -> Option<String> {
 /// Returns the CNI configuration in `dir` that kube-podnet has overridden with a symlink to its own.
 pub(crate) fn overridden(dir: &Path) -> Option<PathBuf> {
     let link = Some(dir.join("+coxswain.conflist")).filter(|link| link.exists())?;
+    configurations(dir).filter(|path| *path != link).min().filter(|first| !first.ends_with("10-coxswain.conflist"))
+}
+
+/// The CNI configuration files in `dir`. Runtimes use the one whose name sorts first.
+pub(crate) fn configurations(dir: &Path) -> impl Iterator<Item = PathBuf> {
     let is_config =
         |path: &PathBuf| path.extension().is_some_and(|it| it == "conf" || it == "conflist" || it == "json");
-    let files = std::fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path()).filter(is_config);
-    files.filter(|path| *path != link).min().filter(|first| !first.ends_with("10-coxswain.conflist"))
+    std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).filter(is_config)
+}
+
+/// The programs that a CNI configuration names and that are in none of the `searched` directories.
+pub(crate) fn missing_plugins<'a>(config: &'a Value, searched: &[String]) -> Vec<&'a str> {
+    let plugins = crate::rest::each(&config["plugins"]).chain([config]);
+    let names = plugins.flat_map(|plugin| [&plugin["type"], &plugin["ipam"]["type"]]).filter_map(Value::as_str);
+    names.filter(|name| !name.is_empty() && !searched.iter().any(|dir| Path::new(dir).join(name).is_file())).collect()
 }
 
 #[cfg(test)]
@@ -66,6 +81,14 @@ mod tests {
         assert_eq!(overridden(dir), None);
         std::os::unix::fs::symlink("10-coxswain.conflist", dir.join("+coxswain.conflist")).expect("linked");
         assert_eq!(overridden(dir), Some(dir.join("10-calico.conflist")));
+    }
+
+    #[test]
+    fn every_program_of_a_configuration_must_be_in_a_searched_directory() {
+        let list =
+            serde_json::json!({"plugins": [{"type": "calico", "ipam": {"type": "calico-ipam"}}, {"type": "env"}]});
+        assert_eq!(missing_plugins(&list, &["/usr/bin".to_owned()]), ["calico", "calico-ipam"]);
+        assert_eq!(missing_plugins(&list["plugins"][1], &["/nonexistent".to_owned()]), ["env"]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use crate::config::{Arg, External, Host};
+use crate::node_addresses::PREFERRED_TYPES;
 use crate::paths::{CURRENT, ENCRYPTION, ETC, PKI, RESOLVED, STORE};
 
 pub struct Daemon {
@@ -190,6 +191,7 @@ fn apiserver(host: &Host) -> (String, &[Arg]) {
         kubelet-certificate-authority={PKI}/ca.crt
         kubelet-client-certificate={PKI}/apiserver-kubelet-client.crt
         kubelet-client-key={PKI}/apiserver-kubelet-client.key
+        kubelet-preferred-address-types={PREFERRED_TYPES}
         proxy-client-cert-file={PKI}/front-proxy-client.crt
         proxy-client-key-file={PKI}/front-proxy-client.key
         requestheader-client-ca-file={PKI}/front-proxy-ca.crt
@@ -264,7 +266,8 @@ fn kubelet(host: &Host) -> (String, &[Arg]) {
     (flags, &host.local.node_registration.kubelet_extra_args)
 }
 
-fn kubelet_configuration(host: &Host) -> Value {
+/// Returns the kubelet's configuration file: kubeadm's defaults, overridden by the user's document.
+pub fn kubelet_configuration(host: &Host) -> Value {
     let node = &host.local.node_registration;
     let taint =
         host.is_control_plane.then(|| json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}));
@@ -329,6 +332,9 @@ fn podnet(host: &Host) -> (String, &[Arg]) {
     let mut flags = format!(
         "kubeconfig={ETC}/kube-podnet.conf\nnode-kubeconfig={ETC}/kubelet.conf\nnode-name={name}\ncluster-cidr={pods}"
     );
+    if host.cluster.podnet.mode == Some(crate::config::PodnetMode::Vxlan) {
+        flags += "\nmode=vxlan";
+    }
     // Who gives out the addresses and who answers for them must have the same.
     for arg in host.cluster.controller_manager.extra_args.iter().filter(|arg| arg.name == "load-balancer-addresses") {
         flags += &format!("\n{}={}", arg.name, arg.value);
@@ -349,7 +355,7 @@ fn dns(host: &Host) -> (String, &[Arg]) {
         metrics-bind-address={}",
         anywhere(host, 9153)
     );
-    (flags, &[])
+    (flags, &host.cluster.dns.extra_args)
 }
 
 fn metrics(host: &Host) -> (String, &[Arg]) {

@@ -18,7 +18,7 @@ use crate::config::Host;
 use crate::health::Health;
 use crate::keeper::readiness;
 use crate::members::Members;
-use crate::rest::{Api, each, has_condition};
+use crate::rest::{Api, has_condition};
 use crate::shared::Shared;
 use crate::{daemons, files, paths, release, system};
 
@@ -62,7 +62,8 @@ const CHECKS: &[Check] = &[
         "CRI",
         When::Always,
         runtime,
-        "install containerd (Docker's containerd.io works too), enable its CRI plugin, and run `systemctl start containerd`",
+        "install containerd (Docker's containerd.io works too), enable its CRI plugin, and run `systemctl start containerd`; \
+         for another runtime, start it and set --cri-socket",
     ),
     check("Swap", When::Always, swap, "run `swapoff -a`, or set failSwapOn: false in the KubeletConfiguration"),
     check(
@@ -72,6 +73,7 @@ const CHECKS: &[Check] = &[
         "set --apiserver-advertise-address or --node-ip to an IP address of this host",
     ),
     check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
+    check("Configuration", When::Before, component_configs, "correct the field in the kubeadm configuration"),
     check("Ports", When::Before, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),
     check("DirAvailable", When::Before, no_data, "if the data is no longer needed, delete it with `kubeadm reset`"),
     check(
@@ -143,7 +145,7 @@ const CHECKS: &[Check] = &[
         "Sysctls",
         When::Running,
         network::sysctls,
-        "run `modprobe br_netfilter; systemctl restart kube-podnet`, and check /etc/sysctl.d for conflicting values",
+        "run `modprobe br_netfilter; sysctl -w NAME=1`, and check /etc/sysctl.d for conflicting values",
     ),
     check(
         "Rules",
@@ -152,6 +154,19 @@ const CHECKS: &[Check] = &[
         "run `systemctl restart kube-proxy kube-podnet`, and check whether a firewall service flushes their rules",
     ),
     check("CNI", When::Running, network::cni, "remove that file, or disable podnet to use another CNI plugin"),
+    check(
+        "CNIPlugins",
+        When::Running,
+        network::cni_plugins,
+        "install a CNI plugin, set cniBinDir in the ClusterConfiguration to its directory (usually /opt/cni/bin), and \
+         run `kubeadm upgrade apply`",
+    ),
+    check(
+        "DNSPod",
+        When::Running,
+        network::dns_pod,
+        "check `kubectl -n kube-system describe pods -l k8s-app=kube-dns`; `kubeadm upgrade apply` loads a missing image",
+    ),
     check(
         "Firewall",
         When::Running,
@@ -217,12 +232,16 @@ fn runtime(host: &Host) -> anyhow::Result<String> {
     let socket = &host.local.node_registration.cri_socket;
     let version = system::runtime_version(socket).map_err(crate::runtime::explain_disabled_cri)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
-    if configuration.contains("SystemdCgroup = true") {
+    if version.starts_with("containerd") && configuration.contains("SystemdCgroup = true") {
         system::ping_systemd()
             .context("containerd uses the systemd cgroup driver, which requires D-Bus: run `apt install dbus`")?;
     }
     let missing = crate::runtime::missing_programs(socket)?;
     none_of(missing.iter().map(|program| format!("containerd cannot find {program}")), version)
+}
+
+fn component_configs(host: &Host) -> anyhow::Result<String> {
+    crate::component_configs::check(host).map(|_| String::new())
 }
 
 fn swap(host: &Host) -> anyhow::Result<String> {
@@ -417,9 +436,9 @@ fn reach(host: &Host) -> anyhow::Result<String> {
 /// Of a node that says it is Ready.
 fn kubelet_of(node: &Value) -> Option<(String, SocketAddr)> {
     let status = Some(&node["status"]).filter(|_| has_condition(node, "Ready"))?;
-    let address = each(&status["addresses"]).find(|one| one["type"] == "InternalIP")?["address"].as_str()?;
+    let address = crate::node_addresses::preferred(node, crate::node_addresses::PREFERRED_TYPES)?;
     let port = status["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64()?.try_into().ok()?;
-    Some((node["metadata"]["name"].as_str()?.to_owned(), SocketAddr::new(address.parse().ok()?, port)))
+    Some((node["metadata"]["name"].as_str()?.to_owned(), SocketAddr::new(address, port)))
 }
 
 fn clock(host: &Host) -> anyhow::Result<String> {

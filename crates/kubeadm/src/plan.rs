@@ -91,8 +91,22 @@ impl Plan {
         self.then(phase, [step]).store(phase, host, [Step::NeverFoundAgain])
     }
 
+    /// Prepares the host for another CNI plugin and for DNS pods. Failures are warnings, and `doctor` finds them too.
+    fn pod_network(self, phase: &'static str, host: &Host) -> Self {
+        let (cluster, has_other_cni) = (&host.cluster, host.cluster.podnet.is_off());
+        let has_ipv4 = cluster.networking.pod_subnet.families().contains(&false);
+        let steps = [
+            (has_other_cni && has_ipv4).then_some(Step::EnableForwarding),
+            cluster.cni_bin_dir.clone().filter(|_| has_other_cni).map(Step::UseCniDir),
+            (host.is_control_plane && cluster.dns.has_pods()).then_some(Step::LoadDnsImage),
+        ];
+        self.then(phase, steps.into_iter().flatten().map(|step| Step::Try(Box::new(step))))
+    }
+
     fn node(self, host: &Host) -> Self {
-        self.then("kubelet-start", [Step::Start(daemons::names(host))]).then("kubelet-start/wait", [Step::AwaitNode])
+        self.pod_network("kubelet-start", host)
+            .then("kubelet-start", [Step::Start(daemons::names(host))])
+            .then("kubelet-start/wait", [Step::AwaitNode])
     }
 
     pub fn init(self, host: &Host, release: Release, tokens: Vec<Grant>, certificate_key: Option<String>) -> Self {
@@ -168,7 +182,7 @@ impl Plan {
             .then("switch", [Step::Link(CURRENT, to.to_owned())]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
-        plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off)));
+        plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
         for daemon in daemons::of(host) {
             let serves = (daemon.name == "kube-apiserver").then_some(Step::AwaitApi);
             plan = plan.then("restart", [Step::Restart(daemon.name)].into_iter().chain(serves));
@@ -207,6 +221,7 @@ impl Plan {
             .then("remove-etcd-member", leave)
             .then("cleanup-node", [attempt(Step::StopBackups)])
             .then("cleanup-node", [Step::Stop(daemons::all()), attempt(Step::RemovePods), attempt(Step::RemoveRules)])
+            .then("cleanup-node", [attempt(Step::UndoCniSetup)])
             .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain(remove))
     }
 }

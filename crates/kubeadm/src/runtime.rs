@@ -15,7 +15,15 @@ pub fn missing_programs(socket: &str) -> anyhow::Result<Vec<String>> {
     Ok(Vec::from_iter(programs(&config).into_iter().filter(|program| !is_there(program))))
 }
 
-/// The configuration that a running containerd reports. It is null for other runtimes.
+/// The sandbox image, as the runtime reports it, or else from containerd's configuration.
+pub fn sandbox_image(socket: &str) -> anyhow::Result<String> {
+    match configuration(socket).unwrap_or_default()["sandboxImage"].as_str() {
+        Some(image) if !image.is_empty() => Ok(image.to_owned()),
+        _ => system::sandbox_image().map_err(|error| error.context(format!("{socket} reports no sandbox image"))),
+    }
+}
+
+/// The configuration that a running containerd or CRI-O reports. Other runtimes may report null.
 fn configuration(socket: &str) -> anyhow::Result<Value> {
     let status = RUNTIME
         .block_on(async { anyhow::Ok(cri::Client::new(socket)?.status(StatusRequest { verbose: true }).await?) })?;
@@ -27,6 +35,11 @@ pub fn cni_dirs(socket: &str) -> Vec<String> {
     let cni = &configuration(socket).unwrap_or_default()["cni"];
     let dirs = crate::rest::each(&cni["binDirs"]).chain([&cni["binDir"]]).filter_map(Value::as_str);
     dirs.filter(|dir| !dir.is_empty()).map(str::to_owned).collect()
+}
+
+/// The directory from which the runtime reads CNI configurations.
+pub fn cni_conf_dir(socket: &str) -> String {
+    configuration(socket).unwrap_or_default()["cni"]["confDir"].as_str().unwrap_or("/etc/cni/net.d").to_owned()
 }
 
 /// Adds the cause and the fix to the error of a containerd that runs without its CRI plugin.

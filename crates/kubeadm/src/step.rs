@@ -21,7 +21,7 @@ use crate::rest::Api;
 use crate::shared::{self, Shared};
 use crate::system::{self, systemctl, until};
 use crate::token::{self, Grant};
-use crate::{addons, backup, cleanup, daemons, removal, sealed};
+use crate::{addons, backup, cleanup, cni, daemons, dns_pods, removal, sealed};
 
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -74,6 +74,10 @@ pub enum Step {
     RemoveNode(String),
     RemovePods,
     RemoveRules,
+    EnableForwarding,
+    UseCniDir(String),
+    UndoCniSetup,
+    LoadDnsImage,
     /// Removes what a disabled network daemon left on the host.
     CleanUpAfter(&'static str),
     Remove(Vec<&'static str>),
@@ -139,6 +143,12 @@ impl std::fmt::Display for Step {
             Self::RemovePods => write!(f, "stop and remove all pods on this node"),
             Self::RemoveRules => write!(f, "remove the firewall rules, routes and interfaces for Services and pods"),
             Self::Remove(paths) => write!(f, "remove {}", paths.join(", ")),
+            Self::EnableForwarding => write!(f, "enable IPv4 forwarding, now and in {}", cni::setup::SYSCTL_FILE),
+            Self::UseCniDir(dir) => {
+                write!(f, "link the standard CNI plugins into {dir}, and make containerd search it")
+            }
+            Self::UndoCniSetup => write!(f, "undo any sysctl and containerd settings for another CNI plugin"),
+            Self::LoadDnsImage => write!(f, "load the image {}", dns_pods::image::NAME),
             Self::Try(step) => step.fmt(f),
         }
     }
@@ -149,6 +159,18 @@ impl Step {
         let asked = |work: &dyn Fn(&Api) -> anyhow::Result<()>| {
             until(timeouts.api_call.unsigned_abs(), || work(&Api::own(host)?))
         };
+        // Phases can be skipped or run alone, so any of these steps can be the first that needs the link.
+        if matches!(
+            self,
+            Self::MakeAuthorities
+                | Self::BeginRestore(_)
+                | Self::TakeSecrets(_)
+                | Self::Trust(_)
+                | Self::Certificates(_)
+                | Self::Install(_)
+        ) {
+            crate::cert_dir::link(host)?;
+        }
         match self {
             Self::Check(when, ignored) => doctor::run(host, *when, ignored),
             Self::MakeAuthorities => make_authorities(host),
@@ -197,7 +219,7 @@ impl Step {
             Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
             Self::ScheduleBackups => asked(&backup::schedule::follow_cluster_default),
             Self::StopBackups => backup::schedule::disable(),
-            Self::RemoveConfiguration => cleanup::remove_configuration(),
+            Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
             Self::SaveKeys(to) => backup::pack(host, to, None),
             Self::Backup(to) => backup::save(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
@@ -207,6 +229,10 @@ impl Step {
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
+            Self::EnableForwarding => cni::setup::enable_forwarding(),
+            Self::UseCniDir(dir) => cni::setup::use_dir(&host.local.node_registration.cri_socket, dir),
+            Self::UndoCniSetup => cni::setup::undo(),
+            Self::LoadDnsImage => dns_pods::image::load(&host.local.node_registration.cri_socket),
             Self::Try(step) => {
                 step.run(host, timeouts).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
                 Ok(())
@@ -234,9 +260,14 @@ fn found_cluster(api: &Api, host: &Host) -> anyhow::Result<()> {
 }
 
 fn make_authorities(host: &Host) -> anyhow::Result<()> {
-    let mut written =
-        certs::ensure_authorities(&config::dirs(), &host.authorities(), host.authority_validity(), Timestamp::now())?;
-    certs::service_account_keys(&config::dirs(), &mut written)
+    let mut written = certs::ensure_authorities(
+        &config::dirs(),
+        &host.authorities(),
+        host.key_algorithm(),
+        host.authority_validity(),
+        Timestamp::now(),
+    )?;
+    certs::service_account_keys(&config::dirs(), host.key_algorithm(), &mut written)
 }
 
 fn make_encryption_key() -> anyhow::Result<()> {

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use ipnet::Ipv4Net;
 
 use super::{BuiltIn, Config, Mount, Port, Proxy};
+use crate::switches::Requested;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Flags {
@@ -77,10 +78,23 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 impl Flags {
     /// Applies the flags to the configuration file or, without one, to `saved`. A repeatable flag replaces its list.
     pub fn resolve(&self, saved: Option<Config>) -> anyhow::Result<Config> {
+        self.resolve_with(saved, &mut Requested::default())
+    }
+
+    /// Like [`Self::resolve`], and fills unset `switches` from the configuration file.
+    pub(crate) fn resolve_with(&self, saved: Option<Config>, switches: &mut Requested) -> anyhow::Result<Config> {
         let default = std::env::var_os("COXSWAIN_CONFIG").filter(|file| saved.is_none() && !file.is_empty());
         let flags = self.clone();
         let file = flags.config.or(default.map(PathBuf::from));
-        let mut config = file.as_deref().map_or(Ok(saved.unwrap_or_default()), Config::read)?;
+        let mut config = saved.unwrap_or_default();
+        if flags.disable.is_some() {
+            switches.no_proxy.get_or_insert(false);
+        }
+        if let Some(file) = file {
+            let text = super::read_text(&file)?;
+            config = Config::from_file(&file, &text)?;
+            switches.no_proxy.get_or_insert(super::up_flags::disables_proxy(&text));
+        }
         config.nodes = flags.nodes.or(config.nodes);
         config.store = flags.store.or(config.store);
         config.control_plane_only = flags.control_plane_only.then_some(true).or(config.control_plane_only);

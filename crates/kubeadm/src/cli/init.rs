@@ -1,6 +1,6 @@
 //! `init` and `restore`: the first control plane of a cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -93,30 +93,51 @@ impl ClusterArgs {
 
 /// An add-on that is skipped is off in the whole cluster, as upstream's. Whether the phase is of one.
 pub fn switch_off(cluster: &mut config::Cluster, phase: &str) -> bool {
-    let addon = match phase {
-        "addon/kube-proxy" => &mut cluster.proxy,
-        "addon/coredns" | "addon/kube-dns" => &mut cluster.dns,
-        "addon/kube-podnet" => &mut cluster.podnet,
-        "addon/kube-metrics" => &mut cluster.metrics,
+    let disabled = match phase {
+        "addon/kube-proxy" => &mut cluster.proxy.disabled,
+        "addon/coredns" | "addon/kube-dns" => &mut cluster.dns.disabled,
+        "addon/kube-podnet" => &mut cluster.podnet.disabled,
+        "addon/kube-metrics" => &mut cluster.metrics.disabled,
         _ => return false,
     };
-    addon.disabled = Some(true);
+    *disabled = Some(true);
     true
+}
+
+/// Sets the defaults of a new cluster with another CNI plugin. A repeated `init` keeps the `installed` values.
+fn default_for_other_cni(cluster: &mut config::Cluster, installed: Option<config::Cluster>) {
+    let (pods, dir) = match installed {
+        Some(installed) => (installed.dns.pods, installed.cni_bin_dir),
+        None if cluster.podnet.is_off() => {
+            ((!cluster.dns.is_off()).then_some(true), Some(crate::cni::setup::USUAL_DIR.to_owned()))
+        }
+        None => return,
+    };
+    cluster.dns.pods = cluster.dns.pods.or(pods);
+    cluster.cni_bin_dir = cluster.cni_bin_dir.take().or(dir);
+}
+
+/// Whether Nodes get no pod CIDRs, which kube-podnet needs. Installers set this for plugins with their own IPAM.
+fn lacks_pod_cidrs(host: &Host) -> bool {
+    let flag = host.cluster.controller_manager.extra_args.iter().rfind(|arg| arg.name == "allocate-node-cidrs");
+    flag.is_some_and(|arg| gosyntax::boolean(&arg.value) == Some(false))
 }
 
 impl Init {
     pub fn run(mut self) -> anyhow::Result<()> {
         let phase = self.source.check().and_then(|()| phase(&self.words))?;
+        // kube-proxy is a systemd unit, so the rest of its phase is part of `addon`.
+        let phase = phase.map(|name| if name == "addon/kube-proxy" { "addon".to_owned() } else { name });
         let (host, run) = self.read(phase.is_some())?;
         let (key, tokens) = (self.key(&run)?, self.tokens(&run)?);
         let named = phase.as_deref().map(|phase| phase.split_once('/').unwrap_or((phase, "all")));
         if let Some((sort @ ("certs" | "kubeconfig"), name)) = named {
-            return certs::make(&host, self.dirs.dirs(), sort, name, run.dry_run);
+            let dirs = crate::certs::Dirs { certs: host.cert_dir().to_owned(), ..self.dirs.dirs() };
+            return certs::make(&host, dirs, sort, name, run.dry_run);
         }
         ensure!(
-            self.dirs.are_usual(),
-            "--cert-dir and --kubeconfig-dir apply only to the certs and kubeconfig phases: the systemd units always \
-             use {}",
+            self.dirs.dirs().kubeconfigs == Path::new(paths::ETC),
+            "--kubeconfig-dir applies only to the certs and kubeconfig phases: the systemd units always use {}",
             paths::ETC
         );
         if let Some(("upload-certs", _)) = named {
@@ -150,10 +171,24 @@ impl Init {
         let installed = if is_single && self.dirs.are_usual() { Host::installed()? } else { None };
         let mut host = installed.unwrap_or_else(|| Host { is_control_plane: true, ..Host::default() });
         ensure!(host.is_control_plane, "`kubeadm init` phases cannot run on a worker node");
+        // A repeated `init` keeps the mode of the existing cluster.
+        host.cluster.podnet.mode = Host::installed()
+            .ok()
+            .flatten()
+            .map_or(Some(config::PodnetMode::Vxlan), |installed| installed.cluster.podnet.mode);
         let previous = Host::installed().ok().flatten().map(|installed| installed.kubelet);
         host.kubelet = config::shutdown::with_defaults(host.kubelet.take(), previous.as_ref());
         let mut run = self.steps.complete(host.overlay(self.cluster.config.as_deref(), Purpose::Init)?);
+        if self.dirs.dirs().certs != Path::new(paths::PKI) {
+            host.cluster.certificates_dir = Some(std::path::absolute(self.dirs.dirs().certs)?);
+        }
+        let runs_podnet = Host::installed().ok().flatten().is_some_and(|installed| !installed.cluster.podnet.is_off());
+        if !run.configures_podnet && !runs_podnet && lacks_pod_cidrs(&host) {
+            eprintln!("warning: allocate-node-cidrs is false, so kube-podnet is disabled: install a CNI plugin");
+            host.cluster.podnet.disabled = Some(true);
+        }
         run.skip_phases.retain(|phase| !switch_off(&mut host.cluster, phase));
+        default_for_other_cni(&mut host.cluster, Host::installed().ok().flatten().map(|installed| installed.cluster));
         self.cluster.fill(&mut host).map(|()| (host, run))
     }
 
@@ -236,5 +271,25 @@ impl Restore {
             &run,
             &host,
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_clusters_without_podnet_get_dns_pods_and_a_plugin_directory() {
+        for (skipped, is_new, expected) in [
+            ("addon/kube-podnet", true, (true, Some("/opt/cni/bin"))),
+            ("addon/kube-podnet", false, (false, None)),
+            ("addon/kube-proxy", true, (false, None)),
+        ] {
+            let mut cluster = config::Cluster::default();
+            switch_off(&mut cluster, skipped);
+            let installed = (!is_new).then(|| cluster.clone());
+            default_for_other_cni(&mut cluster, installed);
+            assert_eq!((cluster.dns.has_pods(), cluster.cni_bin_dir.as_deref()), expected, "{skipped} {is_new}");
+        }
     }
 }

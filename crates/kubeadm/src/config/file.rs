@@ -28,12 +28,20 @@ impl Host {
 
     pub(super) fn overlay_text(&mut self, text: &str, purpose: Purpose) -> anyhow::Result<Run> {
         let (mut run, mut joining, mut resetting) = (Run::default(), None, Default::default());
+        let (mut upgrading, mut configures_podnet) = (Default::default(), false);
         for document in migrate(text)? {
             let any: Value = parse(&document)?;
             let kind = any["kind"].as_str().unwrap_or_default();
             match (any["apiVersion"] == API_VERSION, kind) {
                 (true, "ClusterConfiguration") => self.cluster = typed::<Cluster>(&document)?.after(&self.cluster),
-                (true, "InitConfiguration") => self.local = typed(&document)?,
+                (true, "InitConfiguration") => {
+                    let before = std::mem::replace(&mut self.local, typed(&document)?);
+                    // A node keeps its runtime, even if another one is installed too.
+                    if any["nodeRegistration"]["criSocket"].as_str().is_none_or(str::is_empty) {
+                        self.local.node_registration.cri_socket = before.node_registration.cri_socket;
+                    }
+                }
+                (true, "UpgradeConfiguration") => upgrading = typed(&document)?,
                 (true, "JoinConfiguration") => joining = Some(typed(&document)?),
                 (true, "ResetConfiguration") => resetting = typed(&document)?,
                 (false, "KubeletConfiguration") => {
@@ -42,19 +50,20 @@ impl Host {
                 (false, "KubeProxyConfiguration") => self.proxy = any.clone(),
                 _ if any.is_null() => {}
                 _ => bail!(
-                    "expected InitConfiguration, JoinConfiguration, ResetConfiguration or ClusterConfiguration of {API_VERSION}, \
-                     a KubeletConfiguration or a KubeProxyConfiguration"
+                    "expected InitConfiguration, JoinConfiguration, ResetConfiguration, UpgradeConfiguration or \
+                     ClusterConfiguration of {API_VERSION}, a KubeletConfiguration or a KubeProxyConfiguration"
                 ),
             }
             if any["apiVersion"] == API_VERSION {
                 foreign::judge(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
+            configures_podnet |= !any["podnet"].is_null();
             if kind == purpose.kind() {
                 run = typed(&document)?;
             }
         }
         self.local.node_registration.name.make_ascii_lowercase();
-        Ok(Run { joining, resetting, ..run })
+        Ok(Run { joining, resetting, upgrading, configures_podnet, ..run })
     }
 
     /// As a file that `--config` takes.
@@ -67,14 +76,19 @@ impl Host {
 impl Cluster {
     /// An add-on that was skipped at `init` stays off unless a file says that it is not.
     fn after(mut self, before: &Self) -> Self {
+        let dir = self.certificates_dir.take().or_else(|| before.certificates_dir.clone());
+        self.certificates_dir = dir.filter(|dir| dir != Path::new(crate::paths::PKI));
+        self.podnet.mode = self.podnet.mode.or(before.podnet.mode);
         for (new, old) in [
-            (&mut self.dns, &before.dns),
-            (&mut self.proxy, &before.proxy),
-            (&mut self.podnet, &before.podnet),
-            (&mut self.metrics, &before.metrics),
+            (&mut self.dns.disabled, before.dns.disabled),
+            (&mut self.proxy.disabled, before.proxy.disabled),
+            (&mut self.podnet.disabled, before.podnet.disabled),
+            (&mut self.metrics.disabled, before.metrics.disabled),
         ] {
-            new.disabled = new.disabled.or(old.disabled).filter(|is_off| *is_off);
+            *new = new.or(old).filter(|is_off| *is_off);
         }
+        self.dns.pods = self.dns.pods.or(before.dns.pods);
+        self.cni_bin_dir = self.cni_bin_dir.or_else(|| before.cni_bin_dir.clone());
         self
     }
 }
@@ -211,6 +225,17 @@ mod tests {
     }
 
     #[test]
+    fn the_podnet_mode_changes_only_when_a_file_sets_it() {
+        let mut host = crate::config::tests::host(false);
+        for (podnet, is_vxlan) in [("{}", false), ("{mode: vxlan}", true), ("{}", true), ("{mode: direct}", false)] {
+            let text = format!("{{apiVersion: {API_VERSION}, kind: ClusterConfiguration, podnet: {podnet}}}");
+            host.overlay_text(&text, Purpose::Init).expect("valid");
+            let files = crate::daemons::files(&host).expect("valid");
+            assert_eq!(files["kube-podnet.env"].contains("--mode=vxlan"), is_vxlan, "{podnet}");
+        }
+    }
+
+    #[test]
     fn a_port_of_zero_is_not_set() {
         let text = "{apiVersion: kubeadm.k8s.io/v1beta4, kind: InitConfiguration, localAPIEndpoint: {bindPort: 0}}";
         let mut host = Host::default();
@@ -231,6 +256,27 @@ mod tests {
         let text = format!("# a comment\n{OLD}\n");
         for end in ["\r", "\r\n"] {
             assert_eq!(documents(&text.replace('\n', end)), documents(&text), "{end:?}");
+        }
+    }
+
+    #[test]
+    fn an_upgrade_configuration_has_options_for_each_subcommand() {
+        let read = |body: &str| {
+            let text = format!("apiVersion: {API_VERSION}\nkind: UpgradeConfiguration\n{body}");
+            Host::default().overlay_text(&text, Purpose::Init).map(|run| run.upgrading)
+        };
+        let all = read("apply: {dryRun: true, forceUpgrade: true}\nnode: {skipPhases: [addon]}").expect("valid");
+        assert!(all.apply.dry_run && !all.node.dry_run && all.node.skip_phases == ["addon"]);
+        assert!(read("apply: {dryRn: true}").is_err() && read("node: {patches: {directory: /p}}").is_err());
+    }
+
+    #[test]
+    fn a_node_keeps_its_runtime_unless_a_file_names_one() {
+        let mut host = Host::default();
+        for node in ["{criSocket: /crio.sock}", "{}"] {
+            let text = format!("{{apiVersion: {API_VERSION}, kind: InitConfiguration, nodeRegistration: {node}}}");
+            host.overlay_text(&text, Purpose::Init).expect("valid");
+            assert_eq!(host.local.node_registration.cri_socket, "/crio.sock");
         }
     }
 }

@@ -86,8 +86,13 @@ impl Host {
             cluster.ca_certificate_validity_period.iter().chain([&cluster.certificate_validity_period]).all(is_long),
             "each of certificateValidityPeriod and caCertificateValidityPeriod must be a duration of at least 30s, such as 8760h"
         );
-        let is_known = matches!(self.proxy["mode"].as_str(), None | Some("" | "iptables" | "nftables"));
-        ensure!(is_known || cluster.proxy.is_off(), "KubeProxyConfiguration mode must be iptables or nftables");
+        let is_known = matches!(self.proxy["mode"].as_str(), None | Some("" | "iptables" | "nftables" | "ipvs"));
+        ensure!(is_known || cluster.proxy.is_off(), "KubeProxyConfiguration mode must be iptables, nftables or ipvs");
+        if self.proxy["mode"] == "ipvs" && !cluster.proxy.is_off() {
+            eprintln!("warning: {}", proxy::config::IPVS_WARNING);
+        }
+        ensure!(self.cert_dir().is_absolute(), "certificatesDir must be an absolute path");
+        ensure!(cluster.cni_bin_dir.iter().all(|dir| dir.starts_with('/')), "cniBinDir must be an absolute path");
         cluster.etcd.external.iter().try_for_each(External::validate).context("etcd.external")?;
         ensure!(
             cluster.etcd.external.is_none() || cluster.etcd.local == Member::default(),
@@ -142,6 +147,16 @@ impl Host {
         if !self.cluster.control_plane_endpoint.is_empty() {
             self.cluster.control_plane_endpoint = self.endpoint(&Servers::new());
         }
+    }
+
+    /// The directory of certificates and keys. On an installed host, [`paths::PKI`] leads to it.
+    pub fn cert_dir(&self) -> &Path {
+        self.cluster.certificates_dir.as_deref().unwrap_or(paths::PKI.as_ref())
+    }
+
+    /// Translates a path in [`paths::PKI`] to [`Host::cert_dir`]. Other paths are unchanged.
+    pub fn locate(&self, path: &Path) -> std::path::PathBuf {
+        path.strip_prefix(paths::PKI).map_or_else(|_| path.to_owned(), |name| self.cert_dir().join(name))
     }
 
     pub fn name(&self) -> &str {
@@ -248,6 +263,11 @@ impl Host {
     /// Those whose keys the cluster has: the authority of a store that is elsewhere is somebody else's.
     pub fn authorities(&self) -> Vec<Ca> {
         Ca::ALL.into_iter().filter(|ca| *ca != Ca::Etcd || self.cluster.etcd.external.is_none()).collect()
+    }
+
+    /// Returns the type of all keys that kubeadm generates. Existing keys stay until they are renewed or rotated.
+    pub fn key_algorithm(&self) -> pki::key::Algorithm {
+        self.cluster.encryption_algorithm.as_deref().and_then(pki::key::Algorithm::from_name).unwrap_or_default()
     }
 
     pub fn authority_validity(&self) -> SignedDuration {

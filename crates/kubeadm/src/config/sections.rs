@@ -3,6 +3,7 @@
 //! What is added to [`Host`] is not written while it has its default: older releases read that record, too.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use jiff::SignedDuration;
 use serde::de::IgnoredAny;
@@ -47,22 +48,71 @@ section!(Cluster {
     #[serde(skip_serializing_if = "is_default")]
     ca_certificate_validity_period: Option<String> = None,
     #[serde(skip_serializing_if = "is_default")]
-    dns: Addon = Addon::default(),
+    encryption_algorithm: Option<String> = None,
+    #[serde(skip_serializing_if = "is_default")]
+    certificates_dir: Option<PathBuf> = None,
+    #[serde(skip_serializing_if = "is_default")]
+    dns: Dns = Dns::default(),
     #[serde(skip_serializing_if = "is_default")]
     proxy: Addon = Addon::default(),
     /// Ours alone: without it another CNI plugin has to make the pods' network.
     #[serde(skip_serializing_if = "is_default")]
-    podnet: Addon = Addon::default(),
+    podnet: Podnet = Podnet::default(),
     /// kube-metrics. Upstream does not have this field.
     #[serde(skip_serializing_if = "is_default")]
     metrics: Addon = Addon::default(),
-} besides kubernetes_version, image_repository, certificates_dir, encryption_algorithm, feature_gates);
+    /// The directory that containerd must search for another CNI plugin. Upstream does not have this field.
+    #[serde(skip_serializing_if = "is_default")]
+    cni_bin_dir: Option<String> = None,
+} besides kubernetes_version, image_repository, feature_gates);
 
 section!(Addon { disabled: Option<bool> = None } besides image_repository, image_tag);
 
 impl Addon {
     pub fn is_off(&self) -> bool {
         self.disabled == Some(true)
+    }
+}
+
+section!(Podnet {
+    #[serde(skip_serializing_if = "is_default")]
+    disabled: Option<bool> = None,
+    /// Set by `kubeadm init`. Clusters of earlier releases lack it, and route directly.
+    #[serde(skip_serializing_if = "is_default")]
+    mode: Option<PodnetMode> = None,
+} besides image_repository, image_tag);
+
+impl Podnet {
+    pub fn is_off(&self) -> bool {
+        self.disabled == Some(true)
+    }
+}
+
+/// kube-podnet's `--mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PodnetMode {
+    Direct,
+    Vxlan,
+}
+
+section!(Dns {
+    #[serde(skip_serializing_if = "is_default")]
+    disabled: Option<bool> = None,
+    /// Whether cluster DNS runs as pods. Upstream has neither this field nor the next.
+    #[serde(skip_serializing_if = "is_default")]
+    pods: Option<bool> = None,
+    #[serde(skip_serializing_if = "is_default")]
+    extra_args: Vec<Arg> = Vec::new(),
+} besides image_repository, image_tag);
+
+impl Dns {
+    pub fn is_off(&self) -> bool {
+        self.disabled == Some(true)
+    }
+
+    pub fn has_pods(&self) -> bool {
+        !self.is_off() && self.pods == Some(true)
     }
 }
 
@@ -127,7 +177,7 @@ section!(Endpoint { advertise_address: IpAddr = [0; 4].into(), bind_port: u16 = 
 
 section!(Registration {
     name: String = String::new(),
-    cri_socket: String = "unix:///run/containerd/containerd.sock".into(),
+    cri_socket: String = crate::paths::default_cri_socket(),
     /// When not given, a control plane takes no pods that do not ask for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     taints: Option<Vec<Value>> = None,
@@ -193,7 +243,9 @@ section!(
         kind: String = "ResetConfiguration".into(),
         force: bool = false,
         cri_socket: Option<String> = None,
-    } besides certificates_dir, cleanup_tmp_dir, dry_run, ignore_preflight_errors, skip_phases, timeouts, unmount_flags
+        #[serde(skip_serializing_if = "is_default")]
+        certificates_dir: Option<PathBuf> = None,
+    } besides cleanup_tmp_dir, dry_run, ignore_preflight_errors, skip_phases, timeouts, unmount_flags
 );
 
 section!(BootstrapToken {
@@ -224,6 +276,32 @@ section!(Timeouts {
     discovery: SignedDuration = SignedDuration::from_secs(20),
 } besides tls_bootstrap, upgrade_manifests);
 
+section!(
+    /// An `UpgradeConfiguration`.
+    Upgrading {
+        apply: UpgradeOptions = UpgradeOptions::default(),
+        diff: UpgradeOptions = UpgradeOptions::default(),
+        node: UpgradeOptions = UpgradeOptions::default(),
+        plan: UpgradeOptions = UpgradeOptions::default(),
+        timeouts: Timeouts = Timeouts::default(),
+    } besides api_version, kind
+);
+
+section!(
+    /// The options of one `upgrade` subcommand.
+    UpgradeOptions {
+        kubernetes_version: Option<String> = None,
+        dry_run: bool = false,
+        print_config: bool = false,
+        skip_phases: Vec<String> = Vec::new(),
+        ignore_preflight_errors: Vec<String> = Vec::new(),
+        certificate_renewal: bool = true,
+        etcd_upgrade: bool = true,
+        #[serde(rename = "allowRCUpgrades")]
+        allow_rc_upgrades: bool = false,
+    } besides allow_experimental_upgrades, context_lines, force_upgrade, image_pull_policy, image_pull_serial, patches
+);
+
 /// What a document says about one run of a command. It has secrets, and is not kept.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -238,6 +316,12 @@ pub struct Run {
     pub joining: Option<Joining>,
     #[serde(skip)]
     pub resetting: Resetting,
+    #[serde(skip)]
+    pub upgrading: Upgrading,
+    /// Whether the `ClusterConfiguration` has a `podnet` section.
+    #[serde(skip)]
+    pub configures_podnet: bool,
+    pub ca_cert_path: Option<PathBuf>,
 }
 
 #[derive(Default, Deserialize)]

@@ -2,21 +2,25 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
+
 use super::{none_of, sysctl};
+use crate::built_ins::Dns;
 use crate::config::Host;
-use crate::system;
+use crate::rest::Api;
+use crate::{files, runtime, system};
 
 pub fn sysctls(host: &Host) -> anyhow::Result<String> {
-    if host.cluster.podnet.is_off() {
-        return Ok("skipped: kube-podnet is disabled".to_owned());
-    }
-    let is_off = |key: &&str| sysctl(key).is_none_or(|value| value != "1");
+    // Other CNI plugins may use no bridge.
+    let has_bridge = !host.cluster.podnet.is_off();
+    let is_off = |key: &&str| (has_bridge || !key.contains("bridge")) && sysctl(key).is_none_or(|value| value != "1");
     let of_family = |is_ipv6| match is_ipv6 {
         true => ["net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables"],
         false => ["net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"],
     };
     let off = host.cluster.networking.pod_subnet.families().into_iter().flat_map(of_family).filter(is_off);
-    none_of(off.map(|key| format!("sysctl {key} must be 1")), "IP forwarding and bridge netfilter are enabled")
+    let good = if has_bridge { "IP forwarding and bridge netfilter are enabled" } else { "IP forwarding is enabled" };
+    none_of(off.map(|key| format!("sysctl {key} must be 1")), good)
 }
 
 /// Its iptables, and its family for nft.
@@ -46,6 +50,39 @@ pub fn cni(host: &Host) -> anyhow::Result<String> {
             .map(|path| format!("{} conflicts with kube-podnet: its pods would bypass NetworkPolicy", path.display())),
         "kube-podnet reports no conflicting CNI configuration",
     )
+}
+
+/// Checks that the runtime finds the programs of another CNI plugin. A node is Ready without them.
+pub fn cni_plugins(host: &Host) -> anyhow::Result<String> {
+    if !host.cluster.podnet.is_off() {
+        return Ok("skipped: kube-podnet is enabled".to_owned());
+    }
+    let socket = &host.local.node_registration.cri_socket;
+    let (dir, searched) = (runtime::cni_conf_dir(socket), runtime::cni_dirs(socket));
+    if searched.is_empty() {
+        return Ok("skipped: the runtime does not report its plugin directories".to_owned());
+    }
+    let file =
+        crate::cni::configurations(dir.as_ref()).min().with_context(|| format!("{dir} has no CNI configuration"))?;
+    let (shown, dirs) = (file.display(), searched.join(", "));
+    let config = serde_json::from_str(&files::text(&file)?).with_context(|| format!("{shown} is not valid JSON"))?;
+    let missing = crate::cni::missing_plugins(&config, &searched).into_iter();
+    none_of(
+        missing.map(|name| format!("{shown} needs {name}, which the runtime does not find in {dirs}")),
+        format!("the plugins of {shown} are in {dirs}"),
+    )
+}
+
+pub fn dns_pod(host: &Host) -> anyhow::Result<String> {
+    if !host.is_control_plane || !host.cluster.dns.has_pods() {
+        return Ok("skipped: no DNS pod on this node".to_owned());
+    }
+    let dns = Dns::fetch(&Api::own(host)?)?;
+    if !dns.uses_pods() {
+        return Ok("skipped: an add-on serves DNS".to_owned());
+    }
+    let is_ready = dns.ready_pods().any(|pod| pod["nodeName"] == host.name());
+    none_of((!is_ready).then(|| "this node has no ready DNS pod".to_owned()), "ready")
 }
 
 fn has_cni() -> bool {

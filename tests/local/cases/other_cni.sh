@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Another CNI plugin gets DNS pods, routes to any pod network, a cgroup namespace, and nodes without kube-proxy.
+# shellcheck source=tests/local/lib.sh
+. "$(dirname "$0")/../lib.sh"
+
+coxswain up --disable podnet,metrics
+coxswain kubeconfig --merge
+prints :/node-daemons coxswain node exec node-1 cat /proc/self/cgroup
+[ "$(coxswain node exec node-1 readlink /proc/self/ns/cgroup)" != "$(readlink /proc/self/ns/cgroup)" ]
+coxswain node exec node-1 tee /etc/cni/net.d/other.conflist <<'END'
+{"cniVersion": "1.0.0", "name": "other", "plugins": [{"type": "bridge", "bridge": "other0", "isDefaultGateway": true,
+  "ipam": {"type": "host-local", "subnet": "10.32.0.0/24"}}]}
+END
+kubectl -n kube-system rollout status daemonset coxswain-dns --timeout=90s
+eventually refuses NotFound kubectl -n kube-system get endpointslice kube-dns
+eventually prints ok kubectl get --raw /api/v1/namespaces/kube-system/services/kube-dns:metrics/proxy/readyz
+
+refuses 'running with other settings' coxswain up --disable podnet,metrics,proxy
+coxswain down --grace-period 0 && coxswain up --disable podnet,metrics,proxy --dns-pods=false
+coxswain up
+[[ $(coxswain status) != *kube-proxy* ]]
+refuses NotFound kubectl -n kube-system get daemonset coxswain-dns
+only_host_endpoints() { [ "$(kubectl -n kube-system get endpointslices -o 'jsonpath={.items[*].metadata.name}')" = kube-dns ]; }
+eventually only_host_endpoints
