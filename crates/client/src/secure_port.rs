@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daemon::CancellationToken;
+use daemon::flags::BooleanArg as _;
 use daemon::health::{self, Health};
 use daemon::tls::{self, ClientAuth, ReloadingCert};
 use rustls::pki_types::pem::PemObject;
@@ -37,9 +38,7 @@ pub const SETTLED: &[(&str, &[&str])] = &[
 
 /// For [`daemon::flags::refused`].
 pub const REFUSED: &[(&str, &[&str], &str)] = &[
-    ("disable-http2-serving", &["false"], "the secure port always offers HTTP/2"),
     ("http2-max-streams-per-connection", &["0"], "the stream limits of the secure port are fixed"),
-    ("permit-port-sharing", &["false"], "the secure port cannot be shared between processes"),
     ("tls-sni-cert-key", &[], "the secure port has one certificate; use --tls-cert-file"),
 ];
 
@@ -49,6 +48,12 @@ pub struct Args {
     /// IP address on which to serve health checks and metrics over HTTPS
     #[arg(long, default_value = "0.0.0.0")]
     bind_address: IpAddr,
+    /// Bind the secure port with SO_REUSEPORT, so that several processes can listen on it
+    #[arg(long, default_value_t = false, boolean(), overrides_with = "permit_port_sharing")]
+    permit_port_sharing: bool,
+    /// Serve only HTTP/1.1
+    #[arg(long, default_value_t = false, boolean(), overrides_with = "disable_http2_serving")]
+    disable_http2_serving: bool,
     /// TLS certificate file for HTTPS. If unset, a self-signed certificate is generated
     #[arg(long, requires = "tls_private_key_file")]
     tls_cert_file: Option<PathBuf>,
@@ -108,8 +113,10 @@ impl Args {
             }
         };
         let clients = self.client_ca_file.as_deref().map_or(ClientAuth::None, ClientAuth::Optional);
-        let config = tls::server_config_under(&self.spoken.policy()?, certificate, clients, &["h2", "http/1.1"])?;
-        let listener = health::bind((self.bind_address, port).into()).await?;
+        let alpn: &[&str] = if self.disable_http2_serving { &["http/1.1"] } else { &["h2", "http/1.1"] };
+        let config = tls::server_config_under(&self.spoken.policy()?, certificate, clients, alpn)?;
+        let listener = health::Reserved::with_port_sharing((self.bind_address, port).into(), self.permit_port_sharing)?
+            .listen()?;
         tokio::spawn(health::serve(listener, Some(Arc::new(config)), health.clone(), token.clone()));
         Ok(())
     }

@@ -41,6 +41,14 @@ impl Authorities {
         Ok(Authorities(trusted))
     }
 
+    /// Returns the issuer names, in DER, that an acceptable certificate chain can have.
+    pub fn names(&self) -> Vec<Vec<u8>> {
+        // A leaf certificate in the bundle is trusted itself, and clients select it by its issuer.
+        let name =
+            |c: Certificate<'_>| if c.may_sign() { c.parsed.subject() } else { c.parsed.issuer() }.as_raw().to_vec();
+        self.0.iter().filter_map(|der| Certificate::read(der).ok()).map(name).collect()
+    }
+
     /// Whether a certificate is good for its purpose now, and is trusted or leads to an authority by way of the others that
     /// were shown with it.
     pub fn verify(

@@ -301,9 +301,15 @@ pub struct Reserved {
 impl Reserved {
     /// Needs a runtime.
     pub fn new(address: SocketAddr) -> anyhow::Result<Reserved> {
+        Self::with_port_sharing(address, false)
+    }
+
+    /// With `share_port`, sets `SO_REUSEPORT`, so that other processes of this user can listen on the address too.
+    pub fn with_port_sharing(address: SocketAddr, share_port: bool) -> anyhow::Result<Reserved> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
         let bound = socket.and_then(|socket| {
             socket.set_reuseaddr(true)?;
+            socket.set_reuseport(share_port)?;
             socket.bind(address)?;
             Ok(socket)
         });

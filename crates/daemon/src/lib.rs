@@ -4,8 +4,10 @@
 //! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process, its
 //! start-up warnings, and the filter of core dumps.
 
+mod ca_names;
 pub mod config;
 pub mod core_dump;
+mod crypto;
 mod direct;
 pub mod empty_flags;
 pub mod flags;

@@ -31,7 +31,7 @@ pub enum Error {
     #[error("certificate {} does not match private key {}", cert.display(), key.display())]
     Pair { cert: PathBuf, key: PathBuf },
     #[error(
-        "private key {} has an unsupported type: use RSA of 2048 bits or more, ECDSA with P-256 or P-384, or \
+        "private key {} has an unsupported type: use RSA of 2048 to 4096 bits, ECDSA with P-256, P-384 or P-521, or \
              Ed25519",
         path.display()
     )]
@@ -56,9 +56,14 @@ pub enum Error {
     Config(#[from] rustls::Error),
 }
 
-/// The cryptography of every daemon. Passed explicitly; never installed as a process default.
+/// Returns the TLS cryptography of every daemon: `ring`, extended with P-521.
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(crate::crypto::PROVIDER.clone())
+}
+
+/// Makes [`provider`] the default of the process, unless one is set. tonic accepts no explicit provider.
+pub fn install_provider() {
+    crate::crypto::PROVIDER.clone().install_default().ok();
 }
 
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {

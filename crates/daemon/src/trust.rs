@@ -16,6 +16,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use x509_parser::certificate::Validity;
 
+use crate::ca_names::CaNames;
 use crate::direct::{self, Authorities, Purpose};
 use crate::revoked::Revoked;
 use crate::servers::Servers;
@@ -98,20 +99,22 @@ async fn follow<V: ?Sized + Send + Sync + 'static>(trust: Weak<Reloading<V>>, mu
 /// Those whose clients a server believes, but for those in a list of revoked ones.
 pub fn of_clients(ca: &Path, crl: Option<&Path>, required: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let trust = Reloading::load(Files::new(ca, crl), Verifier::make)?;
-    Ok(Arc::new(Clients { trust, required, judged_later: false }))
+    Ok(Arc::new(Clients { trust, front_proxy: None, names: CaNames::new(), required, judged_later: false }))
 }
 
 /// Whom to believe as a client.
 #[derive(Debug)]
 struct Verifier {
     authorities: Authorities,
+    names: Vec<Vec<u8>>,
     revoked: Revoked,
 }
 
 impl Verifier {
     fn make(files: &Files) -> Result<Arc<Verifier>, Error> {
         let revoked = files.crl.as_deref().map(Revoked::read).transpose()?.unwrap_or_default();
-        Ok(Arc::new(Verifier { authorities: authorities(&files.ca)?, revoked }))
+        let authorities = authorities(&files.ca)?;
+        Ok(Arc::new(Verifier { names: authorities.names(), authorities, revoked }))
     }
 
     fn verify(
@@ -131,17 +134,28 @@ impl Verifier {
 /// Those whose clients a server believes, asked after the handshake: a certificate that is not believed gets an answer
 /// in the server's own words, and counts no longer once its authority does not, on open connections too.
 #[derive(Debug)]
-pub struct ClientTrust(Arc<Reloading<Verifier>>);
+pub struct ClientTrust {
+    clients: Arc<Reloading<Verifier>>,
+    front_proxy: Option<Arc<Reloading<Verifier>>>,
+}
 
 impl ClientTrust {
     /// Needs a runtime.
     pub fn load(ca: &Path) -> Result<Arc<Self>, Error> {
-        Ok(Arc::new(Self(Reloading::load(Files::new(ca, None), Verifier::make)?)))
+        let clients = Reloading::load(Files::new(ca, None), Verifier::make)?;
+        Ok(Arc::new(Self { clients, front_proxy: None }))
+    }
+
+    /// Returns a copy whose handshakes also name the CAs of a front proxy, so that the proxy sends its certificate.
+    /// It trusts the same clients as before. Needs a runtime.
+    pub fn with_front_proxy(&self, ca: &Path) -> Result<Arc<Self>, Error> {
+        let front_proxy = Some(Reloading::load(Files::new(ca, None), Verifier::make)?);
+        Ok(Arc::new(Self { clients: self.clients.clone(), front_proxy }))
     }
 
     /// Changes whenever the answers of [`ClientTrust::believes`] may.
     pub fn generation(&self) -> u64 {
-        self.0.generation.load(Ordering::Acquire)
+        self.clients.generation.load(Ordering::Acquire)
     }
 
     /// Whether a chain, the client's own certificate first, ends at an authority and holds now.
@@ -150,7 +164,7 @@ impl ClientTrust {
     }
 
     fn believed(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
-        let verifier = self.0.current.load();
+        let verifier = self.clients.current.load();
         let verified = |(own, others)| verifier.verify(own, others, at).is_ok();
         chain.split_first().is_some_and(verified)
     }
@@ -207,7 +221,13 @@ impl Shown {
 
 /// Takes any certificate whose key the client has; who is believed is asked later.
 pub(crate) fn requested(trust: &ClientTrust) -> Arc<dyn ClientCertVerifier> {
-    Arc::new(Clients { trust: trust.0.clone(), required: false, judged_later: true })
+    Arc::new(Clients {
+        trust: trust.clients.clone(),
+        front_proxy: trust.front_proxy.clone(),
+        names: CaNames::new(),
+        required: false,
+        judged_later: true,
+    })
 }
 
 /// Those whose servers a client believes.
@@ -219,6 +239,8 @@ pub fn of_servers(ca: &Path) -> Result<Arc<dyn ServerCertVerifier>, Error> {
 #[derive(Debug)]
 struct Clients {
     trust: Arc<Reloading<Verifier>>,
+    front_proxy: Option<Arc<Reloading<Verifier>>>,
+    names: CaNames,
     required: bool,
     judged_later: bool,
 }
@@ -228,9 +250,9 @@ impl ClientCertVerifier for Clients {
         self.required
     }
 
-    /// No hints: they would be those of the moment at which they were lent out.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        let bundles = Vec::from_iter(self.front_proxy.iter().chain([&self.trust]).map(|it| it.current.load_full()));
+        self.names.intern(&bundles.iter().flat_map(|bundle| &bundle.names).map(Vec::as_slice).collect())
     }
 
     fn verify_client_cert(

@@ -282,3 +282,43 @@ async fn a_client_may_be_said_to_be_an_authority() {
     // Being trusted is not being trusted to sign others.
     check(IsCa::ExplicitNoCa, false).await;
 }
+
+#[tokio::test]
+async fn handshakes_name_the_current_client_and_front_proxy_cas() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [clients, proxy] = ["clients", "proxy"].map(|name| {
+        fs::write(dir.path().join(name), authority(name).pem()).expect("writable");
+        dir.path().join(name)
+    });
+    let trust = ClientTrust::load(&clients).and_then(|trust| trust.with_front_proxy(&proxy)).expect("CAs");
+    let verifier = requested(&trust);
+    let names = || {
+        use x509_parser::prelude::{FromDer as _, X509Name};
+        let text = |name: &DistinguishedName| X509Name::from_der(name.as_ref()).expect("DER").1.to_string();
+        Vec::from_iter(verifier.root_hint_subjects().iter().map(text))
+    };
+    assert_eq!(names(), ["CN=proxy", "CN=clients"]);
+    assert!(!trust.believes(&certificates(&proxy).expect("a CA")));
+    fs::write(&clients, authority("renewed").pem()).expect("writable");
+    trust.clients.reload();
+    assert_eq!(names(), ["CN=proxy", "CN=renewed"]);
+}
+
+#[tokio::test]
+async fn p521_works_for_cas_servers_and_clients() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-521";
+    let script = format!(
+        "{new} -subj /CN=ca -keyout other.key -out other; {new} -subj /CN=ca -keyout ca.key -out ca
+         {new} -subj /CN=leaf -addext subjectAltName=DNS:localhost -CA ca -CAkey ca.key -keyout key -out cert"
+    );
+    let made = std::process::Command::new("sh").args(["-ec", &script]).current_dir(&dir).output().expect("sh runs");
+    assert!(made.status.success(), "{made:?}");
+    let [ca, other, cert, key] = ["ca", "other", "cert", "key"].map(|name| dir.path().join(name));
+    let identity = ReloadingCert::load(&cert, &key).expect("a pair");
+    for (trusted, expected) in [(&ca, true), (&other, false)] {
+        let server = server_config(identity.clone(), ClientAuth::Required(trusted), &[]).expect("TLS");
+        let client = client_config(&ca, Some(identity.clone())).expect("TLS");
+        assert_eq!(shake(&Arc::new(server).into(), &Arc::new(client).into()).await, expected);
+    }
+}

@@ -4,10 +4,11 @@ use std::net::IpAddr;
 
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyUsagePurpose, PublicKeyData as _, SanType,
 };
 
+use crate::key::{Algorithm, PrivateKey};
 use crate::{Error, inspect, key};
 
 /// Authorities live ten years, leaves one, as kubeadm's do.
@@ -27,7 +28,7 @@ impl Pair {
     /// A key of a kind that cannot be read here is believed.
     pub fn is_matched(&self) -> bool {
         let is_of =
-            |key: KeyPair| inspect::facts(&self.cert_pem).is_ok_and(|facts| facts.public_key == key.public_key_raw());
+            |key: PrivateKey| inspect::facts(&self.cert_pem).is_ok_and(|facts| facts.public_key == key.der_bytes());
         key::private(self.key_pem.as_bytes()).map_or(true, is_of)
     }
 }
@@ -73,7 +74,8 @@ impl Leaf {
 /// Signs; the one place that does.
 pub struct Authority {
     cert_pem: String,
-    pub(crate) issuer: Issuer<'static, KeyPair>,
+    pub(crate) issuer: Issuer<'static, PrivateKey>,
+    pub(crate) key_algorithm: Algorithm,
 }
 
 impl std::fmt::Debug for Authority {
@@ -89,12 +91,22 @@ impl Authority {
     }
 
     pub fn create_for(common_name: &str, lifetime: SignedDuration, now: Timestamp) -> Result<Pair, Error> {
+        Self::create_with(common_name, Algorithm::default(), lifetime, now)
+    }
+
+    /// Generates a self-signed CA with a key of the given type.
+    pub fn create_with(
+        common_name: &str,
+        algorithm: Algorithm,
+        lifetime: SignedDuration,
+        now: Timestamp,
+    ) -> Result<Pair, Error> {
         let mut params = params(common_name, now, lifetime)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages =
             vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment, KeyUsagePurpose::KeyCertSign];
         params.subject_alt_names = vec![SanType::DnsName(common_name.try_into()?)];
-        let key = KeyPair::generate()?;
+        let key = algorithm.generate()?;
         let cert = params.self_signed(&key)?;
         Ok(Pair { cert_pem: cert.pem(), key_pem: key.serialize_pem() })
     }
@@ -102,10 +114,16 @@ impl Authority {
     /// While one authority takes over from another there are several certificates; the key's own counts.
     pub fn load(pair: &Pair) -> Result<Self, Error> {
         let key = key::private(pair.key_pem.as_bytes())?;
-        let is_own = |pem: &&str| inspect::facts(pem).is_ok_and(|facts| facts.public_key == key.public_key_raw());
+        let is_own = |pem: &&str| inspect::facts(pem).is_ok_and(|facts| facts.public_key == key.der_bytes());
         let cert_pem = inspect::each(&pair.cert_pem).find(is_own).ok_or(Error::Unpaired)?.to_owned();
         let issuer = Issuer::from_ca_cert_pem(&cert_pem, key)?;
-        Ok(Self { cert_pem, issuer })
+        Ok(Self { cert_pem, issuer, key_algorithm: Algorithm::default() })
+    }
+
+    /// Sets the type of the keys generated for the certificates that this CA issues.
+    #[must_use]
+    pub fn with_key_algorithm(self, key_algorithm: Algorithm) -> Self {
+        Self { key_algorithm, ..self }
     }
 
     pub fn cert_pem(&self) -> &str {
@@ -147,7 +165,7 @@ impl Authority {
             Usage::Both => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         };
         params.subject_alt_names = leaf.names.iter().map(|name| subject(name)).collect::<Result<_, _>>()?;
-        let key = KeyPair::generate()?;
+        let key = self.key_algorithm.generate()?;
         let draft = params.signed_by(&key, &self.issuer)?;
         Ok(Pair { cert_pem: self.sign_again(draft.der(), None)?, key_pem: key.serialize_pem() })
     }
@@ -155,7 +173,12 @@ impl Authority {
 
 /// The keys that sign and check service account tokens: (private, public).
 pub fn service_account_keys() -> Result<(String, String), Error> {
-    let key = KeyPair::generate()?;
+    service_account_keys_with(Algorithm::default())
+}
+
+/// Generates a ServiceAccount key of the given type. Returns the private and the public key in PEM.
+pub fn service_account_keys_with(algorithm: Algorithm) -> Result<(String, String), Error> {
+    let key = algorithm.generate()?;
     Ok((key.serialize_pem(), key.public_key_pem()))
 }
 

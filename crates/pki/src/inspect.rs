@@ -46,7 +46,9 @@ impl Facts {
         else {
             return false;
         };
-        leaf.verify_signature(Some(authority.public_key())).is_ok()
+        let signed = leaf.tbs_certificate.as_ref();
+        crate::signature::verify(authority.public_key(), &leaf.signature_algorithm, &leaf.signature_value, signed)
+            .is_ok()
     }
 }
 

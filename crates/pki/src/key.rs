@@ -1,60 +1,56 @@
-//! Keys in whichever PEM others have written them. Go's programs and OpenSSL write RSA as PKCS #1 and ECDSA as SEC 1; our
-//! libraries read PKCS #8 (RFC 5208), which is the same bytes behind the name of their algorithm.
+//! Generates keys, and reads them in the PEM encodings that Go and OpenSSL write: PKCS #1, SEC 1 and PKCS #8.
 
-use rcgen::{KeyPair, PublicKeyData as _};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
-use yasna::models::ObjectIdentifier;
+mod algorithm;
+mod private;
 
+use rcgen::PublicKeyData as _;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
+
+pub use self::algorithm::Algorithm;
+pub use self::private::PrivateKey;
 use crate::Error;
 
-const RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
-const ECDSA: &[u64] = &[1, 2, 840, 10_045, 2, 1];
-/// P-256 and P-384.
-const CURVES: [&[u64]; 2] = [&[1, 2, 840, 10_045, 3, 1, 7], &[1, 3, 132, 0, 34]];
-
-/// The first private key of a file, as PKCS #8 in PEM.
+/// Returns the first private key of a file as PKCS #8 in PEM. RSA keys need at least 2048 bits.
 pub fn pkcs8(pem: &[u8]) -> Result<String, Error> {
-    private(pem).map(|key| key.serialize_pem())
+    private(pem).map(|key| to_pem("PRIVATE KEY", key.pkcs8()))
 }
 
-/// The `SubjectPublicKeyInfo` of each public key, certificate and private key of a file.
+/// Returns the `SubjectPublicKeyInfo` of each public key, certificate and private key of a file.
+/// Like upstream, it ignores PEM labels and skips blocks that hold none of these.
 pub fn public(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    let of_certificate = |der: CertificateDer<'_>| {
-        x509_parser::parse_x509_certificate(&der).ok().map(|(_, parsed)| parsed.public_key().raw.to_vec())
+    let public = |der: Vec<u8>| {
+        if matches!(SubjectPublicKeyInfo::from_der(&der), Ok(([], _))) {
+            return Some(der);
+        }
+        let certified = x509_parser::parse_x509_certificate(&der).map(|(_, parsed)| parsed.public_key().raw.to_vec());
+        certified.ok().or_else(|| Some(PrivateKey::from_der(&der)?.subject_public_key_info()))
     };
-    let bare = SubjectPublicKeyInfoDer::pem_slice_iter(pem).map(|der| Some(der.ok()?.to_vec()));
-    let certified = CertificateDer::pem_slice_iter(pem).map(|der| of_certificate(der.ok()?));
-    let paired = PrivateKeyDer::pem_slice_iter(pem).map(|der| Some(pair(&der.ok()?)?.subject_public_key_info()));
-    let all: Option<Vec<_>> = bare.chain(certified).chain(paired).collect();
-    all.filter(|all| !all.is_empty()).ok_or(Error::Key)
+    let all: Vec<_> = blocks(pem)?.into_iter().filter_map(public).collect();
+    if all.is_empty() { Err(Error::Key) } else { Ok(all) }
 }
 
-pub(crate) fn private(pem: &[u8]) -> Result<KeyPair, Error> {
-    PrivateKeyDer::from_pem_slice(pem).ok().as_ref().and_then(pair).ok_or(Error::Key)
+/// Returns the first private key of a file, if it is strong enough for certificates.
+pub(crate) fn private(pem: &[u8]) -> Result<PrivateKey, Error> {
+    first_private(pem).and_then(|key| if key.is_weak() { Err(Error::Key) } else { Ok(key) })
 }
 
-fn pair(key: &PrivateKeyDer<'_>) -> Option<KeyPair> {
-    match key {
-        PrivateKeyDer::Pkcs1(_) => named(RSA, None, key.secret_der()),
-        PrivateKeyDer::Sec1(_) => CURVES.iter().find_map(|curve| named(ECDSA, Some(curve), key.secret_der())),
-        _ => KeyPair::try_from(key).ok(),
-    }
+pub(crate) fn first_private(pem: &[u8]) -> Result<PrivateKey, Error> {
+    let mut blocks = Pem::iter_from_buffer(without_bom(pem)).map_while(Result::ok);
+    blocks.find_map(|block| PrivateKey::from_der(&block.contents)).ok_or(Error::Key)
 }
 
-fn named(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Option<KeyPair> {
-    let der = yasna::construct_der(|out| {
-        out.write_sequence(|out| {
-            out.next().write_u8(0);
-            out.next().write_sequence(|out| {
-                out.next().write_oid(&ObjectIdentifier::from_slice(algorithm));
-                match curve {
-                    Some(curve) => out.next().write_oid(&ObjectIdentifier::from_slice(curve)),
-                    None => out.next().write_null(),
-                }
-            });
-            out.next().write_bytes(key);
-        });
-    });
-    KeyPair::try_from(der).ok()
+/// Fails on a truncated block, so that a half-written file is not mistaken for a shorter list of keys.
+fn blocks(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    Pem::iter_from_buffer(without_bom(pem)).map(|block| Ok(block.map_err(|_| Error::Key)?.contents)).collect()
+}
+
+fn without_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
+pub(crate) fn to_pem(label: &str, der: &[u8]) -> String {
+    use base64::Engine as _;
+    let lines: String = der.chunks(48).map(|line| base64::prelude::BASE64_STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

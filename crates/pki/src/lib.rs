@@ -6,10 +6,12 @@
 
 pub mod authority;
 pub mod inspect;
+pub mod jws;
 pub mod key;
 pub mod kubeconfig;
 pub mod layout;
 pub mod request;
+pub mod signature;
 pub mod token;
 
 pub use authority::{Authority, Leaf, Pair, Usage, service_account_keys};
@@ -25,7 +27,7 @@ pub enum Error {
     Parse(String),
     #[error("invalid certificate request: {0}")]
     Request(String),
-    #[error("invalid key: expected PEM-encoded RSA (2048 to 4096 bits), ECDSA (P-256 or P-384) or Ed25519")]
+    #[error("invalid key: expected PEM-encoded RSA (2048 to 8192 bits), ECDSA (P-256, P-384 or P-521) or Ed25519")]
     Key,
     #[error("the private key does not match any of the certificates")]
     Unpaired,

@@ -4,11 +4,10 @@ mod strict;
 
 use std::net::IpAddr;
 
-use base64::Engine as _;
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
-    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
-    PublicKeyData, SanType, SerialNumber, SignatureAlgorithm, SigningKey as _,
+    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, PublicKeyData,
+    SanType, SerialNumber, SignatureAlgorithm, SigningKey as _,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use x509_parser::oid_registry::OID_SIG_ED25519;
@@ -18,6 +17,7 @@ use x509_parser::public_key::PublicKey;
 
 use crate::Error;
 use crate::authority::{self, Authority, Leaf};
+use crate::key::{self, Algorithm};
 
 /// Of a request in DER: its certificate has to fit beside it in the store, and into a handshake.
 const MAX_BYTES: usize = 64 << 10;
@@ -93,7 +93,8 @@ fn decode(der: &[u8]) -> Result<Request, Error> {
     }
     let info = &request.certification_request_info;
     check_key(&info.subject_pki)?;
-    request.verify_signature().map_err(unreadable)?;
+    crate::signature::verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw)
+        .map_err(unreadable)?;
     let (fields, raw_key) = (members(info.raw)?, info.subject_pki.raw.to_vec());
     if fields.get(2) != Some(&raw_key) || members(&raw_key)?.len() != 2 {
         return Err(unreadable("malformed public key"));
@@ -155,7 +156,12 @@ pub fn hosts(pem: &str) -> Result<Vec<String>, Error> {
 
 /// A request for a new key, and that key; both in PEM.
 pub fn make(leaf: &Leaf) -> Result<(String, String), Error> {
-    let (key, mut wanted) = (KeyPair::generate()?, CertificateParams::default());
+    make_with(leaf, Algorithm::default())
+}
+
+/// Generates a key of the given type. Returns a certificate request and the key, both in PEM.
+pub fn make_with(leaf: &Leaf, algorithm: Algorithm) -> Result<(String, String), Error> {
+    let (key, mut wanted) = (algorithm.generate()?, CertificateParams::default());
     wanted.subject_alt_names = leaf.names.iter().map(|name| authority::subject(name)).collect::<Result<_, _>>()?;
     wanted.distinguished_name = DistinguishedName::new();
     if let Some(organization) = &leaf.organization {
@@ -198,8 +204,7 @@ fn sequence(members: &[Vec<u8>]) -> Vec<u8> {
 
 /// Of a certificate.
 pub fn in_pem(der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| base64::prelude::BASE64_STANDARD.encode(line) + "\n").collect();
-    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+    key::to_pem("CERTIFICATE", der)
 }
 
 impl Authority {
@@ -230,7 +235,7 @@ impl Authority {
             yasna::construct_der(|writer| writer.write_set_of(|set| set.next().write_der(&pair)))
         };
         let names = groups.iter().map(|group| (ORGANIZATION, group.as_str())).chain([(COMMON_NAME, name)]);
-        let (pem, key_pem) = make(&Leaf::client(name, None))?;
+        let (pem, key_pem) = make_with(&Leaf::client(name, None), self.key_algorithm)?;
         let request = Request { raw_subject: sequence(&Vec::from_iter(names.map(attribute))), ..read(&pem)? };
         let usages = ["digital signature", "client auth"].map(str::to_owned);
         Ok(crate::Pair { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
@@ -272,6 +277,9 @@ impl Authority {
         let issuer = own.parse_x509().map_err(|error| unparsed(error.to_string()))?.subject().as_raw().to_vec();
         let mut fields = members(&members(draft)?[0])?;
         fields[ISSUER] = issuer;
+        if self.issuer.key().is_p521() {
+            fields[ALGORITHM] = sequence(&[rustls_pki_types::alg_id::ECDSA_SHA512.to_vec()]);
+        }
         if let Some(given) = subject_and_key {
             (fields[SUBJECT], fields[KEY]) = given;
         }

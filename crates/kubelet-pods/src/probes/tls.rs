@@ -67,10 +67,6 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        [
-            self.0.signature_verification_algorithms.supported_schemes(),
-            vec![rustls::SignatureScheme::ECDSA_NISTP521_SHA512],
-        ]
-        .concat()
+        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

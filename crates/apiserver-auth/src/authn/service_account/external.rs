@@ -147,7 +147,10 @@ fn validate_header(encoded: &str) -> anyhow::Result<String> {
     ensure!(typ == "JWT", "bad type");
     ensure!(!kid.is_empty(), "key id missing");
     ensure!(kid.len() <= MAX_KEY_ID_BYTES, "key id longer than 1 kb");
-    ensure!(matches!(&*alg, "RS256" | "ES256" | "ES384"), "bad signing algorithm {alg:?}: use RS256, ES256 or ES384");
+    ensure!(
+        matches!(&*alg, "RS256" | "ES256" | "ES384" | "ES512"),
+        "bad signing algorithm {alg:?}: use RS256, ES256, ES384 or ES512"
+    );
     Ok(kid)
 }
 
@@ -165,7 +168,7 @@ mod tests {
             ("kid", &"k".repeat(1025), "longer than"),
             ("typ", "jwt", "bad type"),
             ("alg", "none", "bad signing algorithm"),
-            ("alg", "ES512", "bad signing algorithm"),
+            ("alg", "HS256", "bad signing algorithm"),
             ("jku", "x", "unknown field"),
         ] {
             let mut header = json!({"alg": "RS256", "kid": "k", "typ": "JWT"});

@@ -14,14 +14,14 @@ use anyhow::Context as _;
 use apiserver_model::user::{User, service_account_groups};
 use apiserver_storage::cache::{Cache, Caches, Entry};
 use arc_swap::ArcSwap;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use daemon::metrics::Metrics;
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Header, Validation};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -104,32 +104,51 @@ impl KeySet {
         self.verifying.iter().filter(|key| key.is_published)
     }
 
-    fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String], required: &[&str]) -> Result<C, Error> {
-        let header = jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(Error::Foreign)?;
-        let mut last = Error::Foreign;
-        for key in self.verifying.iter().filter(|k| k.algorithm == header.alg) {
-            if header.kid.as_ref().is_some_and(|kid| *kid != key.kid) {
-                continue;
-            }
-            // The algorithm is the key's, never the token's.
-            let mut validation = Validation::new(key.algorithm);
-            validation.set_issuer(issuers);
-            validation.set_required_spec_claims(required);
-            validation.validate_nbf = true;
-            validation.validate_aud = false;
-            validation.leeway = LEEWAY_SECONDS;
-            match jsonwebtoken::decode::<C>(token, &key.key, &validation) {
-                Ok(data) => return Ok(data.claims),
-                Err(error) => match error.kind() {
-                    ErrorKind::ExpiredSignature => return Err(Error::Expired),
-                    ErrorKind::ImmatureSignature => return Err(Error::Early),
-                    ErrorKind::InvalidIssuer => return Err(Error::Foreign),
-                    _ => last = Error::Token(error),
-                },
-            }
+    /// Checks the signature, the issuer and the validity period. `C` decides which other claims are required.
+    fn verify<C: DeserializeOwned>(&self, token: &str, issuers: &[String]) -> Result<C, Error> {
+        let header = Header::of(token).filter(|header| header.crit.is_none()).ok_or(Error::Foreign)?;
+        let is_named = |key: &&VerifyingKey| {
+            key.key.algorithm() == header.alg && header.kid.as_ref().is_none_or(|kid| *kid == key.kid)
+        };
+        let mut keys = self.verifying.iter().filter(is_named).peekable();
+        keys.peek().ok_or(Error::Foreign)?;
+        let payload = keys.find_map(|key| key.key.verify(token));
+        let payload = payload.ok_or_else(|| Error::Token(ErrorKind::InvalidSignature.into()))?;
+        let malformed = |error: serde_json::Error| Error::Token(error.into());
+        let registered: RegisteredClaims = serde_json::from_slice(&payload).map_err(malformed)?;
+        let (now, leeway) = (Timestamp::now().as_second(), LEEWAY_SECONDS.cast_signed());
+        if registered.exp.is_some_and(|end| end < now - leeway) {
+            return Err(Error::Expired);
         }
-        Err(last)
+        if registered.nbf.is_some_and(|start| start > now + leeway) {
+            return Err(Error::Early);
+        }
+        if !issuers.contains(&registered.iss) {
+            return Err(Error::Foreign);
+        }
+        serde_json::from_slice(&payload).map_err(malformed)
     }
+}
+
+/// A token's header. The one in `jsonwebtoken` cannot hold ES512.
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    crit: Option<IgnoredAny>,
+}
+
+impl Header {
+    fn of(token: &str) -> Option<Self> {
+        serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(token.split_once('.')?.0).ok()?).ok()
+    }
+}
+
+#[derive(Deserialize)]
+struct RegisteredClaims {
+    iss: String,
+    exp: Option<i64>,
+    nbf: Option<i64>,
 }
 
 /// What tokens say whose signatures have been verified. Verifying costs more than most requests, and a client shows the same
@@ -266,11 +285,11 @@ impl Tokens {
     }
 
     pub fn jwks(&self) -> Value {
-        json!({"keys": self.keys.load().published().map(|k| k.jwk.clone()).collect::<Vec<_>>()})
+        json!({"keys": self.keys.load().published().map(|k| k.key.jwk(&k.kid)).collect::<Vec<_>>()})
     }
 
     pub fn algorithms(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.keys.load().published().map(|k| format!("{:?}", k.algorithm)).collect();
+        let mut names: Vec<String> = self.keys.load().published().map(|k| k.key.algorithm().to_owned()).collect();
         names.sort();
         names.dedup();
         names
@@ -289,8 +308,9 @@ impl Tokens {
         };
         let claims = self.claims(private, audiences, now, seconds);
         let key = key.load();
-        let header = Header { kid: Some(key.kid.clone()), typ: None, ..Header::new(key.algorithm) };
-        Ok((jsonwebtoken::encode(&header, &claims, &key.key).map_err(Error::Sign)?, claims.jti))
+        let json = serde_json::to_vec(&claims).map_err(|error| Error::Sign(error.into()))?;
+        let token = key.key.sign(Some(&key.kid), &json);
+        Ok((token.map_err(|error| Error::Sign(ErrorKind::Signing(error.to_string()).into()))?, claims.jti))
     }
 
     /// Signs with the local key or the external signer. Returns the token and its ID.
@@ -342,7 +362,7 @@ impl Tokens {
             return self.authenticate_legacy(token, audiences).await;
         }
         let keys = self.keys_for(token).await;
-        let verify = || keys.verify::<Claims>(token, &self.issuers, &["exp", "iss", "sub"]);
+        let verify = || keys.verify::<Claims>(token, &self.issuers);
         let claims = keys.known.get_or(token, verify)?;
         if claims.exp.saturating_add(LEEWAY_SECONDS.cast_signed()) < Timestamp::now().as_second() {
             return Err(Error::Expired);
@@ -368,7 +388,7 @@ impl Tokens {
     /// A token kept in a Secret is for the API server, and for nobody else.
     async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         let keys = self.keys_for(token).await;
-        let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()], &["iss", "sub"]);
+        let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()]);
         let claims = keys.known_legacy.get_or(token, verify)?;
         let audiences = self.common(&self.audiences, audiences)?;
         if self.check_legacy(&claims, token).is_err() {
@@ -438,7 +458,7 @@ fn intersection(wanted: &[String], given: &[String]) -> Vec<String> {
 }
 
 fn key_id(token: &str) -> Option<String> {
-    jsonwebtoken::decode_header(token).ok()?.kid
+    Header::of(token)?.kid
 }
 
 fn quoted(all: &[String]) -> String {
