@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::addresses::Addresses;
-use crate::plan::internal_ips;
+use crate::plan::host_ips;
 
 /// Somebody else may take an address away, and the kernel does not tell.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
@@ -79,7 +79,7 @@ impl Balancers {
     async fn sync(&self) -> anyhow::Result<()> {
         let nodes = self.nodes.list();
         let own = nodes.iter().find(|node| node.metadata.name.as_deref() == Some(&self.node_name));
-        let ips = own.map(|node| internal_ips(node)).unwrap_or_default();
+        let ips = own.map(|node| host_ips(node)).unwrap_or_default();
         self.addresses.sync(&self.wanted(&nodes), &self.pool, &ips).await
     }
 

@@ -59,6 +59,17 @@ pub struct Flags {
     pub log: daemon::LogArgs,
 }
 
+/// How pod traffic reaches other nodes. All nodes of a cluster must use the same mode.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Route directly to nodes on the same link, and use VXLAN for the others
+    #[default]
+    Direct,
+    /// Use VXLAN for all nodes, as networks that check source and destination addresses require
+    Vxlan,
+}
+
 #[derive(Debug, Clone)]
 pub struct Config {
     pub kubeconfig: PathBuf,

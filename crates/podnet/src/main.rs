@@ -1,7 +1,19 @@
-use podnet::config::{Config, Flags};
+use podnet::config::{Config, Flags, Mode};
+
+/// Sets up pod networking on this node: CNI configuration, routes, masquerading and NetworkPolicy enforcement
+#[derive(clap::Parser)]
+#[command(name = "kube-podnet", version = daemon::VERSION, args_override_self = true)]
+struct Arguments {
+    /// How pod traffic reaches other nodes: `vxlan`, or `direct`, which uses VXLAN only between subnets and fails under
+    /// a cloud's source/destination check. Must be the same on all nodes
+    #[arg(long, value_enum, default_value_t, hide_possible_values = true)]
+    mode: Mode,
+    #[command(flatten)]
+    flags: Flags,
+}
 
 fn main() -> anyhow::Result<()> {
-    let flags: Flags = daemon::empty_flags::parse();
+    let Arguments { mode, flags } = daemon::empty_flags::parse();
     daemon::telemetry::init(&flags.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
@@ -10,6 +22,6 @@ fn main() -> anyhow::Result<()> {
         }
         let config = Config::load(flags)?;
         let token = daemon::shutdown::token()?;
-        podnet::run::run(config, token).await
+        podnet::run::run_with_mode(config, mode, token).await
     })
 }

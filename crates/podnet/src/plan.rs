@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 pub struct Plan {
     /// This node's pod networks, at most one per IP family.
     pub pod_cidrs: Vec<IpNet>,
-    /// This node's internal addresses.
+    /// The addresses at which other nodes reach this one.
     pub addresses: BTreeSet<IpAddr>,
     /// The other nodes' pod networks and the address each is reached by.
     pub routes: BTreeMap<IpNet, IpAddr>,
@@ -35,7 +35,7 @@ pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> O
     let mut routes = BTreeMap::new();
     for node in nodes {
         let pod_cidrs = pod_cidrs(node);
-        let ips = internal_ips(node);
+        let ips = host_ips(node);
         if node.metadata.name.as_deref() == Some(node_name) {
             own_ips.extend(ips);
             own = Some(pod_cidrs);
@@ -66,16 +66,35 @@ fn pod_cidrs(node: &Node) -> Vec<IpNet> {
     cidrs
 }
 
-pub(crate) fn internal_ips(node: &Node) -> Vec<IpAddr> {
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
-    let internal = addresses.into_iter().flatten().filter(|address| address.type_ == "InternalIP");
-    internal.filter_map(|address| address.address.parse().ok()).collect()
+/// Returns the addresses at which other nodes reach this one.
+///
+/// A cloud controller may set no InternalIP. For such an IP family, the kubelet's `--node-ip` is preferred to an
+/// ExternalIP, which may belong to a NAT gateway.
+pub(crate) fn host_ips(node: &Node) -> Vec<IpAddr> {
+    let of_type = |wanted: &str| -> Vec<IpAddr> {
+        let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+        addresses.filter(|address| address.type_ == wanted).filter_map(|address| address.address.parse().ok()).collect()
+    };
+    let mut ips = of_type("InternalIP");
+    for fallback in provided_ips(node).into_iter().chain(of_type("ExternalIP")) {
+        if ips.iter().all(|ip| ip.is_ipv4() != fallback.is_ipv4()) {
+            ips.push(fallback);
+        }
+    }
+    ips
 }
 
-/// Returns the internal and external addresses of all nodes.
+/// Returns the `--node-ip` of a kubelet that leaves its addresses to a cloud controller.
+pub(crate) fn provided_ips(node: &Node) -> Vec<IpAddr> {
+    let provided = node.metadata.annotations.as_ref().and_then(|all| all.get("alpha.kubernetes.io/provided-node-ip"));
+    provided.into_iter().flat_map(|ips| ips.split(',')).filter_map(|ip| ip.parse().ok()).collect()
+}
+
+/// Returns every known address of every node.
 pub(crate) fn node_addresses(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
     let addresses = nodes.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
-    addresses.filter_map(|address| address.address.parse().ok()).collect()
+    let provided = nodes.iter().flat_map(|node| provided_ips(node));
+    addresses.filter_map(|address| address.address.parse().ok()).chain(provided).collect()
 }
 
 #[cfg(test)]
@@ -136,6 +155,26 @@ mod tests {
         assert!(plan.remove_foreign_routes(&[net("10.9.0.0/16")]).is_empty());
         assert_eq!(plan.remove_foreign_routes(&[net("10.244.0.0/16")]), [net("192.0.2.0/24")]);
         assert_eq!(Vec::from_iter(plan.routes.into_keys()), [net("10.244.1.0/24")]);
+    }
+
+    #[test]
+    fn addresses_from_a_cloud_controller_keep_the_route() {
+        let external = json!({"type": "ExternalIP", "address": "203.0.113.2"});
+        let internal = |ip: &str| json!({"type": "InternalIP", "address": ip});
+        for (addresses, provided, gateway) in [
+            (json!([external]), "", "203.0.113.2"),
+            (json!([external, internal("fd01::2")]), "", "203.0.113.2"),
+            (json!([external]), "fd01::2,192.168.0.2", "192.168.0.2"),
+            (json!([external, internal("192.168.0.9")]), "203.0.113.2", "192.168.0.9"),
+        ] {
+            let metadata = json!({"name": "b", "annotations": {"alpha.kubernetes.io/provided-node-ip": provided}});
+            let other =
+                json!({"metadata": metadata, "spec": {"podCIDR": "10.244.1.0/24"}, "status": {"addresses": addresses}});
+            let other: Node = serde_json::from_value(other).expect("a Node");
+            assert!(node_addresses(&[Arc::new(other.clone())]).contains(&gateway.parse().expect("an address")));
+            let own = node("a", "192.168.0.1", &["10.244.0.0/24"]);
+            check(&[own, other], Some((&["10.244.0.0/24"], &[("10.244.1.0/24", gateway)])));
+        }
     }
 
     #[test]

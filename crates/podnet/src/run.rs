@@ -15,7 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::balancers::Balancers;
-use crate::config::Config;
+use crate::config::{Config, Mode};
 use crate::gate::Gate;
 use crate::metrics::Metrics;
 use crate::plan::plan;
@@ -35,6 +35,11 @@ const COALESCE: Duration = Duration::from_millis(100);
 
 /// Runs until the token is cancelled; the network stays.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
+    run_with_mode(config, Mode::Direct, token).await
+}
+
+/// Like [`run`], which uses [`Mode::Direct`].
+pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken) -> anyhow::Result<()> {
     let client = client::connect(&config.kubeconfig, "kube-podnet")?;
     let health = daemon::health::Health::new();
     let metrics = health.metrics().register(Metrics::register);
@@ -49,7 +54,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));
     }
     let wake = Arc::new(Notify::new());
-    let mut network = Network::new(config.clone(), wake.clone()).await?;
+    let mut network = Network::new(config.clone(), wake.clone()).await?.with_mode(mode);
     let api = Api::<Node>::all(client.clone());
     let balancing = Arc::new(Notify::new());
     let filtering = policies.as_ref().map(Enforcer::waker).unwrap_or_default();
@@ -58,6 +63,11 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         tracing::warn!("nft is not installed, so VXLAN is accepted from any host");
     } else if let Some(policies) = &mut policies {
         policies.restrict_vxlan(nodes.clone());
+        // Not in direct mode: the filter would outlast a rollback to a release that does not restore the marks.
+        if mode == Mode::Vxlan {
+            policies.always_mark();
+            network.require_tunnel_mark();
+        }
         if let Err(error) = policies.block_after_boot().await {
             tracing::error!(error = format!("{error:#}"), "failed to block pods until NetworkPolicies are listed");
         }
@@ -143,7 +153,7 @@ fn watch(
             if relevant {
                 wake.iter().for_each(|wake| wake.notify_one());
             }
-            let balances = |node: &Node| (controllers::balancer::is_able(node), crate::plan::internal_ips(node));
+            let balances = |node: &Node| (controllers::balancer::is_able(node), crate::plan::host_ips(node));
             if !matches!(change, Change::Updated { old, new } if balances(old) == balances(new)) {
                 balancing.notify_one();
             }
@@ -157,7 +167,7 @@ fn relevant(node: &Node) -> impl PartialEq {
     let status = node.status.as_ref();
     let available = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
     let available = available.filter(|condition| condition.type_ == "NetworkUnavailable").cloned().collect::<Vec<_>>();
-    (spec, status.and_then(|status| status.addresses.clone()), available)
+    (spec, status.and_then(|status| status.addresses.clone()), crate::plan::provided_ips(node), available)
 }
 
 struct Loop {

@@ -4,14 +4,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
+use futures::FutureExt;
 use netfilter::Iptables;
 use tokio::sync::Notify;
 
 use crate::bridge;
 use crate::changes::Changes;
 use crate::cni;
-use crate::config::Config;
+use crate::config::{Config, Mode};
 use crate::plan::Plan;
+use crate::ports;
 use crate::routes::Netlink;
 use crate::rules;
 use crate::sysctl;
@@ -23,8 +25,10 @@ pub struct Network {
     changes: Changes,
     /// Of the last plan.
     pod_cidrs: Vec<ipnet::IpNet>,
-    /// That of the node's link at the last sync.
-    link_mtu: Option<u32>,
+    /// As detected at the last sync.
+    pod_mtu: Option<u32>,
+    mode: Mode,
+    requires_tunnel_mark: bool,
     gate: Option<PathBuf>,
     random_fully: bool,
     /// The rules as last written, per IP family: rewritten when the plan changes, or when they are gone.
@@ -45,11 +49,24 @@ impl Network {
             netlink,
             changes,
             pod_cidrs: Vec::new(),
-            link_mtu: None,
+            pod_mtu: None,
+            mode: Mode::Direct,
+            requires_tunnel_mark: false,
             gate: None,
             random_fully,
             written: [None, None],
         })
+    }
+
+    /// Selects how other nodes are reached. The default is [`Mode::Direct`].
+    #[must_use]
+    pub fn with_mode(self, mode: Mode) -> Self {
+        Self { mode, ..self }
+    }
+
+    /// Makes the VXLAN devices drop packets without the [marks](crate::policy::marks), which the caller must set up.
+    pub(crate) fn require_tunnel_mark(&mut self) {
+        self.requires_tunnel_mark = true;
     }
 
     /// Makes new pods depend on the [gate](crate::gate), which the caller must open.
@@ -62,11 +79,15 @@ impl Network {
         self.apply_settings()?;
         self.sync_rules(plan).await?;
         // A route that cannot be made yet, as its node is down, must not keep local pods from starting.
-        let (routes, tunnelled) = vxlan::sync(&self.netlink, plan).await;
+        let (handle, is_required) = (self.netlink.handle(), self.requires_tunnel_mark);
+        let guard = |link| ports::guard_tunnel(handle, link, is_required).boxed();
+        let (routes, tunnelled) = vxlan::sync_with(&self.netlink, plan, self.mode, &guard).await;
         self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
         let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
-        self.link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
+        let link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
+        self.pod_mtu =
+            if self.mode == Mode::Vxlan { Some(vxlan::pod_mtu(link_mtu, &self.pod_cidrs)) } else { link_mtu };
         self.write_cni()?;
         tunnelled.and(routed.map_err(anyhow::Error::from)).and(freed)
     }
@@ -88,7 +109,7 @@ impl Network {
     }
 
     fn write_cni(&self) -> anyhow::Result<()> {
-        let text = cni::render_gated(&self.config, &self.pod_cidrs, self.link_mtu, self.gate.as_deref());
+        let text = cni::render_gated(&self.config, &self.pod_cidrs, self.pod_mtu, self.gate.as_deref());
         cni::write(&self.config.cni_conf_dir, &text)
     }
 

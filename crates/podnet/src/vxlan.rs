@@ -1,4 +1,4 @@
-//! Tunnels to the nodes with which this one shares no link: one VXLAN device per IP family, while there are such nodes.
+//! Tunnels to other nodes: one VXLAN device per IP family, while any node needs it. The [`Mode`] decides which do.
 //!
 //! Nothing is learned, flooded or published. A node's end of the tunnel has the first address of its pods' network and a
 //! hardware address computed from that, so the Nodes tell all. For the pods 10.244.1.0/24 of the node 172.16.1.2:
@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::Context;
-use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
@@ -23,6 +24,7 @@ use netlink_packet_route::neighbour::{
 use netlink_packet_route::route::RouteAttribute;
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan, RouteMessageBuilder};
 
+use crate::config::Mode;
 use crate::plan::Plan;
 use crate::routes::{Hop, Netlink, Routes};
 
@@ -32,8 +34,12 @@ pub const PORT: u16 = 4789;
 pub const VNI: u32 = 244;
 /// The inner Ethernet header, and VXLAN's, UDP's and IP's around it.
 const OVERHEAD_BYTES: [u32; 2] = [14 + 8 + 8 + 20, 14 + 8 + 8 + 40];
+const ETHERNET_MTU: u32 = 1500;
 
-/// A node behind a router.
+/// Sets up the packet filter of the device with this index, before the device is brought up.
+type Guard<'a> = dyn Fn(u32) -> BoxFuture<'a, anyhow::Result<()>> + Sync + 'a;
+
+/// A node that is reached through the tunnel.
 struct Remote {
     pods: IpNet,
     node: IpAddr,
@@ -44,11 +50,27 @@ struct Remote {
 /// An entry of the neighbour table or of the forwarding table.
 type Entry = (Vec<u8>, IpAddr);
 
-/// Makes the tunnels that the plan takes, and returns all its routes. Those between neighbours are good even if that fails.
+/// Returns the largest pod MTU that fits through the tunnels of all IP families.
+pub(crate) fn pod_mtu(link_mtu: Option<u32>, pod_cidrs: &[IpNet]) -> u32 {
+    let has_ipv6 = pod_cidrs.iter().any(|cidr| cidr.addr().is_ipv6());
+    link_mtu.unwrap_or(ETHERNET_MTU).saturating_sub(OVERHEAD_BYTES[usize::from(has_ipv6)])
+}
+
+/// Sets up the tunnels of [`Mode::Direct`], and returns all routes. The direct ones are valid even if that fails.
 pub async fn sync(netlink: &Netlink, plan: &Plan) -> (Routes, anyhow::Result<()>) {
+    sync_with(netlink, plan, Mode::Direct, &|_| std::future::ready(Ok(())).boxed()).await
+}
+
+/// Like [`sync`], for any mode.
+pub(crate) async fn sync_with(
+    netlink: &Netlink,
+    plan: &Plan,
+    mode: Mode,
+    guard: &Guard<'_>,
+) -> (Routes, anyhow::Result<()>) {
     let (mut routes, mut remotes) = (Routes::new(), [Vec::new(), Vec::new()]);
     for (&pods, &node) in &plan.routes {
-        match link_to_router(netlink.handle(), node).await {
+        match underlay(netlink.handle(), node, mode).await {
             Some(link) => remotes[usize::from(node.is_ipv6())].push(Remote { pods, node, link }),
             None => drop(routes.insert(pods, Hop::Direct(node))),
         }
@@ -58,7 +80,7 @@ pub async fn sync(netlink: &Netlink, plan: &Plan) -> (Routes, anyhow::Result<()>
         let own = plan.pod_cidrs.iter().find(|cidr| usize::from(cidr.addr().is_ipv6()) == family);
         let synced = match own.filter(|_| !remotes.is_empty()) {
             Some(own) => {
-                let created = tunnel(netlink, family, *own, remotes, &mut routes).await;
+                let created = tunnel(netlink, family, *own, remotes, guard, &mut routes).await;
                 created.and(set_source(netlink, family, &plan.addresses).await)
             }
             None => netlink.delete_link(DEVICES[family]).await.map_err(anyhow::Error::from),
@@ -68,11 +90,15 @@ pub async fn sync(netlink: &Netlink, plan: &Plan) -> (Routes, anyhow::Result<()>
     (routes, result)
 }
 
-/// None for a neighbour, and for a node to which there is no way at all: adding its route will say so.
-async fn link_to_router(handle: &Handle, node: IpAddr) -> Option<u32> {
+/// Returns the link that carries the tunnel to `node`, or `None` if the node gets a direct route. That includes an
+/// unreachable node, for which adding the route reports the error.
+async fn underlay(handle: &Handle, node: IpAddr, mode: Mode) -> Option<u32> {
     let query = RouteMessageBuilder::<IpAddr>::new().destination_prefix(node, IpNet::from(node).prefix_len()).ok()?;
     let route = handle.route().get(query.build()).execute().try_next().await.ok()??;
-    route.attributes.iter().find(|a| matches!(a, RouteAttribute::Gateway(_) | RouteAttribute::Via(_)))?;
+    let is_routed = route.attributes.iter().any(|a| matches!(a, RouteAttribute::Gateway(_) | RouteAttribute::Via(_)));
+    if mode == Mode::Direct && !is_routed {
+        return None;
+    }
     route.attributes.iter().find_map(|a| if let RouteAttribute::Oif(index) = a { Some(*index) } else { None })
 }
 
@@ -81,6 +107,7 @@ async fn tunnel(
     family: usize,
     own: IpNet,
     remotes: &[Remote],
+    guard: &Guard<'_>,
     routes: &mut Routes,
 ) -> anyhow::Result<()> {
     let handle = netlink.handle();
@@ -89,7 +116,7 @@ async fn tunnel(
         .context("failed to read the underlying network interface")?
         .context("the underlying network interface no longer exists")?
         .saturating_sub(OVERHEAD_BYTES[family]);
-    let index = device(netlink, DEVICES[family], own, mtu).await?;
+    let index = device(netlink, DEVICES[family], own, mtu, guard).await?;
     // From here on, a failure must not take away the routes that work.
     routes.extend(remotes.iter().map(|remote| (remote.pods, Hop::Tunnel(index))));
     // What the node itself sends then has a source whose replies come back through the tunnel.
@@ -135,8 +162,8 @@ fn source(link: &LinkMessage) -> Option<IpAddr> {
     })
 }
 
-/// Returns its index.
-async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32) -> anyhow::Result<u32> {
+/// Creates or repairs the device, and returns its index.
+async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32, guard: &Guard<'_>) -> anyhow::Result<u32> {
     let (handle, address) = (netlink.handle(), hardware_address(own));
     let ours = |link: &LinkMessage| link.attributes.contains(&LinkAttribute::Address(address.clone()));
     if netlink.link(name).await?.filter(ours).is_none() {
@@ -146,9 +173,10 @@ async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32) -> anyhow::
         // The family of this address is that of the device's socket.
         let new = if own.addr().is_ipv6() { new.local6(Ipv6Addr::UNSPECIFIED) } else { new };
         handle.link().add(new.build()).execute().await.context("failed to create the interface")?;
-        tracing::info!(name, mtu, "created VXLAN interface to reach nodes on other subnets");
+        tracing::info!(name, mtu, "created VXLAN interface");
     }
     let link = netlink.link(name).await?.context("the interface was deleted by another process")?;
+    guard(link.header.index).await?;
     if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(mtu)) {
         let change = LinkUnspec::new_with_index(link.header.index).mtu(mtu).up().build();
         handle.link().set(change).execute().await.context("failed to bring the interface up")?;

@@ -7,9 +7,10 @@ use anyhow::Context;
 use netfilter::nft;
 
 use super::render::{FAMILY, TABLE as POLICY_TABLE};
+use crate::vxlan::{PORT, VNI};
 
 const TABLE: &str = "coxswain-marks";
-/// Set on packets that enter the bridge.
+/// Set on packets that enter the bridge, and on VXLAN after the policy table has accepted its sender.
 pub const FROM_POD: u32 = 0x20;
 /// Set on packets that leave the bridge, after the policy table has accepted them.
 pub const TO_POD: u32 = 0x40;
@@ -56,6 +57,10 @@ table {FAMILY} {TABLE} {{
     chain from-pod {{
         type filter hook prerouting priority 200; policy accept;
         iifname "{bridge}" meta mark set meta mark | {FROM_POD}
+    }}
+    chain from-tunnel {{
+        type filter hook input priority 200; policy accept;
+        udp dport {PORT} @th,96,24 {VNI} meta mark set meta mark | {FROM_POD}
     }}
     chain to-pod {{
         type filter hook postrouting priority 200; policy accept;

@@ -45,6 +45,7 @@ pub struct Enforcer {
     nodes: Option<Informer<Node>>,
     table: Table,
     marks: Marks,
+    always_marks: bool,
     applied: watch::Sender<Option<Plan>>,
     metrics: PolicyMetrics,
     enforced: watch::Sender<bool>,
@@ -98,6 +99,7 @@ impl Enforcer {
             nodes: None,
             table,
             marks: Marks::default(),
+            always_marks: false,
             applied: watch::Sender::new(None),
             metrics,
             enforced,
@@ -121,6 +123,11 @@ impl Enforcer {
     /// Accepts VXLAN only from `nodes`. The caller triggers a sync when their addresses change.
     pub(crate) fn restrict_vxlan(&mut self, nodes: Informer<Node>) {
         self.nodes = Some(nodes);
+    }
+
+    /// Marks packets even while there are no policies, for the filter on the VXLAN devices.
+    pub(crate) fn always_mark(&mut self) {
+        self.always_marks = true;
     }
 
     /// After a reboot, blocks all pods until the first sync. An older release's CNI configuration, or a copy of it,
@@ -177,7 +184,7 @@ impl Enforcer {
         if self.table.sync(render_with_nodes(&plan, &self.bridge_name, nodes.as_ref())).await? {
             self.metrics.writes.inc();
         }
-        if !plan.is_empty() {
+        if self.always_marks || !plan.is_empty() {
             self.marks.ensure(&self.bridge_name).await?;
         }
         self.metrics.sync_duration.observe(started.elapsed().as_secs_f64());

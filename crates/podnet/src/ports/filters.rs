@@ -33,7 +33,7 @@ const ADVERTISED_TARGET: u32 = 62;
 /// One of the filters on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Slot {
-    /// Checks the source addresses of what a pod sends.
+    /// Checks the source addresses of what a pod sends, or the mark of what a tunnel receives.
     Source,
     /// Blocks pods on their way out. On a port this runs before netfilter, and on the bridge after its prerouting hook.
     FromPods,
@@ -67,6 +67,13 @@ pub fn plan(bridge: u32, ports: &BTreeMap<u32, Attachment>, enforced: Option<&Pl
     }
     filters.insert((bridge, Slot::FromPods), senders);
     filters
+}
+
+/// Returns the filter for a VXLAN device. A decapsulated frame keeps the mark of the packet that carried it.
+pub fn tunnel() -> Program {
+    let mut program = Program::default();
+    program.rule(&[Mark(marks::FROM_POD)], Pass);
+    program.otherwise(Drop)
 }
 
 /// Starts a program that passes what nftables has seen, and ARP, which it never sees.

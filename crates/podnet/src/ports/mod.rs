@@ -29,6 +29,18 @@ const RETRY: Duration = Duration::from_secs(1);
 const ADVICE: &str = "so new pods cannot start; load the sch_ingress and cls_bpf kernel modules and remove conflicting \
                       tc filters, or give up isolation with --network-policy=false";
 
+/// Makes a VXLAN device drop packets whose sender nftables has not checked, or removes that filter.
+pub async fn guard_tunnel(handle: &Handle, link: u32, is_required: bool) -> anyhow::Result<()> {
+    if is_required {
+        let attached = tc::attach(handle, link, Slot::Source, &filters::tunnel()).await;
+        return attached.context("failed to attach a tc filter; load the sch_ingress and cls_bpf kernel modules");
+    }
+    if let Err(error) = tc::detach(handle, link, Slot::Source).await {
+        tracing::debug!(%error, link, "no tc filter was removed");
+    }
+    Ok(())
+}
+
 pub struct Ports {
     bridge: String,
     handle: Handle,

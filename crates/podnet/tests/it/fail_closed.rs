@@ -15,7 +15,7 @@ use crate::wire::{Host, VXLAN_HEADER};
 
 /// A veth pair delivers within the sender's system call, so this is only a margin.
 const SILENCE: Duration = Duration::from_millis(100);
-const WEB: [&str; 2] = ["10.244.0.2", "fd00::2"];
+pub const WEB: [&str; 2] = ["10.244.0.2", "fd00::2"];
 const DB: [&str; 2] = ["10.244.0.3", "fd00::3"];
 const CACHE: [&str; 2] = ["10.244.0.4", "fd00::4"];
 const OTHER_NODE: [&str; 2] = ["172.16.0.2", "fd01::2"];
@@ -40,14 +40,14 @@ fn reaches(from: &Host, to: &Host, ip: &'static str) -> bool {
 }
 
 #[track_caller]
-fn open(from: &Host, to: &Host, ips: [&'static str; 2]) {
+pub fn open(from: &Host, to: &Host, ips: [&'static str; 2]) {
     for ip in ips {
         eventually(ip, || reaches(from, to, ip));
     }
 }
 
 #[track_caller]
-fn closed(from: &Host, to: &Host, ips: [&'static str; 2]) {
+pub fn closed(from: &Host, to: &Host, ips: [&'static str; 2]) {
     for ip in ips {
         assert!(!reaches(from, to, ip), "{ip} was reached");
     }

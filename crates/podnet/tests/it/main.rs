@@ -1,5 +1,6 @@
 //! Routes, rules and configuration in a real kernel, inside network namespaces made for the test.
 
+mod cloud;
 mod fail_closed;
 mod kernel;
 mod mock_api;

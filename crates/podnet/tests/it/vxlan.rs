@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use clap::Parser;
 use netfilter::testing::{command, in_namespace};
-use podnet::config::{Config, Flags};
+use podnet::config::{Config, Flags, Mode};
 use podnet::plan::Plan;
 use podnet::sync::Network;
 
@@ -41,12 +41,16 @@ fn plan(own: u8, others: &[(u8, u8)]) -> Plan {
 
 /// As a kube-podnet that has just started; without a plan, as `--cleanup`.
 fn podnet(node: &Host, plan: Option<Plan>) {
+    podnet_in(Mode::Direct, node, plan);
+}
+
+pub fn podnet_in(mode: Mode, node: &Host, plan: Option<Plan>) {
     let work = async move {
         let dir = tempfile::tempdir()?;
         let conf = format!("--cni-conf-dir={}", dir.path().display());
         let flags = Flags::parse_from(["kube-podnet", "--kubeconfig=/k", "--node-name=n", &conf]);
         match plan {
-            Some(plan) => Network::new(Config::load(flags)?, Arc::default()).await?.sync(&plan).await,
+            Some(plan) => Network::new(Config::load(flags)?, Arc::default()).await?.with_mode(mode).sync(&plan).await,
             None => podnet::cleanup::run(&flags).await,
         }
     };
@@ -54,7 +58,7 @@ fn podnet(node: &Host, plan: Option<Plan>) {
 }
 
 /// Sends more than fits into one packet, and returns the source that the receiver saw.
-fn transfer(from: &Host, to: &Host, ip: &str) -> String {
+pub fn transfer(from: &Host, to: &Host, ip: &str) -> String {
     let any = SocketAddr::new(ip.parse().expect("an address"), 0);
     let listener = to.0.run(move || TcpListener::bind(any)).expect("a listener");
     let address = listener.local_addr().expect("an address");
