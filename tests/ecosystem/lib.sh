@@ -23,17 +23,21 @@ start_cluster() {
 }
 
 # load_image NAME DIR [ENTRYPOINT...]: loads an image with the files of nginx:debian and of the directory.
-load_image() {
+# It runs as $image_user, or as root.
+load_image() { image_archive "$@" | coxswain image load -; }
+
+# image_archive NAME DIR [ENTRYPOINT...]: prints the archive of that image. Spaces separate several names.
+image_archive() {
     local digest
     mkdir -p image
     # The nginx image has the dynamic loader, which position-independent programs need.
     tar -xOf "$shared/docker.tar" 1/layer.tar >image/layer.tar
     tar -r --owner=0 --group=0 --mode=a+rX -f image/layer.tar -C "$2" .
     digest="$(sha256sum image/layer.tar)"
-    tar -xOf "$shared/docker.tar" config.json | jq --arg layer "sha256:${digest%% *}" --args \
-        '.config = {Entrypoint: $ARGS.positional} | .rootfs.diff_ids = [$layer]' "${@:3}" >image/config.json
-    jq -n --arg name "$1" '[{Config: "config.json", Layers: ["layer.tar"], RepoTags: [$name]}]' >image/manifest.json
-    tar -c -C image layer.tar config.json manifest.json | coxswain image load -
+    tar -xOf "$shared/docker.tar" config.json | jq --arg layer "sha256:${digest%% *}" --arg user "${image_user:-}" --args \
+        '.config = {User: $user, Entrypoint: $ARGS.positional} | .rootfs.diff_ids = [$layer]' -- "${@:3}" >image/config.json
+    jq -n --arg name "$1" '[{Config: "config.json", Layers: ["layer.tar"], RepoTags: ($name / " ")}]' >image/manifest.json
+    tar -c -C image layer.tar config.json manifest.json
 }
 
 # load_program PROGRAM: loads an image that runs the program, named as the first image of the manifest on stdin.

@@ -6,7 +6,7 @@
 # That manifest is in cluster/addons/dns/coredns of Kubernetes.
 # shellcheck source=tests/ecosystem/lib.sh
 . "$(dirname "$0")/../lib.sh"
-start_cluster --node-subnet 172.30.62.0/24 --pod-subnet 10.62.0.0/16
+start_cluster
 
 # coredns_serves NAME: a pod reaches a new Service of that name, and CoreDNS has answered the query.
 coredns_serves() {

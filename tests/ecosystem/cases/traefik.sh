@@ -5,7 +5,7 @@
 # needs: bin/traefik charts/traefik
 # shellcheck source=tests/ecosystem/lib.sh
 . "$(dirname "$0")/../lib.sh"
-start_cluster --node-subnet 172.30.62.0/24 --pod-subnet 10.62.0.0/16
+start_cluster
 
 kubectl create deployment web --image=nginx:debian --port=80
 kubectl expose deployment web

@@ -18,6 +18,10 @@ refuses 'not installed by this script' "${install[@]}" "$url"
 rm 'a prefix/bin/coxswain'
 
 "${install[@]}" "$url"
+assets="$work/a prefix/lib/coxswain/envtest"
+prints --listen-client-urls "$assets/etcd" --help
+prints --etcd-servers "$assets/kube-apiserver" --help
+PATH="$assets:$PATH" prints 'Client Version' timeout 60 "$assets/kubectl" version --client
 prints 'complete -F' 'a prefix/bin/coxswain' completion bash
 'a prefix/bin/coxswain' up --control-plane-only
 'a prefix/bin/coxswain' dashboard --name default --port 8001 -o json >link.json &
