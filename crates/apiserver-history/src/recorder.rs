@@ -164,5 +164,12 @@ impl Recorder {
 }
 
 fn log_failure(error: &Error) {
-    tracing::warn!(%error, cause = error.source().map(ToString::to_string), "failed to write object history");
+    let cause = error.source().map(ToString::to_string);
+    if cause.as_ref().is_some_and(|cause| cause.contains("etcdserver: permission denied")) {
+        let message = "object history is not recorded: grant the etcd user access to PREFIX.history/, where PREFIX is \
+                       --etcd-prefix, or set --history-retention=0";
+        daemon::telemetry::warn_once(message.to_owned());
+    } else {
+        tracing::warn!(%error, cause, "failed to write object history");
+    }
 }

@@ -7,7 +7,6 @@ const BOOLEAN: &[&str] = &["true", "false"];
 
 /// These tune Go or parts of upstream's implementation that do not exist here. Each logs one warning.
 const IGNORED: &[(&str, &[&str])] = &[
-    ("apiserver-count", ANY),
     ("audit-log-batch-buffer-size", ANY),
     ("audit-log-batch-max-size", ANY),
     ("audit-log-batch-max-wait", ANY),
@@ -51,17 +50,33 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("enable-garbage-collector", &["true"], "deletion always honors the propagation policy"),
     ("enable-logs-handler", &["false"], "the host's /var/log is not served"),
     ("enable-priority-and-fairness", &["true"], "API Priority and Fairness cannot be disabled"),
-    ("endpoint-reconciler-type", &["lease"], "the other reconcilers are not implemented"),
-    ("etcd-servers-overrides", &[], "all resources share one etcd watch, so they must be in one etcd cluster"),
     ("kubelet-port", &["10250"], "each kubelet's port is read from its Node"),
     ("kubernetes-service-node-port", &["0"], "the kubernetes Service is always of type ClusterIP"),
     ("max-connection-bytes-per-sec", &["0"], "streams cannot be throttled"),
     ("runtime-config-emulation-forward-compatible", &["false"], NO_EMULATION),
     ("service-account-lookup", &["true"], "tokens of deleted ServiceAccounts and Secrets are always rejected"),
     ("storage-backend", &["etcd3"], "there is no other backend"),
-    ("token-auth-file", &[], "static tokens never expire; use certificates, bootstrap tokens, OIDC or a webhook"),
 ];
 
 pub fn args() -> Vec<Arg> {
-    [daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat()
+    let overrides = Arg::new("etcd-servers-overrides")
+        .long("etcd-servers-overrides")
+        .value_name("VALUE")
+        .help_heading("Upstream compatibility flags")
+        .help("Only an override for /events is accepted. It has no effect and logs a warning")
+        .value_parser(etcd_overrides);
+    [vec![overrides], daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()]
+        .concat()
+}
+
+/// Ignoring the override of another resource would hide its objects. Events expire anyway.
+fn etcd_overrides(text: &str) -> Result<String, &'static str> {
+    for entry in text.split(',').filter(|entry| !entry.is_empty()) {
+        if !entry.starts_with("/events#") {
+            return Err("all resources share one etcd watch, so they must be in one etcd cluster");
+        }
+        let message = "flag --etcd-servers-overrides has no effect: Events are stored in --etcd-servers";
+        daemon::telemetry::warn_once(message.to_owned());
+    }
+    Ok(text.to_owned())
 }

@@ -17,6 +17,7 @@ use super::Authenticator;
 use super::jwks_metrics::JwksCollector;
 use super::service_account::Tokens;
 use super::structured::{FlagSettings, Structured};
+use super::token_file::TokenFile;
 use super::webhook::Webhook;
 
 #[derive(Clone, Debug, Args)]
@@ -34,6 +35,9 @@ pub struct Flags {
     /// Let a node with an expired client certificate request a new one, as user coxswain:expired-node:NAME
     #[arg(long, default_value_t = false, boolean())]
     pub allow_expired_node_renewal: bool,
+    /// CSV file of static bearer tokens: TOKEN,USER,UID,"GROUP,...". Read once at startup. These tokens never expire
+    #[arg(long)]
+    token_auth_file: Option<PathBuf>,
     /// Kubeconfig file of the token authentication webhook
     #[arg(long)]
     authentication_token_webhook_config_file: Option<PathBuf>,
@@ -106,7 +110,8 @@ impl Flags {
             .as_ref()
             .map(|file| Webhook::new(file, version, life, &dialer));
         let bootstrap = self.enable_bootstrap_token_auth.then(|| caches.clone());
-        Ok(Authenticator { tokens, bootstrap, structured, webhook: webhook.transpose()? })
+        let token_file = self.token_auth_file.as_deref().map(TokenFile::load).transpose()?;
+        Ok(Authenticator { tokens, token_file, bootstrap, structured, webhook: webhook.transpose()? })
     }
 
     fn oidc(&self) -> anyhow::Result<Option<Value>> {

@@ -13,6 +13,7 @@ mod mapping;
 pub mod request_header;
 pub mod service_account;
 mod structured;
+mod token_file;
 mod webhook;
 pub mod x509;
 
@@ -42,6 +43,7 @@ pub enum Certified<'a> {
 /// Every way to know a user by a token.
 pub struct Authenticator {
     tokens: Arc<Tokens>,
+    token_file: Option<token_file::TokenFile>,
     /// Where bootstrap tokens are, if they count.
     bootstrap: Option<Arc<Caches>>,
     structured: Arc<Reloadable<Structured>>,
@@ -70,6 +72,9 @@ impl Authenticator {
     pub async fn token(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         if token.len() > MAX_TOKEN {
             return Err(Error::Foreign);
+        }
+        if let Some(user) = self.token_file.as_ref().and_then(|file| file.user(token)) {
+            return self.for_the_api(user.clone(), audiences);
         }
         if let Some((caches, token)) = self.bootstrap.as_ref().zip(bootstrap_token::parse(token)) {
             return self.for_the_api(Box::pin(token.user(caches)).await?, audiences);

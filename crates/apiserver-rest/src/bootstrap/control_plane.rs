@@ -2,6 +2,7 @@
 //! `kubernetes` service with the endpoints that lead back here.
 
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use api::ApiError;
@@ -23,6 +24,18 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// As upstream.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 
+/// How the endpoints of the `kubernetes` Service are maintained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EndpointReconciler {
+    /// Lists the servers that hold a lease in the store.
+    Lease,
+    /// Each server adds itself, and limits the list to this many addresses.
+    MasterCount(NonZeroUsize),
+    /// Another program writes the endpoints.
+    None,
+}
+
 /// Provides the addresses that this server publishes in the cluster.
 pub trait ControlPlaneContext: WriteContext {
     /// Returns the advertised address and the secure port.
@@ -30,6 +43,11 @@ pub trait ControlPlaneContext: WriteContext {
 
     /// Returns the value of `--service-cluster-ip-range`.
     fn service_ranges(&self) -> &[IpNet];
+
+    /// Returns the value of `--endpoint-reconciler-type`.
+    fn endpoint_reconciler(&self) -> EndpointReconciler {
+        EndpointReconciler::Lease
+    }
 }
 
 /// Makes what is missing.
@@ -145,8 +163,18 @@ fn is_incomplete(api: &dyn ControlPlaneContext) -> bool {
 pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
     leaving.cancelled().await;
     let left = async {
-        api.store().withdraw(&format!("{}{}", servers(api), api.advertised().ip())).await?;
-        let told: BoxFuture<'_, _> = Box::pin(endpoints(api));
+        let own = api.advertised().ip().to_string();
+        let others = match api.endpoint_reconciler() {
+            EndpointReconciler::None => return Ok(()),
+            EndpointReconciler::MasterCount(_) => {
+                listed_addresses(api).await?.into_iter().filter(|address| *address != own).collect()
+            }
+            EndpointReconciler::Lease => {
+                api.store().withdraw(&format!("{}{own}", servers(api))).await?;
+                leased_addresses(api).await?
+            }
+        };
+        let told: BoxFuture<'_, _> = Box::pin(publish(api, others));
         told.await
     };
     if !matches!(tokio::time::timeout(LEAVE_TIMEOUT, left).await, Ok(Ok(()))) {
@@ -175,6 +203,20 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
         },
     });
     ensure(api, ("", "v1", "services"), service, &|old, wanted| with(old, wanted, &["/spec/ports"])).await?;
+    let addresses = match api.endpoint_reconciler() {
+        EndpointReconciler::None => return Ok(()),
+        EndpointReconciler::MasterCount(count) => {
+            limit_to_count(listed_addresses(api).await?, api.advertised().ip().to_string(), count)
+        }
+        EndpointReconciler::Lease => {
+            renew_lease(api).await?;
+            leased_addresses(api).await?
+        }
+    };
+    publish(api, addresses).await
+}
+
+async fn renew_lease(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     let key = format!("{}{}", servers(api), api.advertised().ip());
     // Upstream's servers go by the value, not by the key.
     let own =
@@ -182,16 +224,38 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     let own = own.to_string();
     let announced = api.store().announce(&key, &own, SERVER_LIFE);
     tokio::time::timeout(INTERVAL, announced).await.map_err(|_| store::Error::Timeout)??;
-    endpoints(api).await
+    Ok(())
 }
 
-async fn endpoints(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
-    let (prefix, port, mut all) = (servers(api), api.advertised().port(), Vec::new());
+async fn leased_addresses(api: &dyn ControlPlaneContext) -> Result<Vec<String>, ApiError> {
+    let (prefix, mut all) = (servers(api), Vec::new());
     api.store().scan(&prefix, |server| all.extend(server.key.strip_prefix(&prefix).map(str::to_owned))).await?;
-    if all.is_empty() {
-        return Ok(());
-    }
     api.services().note_servers(all.len());
+    Ok(all)
+}
+
+/// Returns the addresses in the current Endpoints object.
+async fn listed_addresses(api: &dyn ControlPlaneContext) -> Result<Vec<String>, ApiError> {
+    api.caches().fresh().await?;
+    let endpoints = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
+    let addresses = endpoints.iter().filter_map(|endpoints| endpoints["subsets"][0]["addresses"].as_array()).flatten();
+    Ok(addresses.filter_map(|address| address["ip"].as_str()).map(str::to_owned).collect())
+}
+
+/// Adds `own`, then drops the addresses that sort after it, wrapping around, until `count` remain.
+/// Running servers add themselves again, so only stale addresses stay out.
+fn limit_to_count(mut all: Vec<String>, own: String, count: NonZeroUsize) -> Vec<String> {
+    all.retain(|address| *address != own);
+    all.sort_by_key(|address| (*address < own, address.clone()));
+    all.push(own);
+    let mut kept = all.split_off(all.len().saturating_sub(count.get()));
+    kept.sort();
+    kept
+}
+
+/// Writes the Endpoints and the EndpointSlice. They are never emptied.
+async fn publish(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<(), ApiError> {
+    let port = api.advertised().port();
     // No pod could reach such a server.
     all.retain(|address| !address.parse().is_ok_and(|address: IpAddr| address.is_loopback()));
     if all.is_empty() {

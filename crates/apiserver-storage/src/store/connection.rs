@@ -11,10 +11,14 @@ use daemon::tls::ReloadingCert;
 use daemon::watch_file::Watch;
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
-use super::{Config, tunneled};
+use super::{Config, tunneled, unix_socket};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The silence after which a connection is pinged, and the time allowed for the reply.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
+/// The same with several members. The sum leaves a request time for a retry on another member. By default, etcd
+/// disconnects clients that ping more often than every 5 s, or without an open request.
+const FAILOVER_KEEP_ALIVE: (Duration, Duration) = (Duration::from_millis(5500), Duration::from_secs(3));
 
 pub async fn open(config: &Config, dialer: Dialer) -> anyhow::Result<Arc<ArcSwap<Client>>> {
     let watch = config.ca.is_some().then(|| Watch::new(files(config).map(PathBuf::as_path))).transpose();
@@ -37,11 +41,14 @@ fn public(config: &Config) -> Vec<Option<Vec<u8>>> {
 
 async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("cannot read {}", file.display()));
+    let (interval, timeout) = if config.servers.len() > 1 { FAILOVER_KEEP_ALIVE } else { KEEP_ALIVE };
     let mut options = ConnectOptions::new()
         .with_connect_timeout(CONNECT_TIMEOUT)
-        .with_keep_alive(KEEP_ALIVE.0, KEEP_ALIVE.1)
+        .with_keep_alive(interval, timeout)
+        .with_keep_alive_while_idle(false)
         .with_require_leader(true);
     if let Some(ca) = &config.ca {
+        daemon::tls::install_provider();
         let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read(ca)?));
         if let Some((cert, key)) = &config.identity {
             // Refuses a pair that is half renewed.
@@ -50,7 +57,7 @@ async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
         }
         options = options.with_tls(tls);
     }
-    if !dialer.is_direct() {
+    if !dialer.is_direct() || config.servers.iter().any(|server| unix_socket::split(server).1.is_some()) {
         return tunneled::connect(&config.servers, options, dialer).await;
     }
     Ok(Client::connect(&config.servers, Some(options)).await?)

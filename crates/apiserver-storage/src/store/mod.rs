@@ -12,6 +12,7 @@ mod quota_pressure;
 mod retry;
 mod tunneled;
 mod undecryptable;
+mod unix_socket;
 mod upstream_format;
 mod watch;
 
@@ -225,7 +226,8 @@ impl Store {
     /// Fails with [`Error::Compacted`] if the store has a revision no longer.
     pub async fn check_revision(&self, revision: u64) -> Result<(), Error> {
         let options = GetOptions::new().with_count_only().with_revision(signed(revision));
-        persist(read_error, |_| self.range(&self.prefix, Some(options.clone()))).await.map(drop)
+        let key = self.revision_key();
+        persist(read_error, |_| self.range(&key, Some(options.clone()))).await.map(drop)
     }
 
     /// Whether the store answers, at the first try.
@@ -245,9 +247,13 @@ impl Store {
         Some(tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok()?.ok()?.db_size())
     }
 
+    /// An unused key. It is below `PREFIX/`, because the etcd user may be limited to that range.
+    fn revision_key(&self) -> String {
+        format!("{}/\0revision", self.prefix)
+    }
+
     async fn ask_revision(&self) -> Result<GetResponse, etcd_client::Error> {
-        let key = format!("{}/\0revision", self.prefix);
-        self.kv().get(key, Some(GetOptions::new().with_count_only())).await
+        self.kv().get(self.revision_key(), Some(GetOptions::new().with_count_only())).await
     }
 
     pub async fn get(&self, key: &str) -> Result<(Option<Stored>, u64), Error> {
@@ -360,18 +366,22 @@ impl Store {
         self.swap_plain(Swap { key, over, value: Some(sealed.as_deref().unwrap_or(value)), lease }).await
     }
 
-    /// A key that is no object, and goes by itself unless it is said again.
+    /// Writes a key that is not an object, and that expires unless it is announced again within `ttl`.
     pub async fn announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
+        persist(Error::Write, |_| self.try_announce(key, value, ttl)).await
+    }
+
+    async fn try_announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), etcd_client::Error> {
         let (mut leases, seconds) = (self.client.load().lease_client(), signed(ttl.as_secs()));
         // Renewing the lease of an unchanged key costs no write.
-        let current = self.range(key, None).await.map_err(Error::Read)?.take_kvs().pop();
+        let current = self.range(key, None).await?.take_kvs().pop();
         if let Some(current) = current.filter(|current| current.value() == value.as_bytes())
             && Box::pin(leases.keep_alive(current.lease())).await.is_ok()
         {
             return Ok(());
         }
-        let lease = leases.grant(seconds, None).await.map_err(Error::Lease)?.id();
-        self.kv().put(key, value, Some(PutOptions::new().with_lease(lease))).await.map(drop).map_err(Error::Write)
+        let lease = leases.grant(seconds, None).await?.id();
+        self.kv().put(key, value, Some(PutOptions::new().with_lease(lease))).await.map(drop)
     }
 
     pub async fn withdraw(&self, key: &str) -> Result<(), Error> {

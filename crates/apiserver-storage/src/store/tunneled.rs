@@ -1,4 +1,4 @@
-//! An etcd client behind an egress proxy. tonic's balancer accepts no connector, so this one replaces it.
+//! An etcd client for egress proxies and Unix sockets. tonic's balancer accepts no connector, so this one replaces it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,6 +15,8 @@ use tonic::transport::{Channel, Endpoint, Error};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt as _};
 
+use super::unix_socket;
+
 /// How long a member is skipped after a connection error, unless all others have failed too.
 const BACKOFF: Duration = Duration::from_secs(30);
 
@@ -25,10 +27,15 @@ pub async fn connect(servers: &[String], options: ConnectOptions, dialer: &Diale
     // The client applies the options to each endpoint and reports it here.
     let (endpoints, mut reported) = mpsc::channel(servers.len().max(1));
     let builder = Builder(balancer.clone(), endpoints);
-    let client = Client::connect_with_balanced_channel(servers, Some(options), builder).await?;
+    let (urls, sockets): (Vec<_>, Vec<_>) = servers.iter().map(|server| unix_socket::split(server)).unzip();
+    let client = Client::connect_with_balanced_channel(urls, Some(options), builder).await?;
     let mut members = Vec::new();
     while let Ok(Change::Insert(_, endpoint)) = reported.try_recv() {
-        members.push(Member { channel: dialer.channel(&endpoint), failed: Mutex::default() });
+        let channel = match sockets[members.len()] {
+            Some(path) => unix_socket::channel(&endpoint, path.into()),
+            None => dialer.channel(&endpoint),
+        };
+        members.push(Member { channel, failed: Mutex::default() });
     }
     balancer.members.get_or_init(|| members);
     Ok(client)

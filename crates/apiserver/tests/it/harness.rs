@@ -76,7 +76,7 @@ impl Drop for Harness {
 
 /// A port that nobody is given twice, from below those that the kernel gives to clients: one of theirs may be taken
 /// before the store has bound it. Other test processes begin elsewhere.
-fn port() -> u16 {
+pub fn port() -> u16 {
     const PORTS: std::ops::Range<u32> = 12_000..32_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let start = std::process::id().wrapping_mul(101);

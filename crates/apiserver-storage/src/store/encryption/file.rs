@@ -85,7 +85,10 @@ pub(super) fn parse_without_catalog(text: &str) -> anyhow::Result<Vec<Rule>> {
 fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> {
     let file = decode(text)?;
     ensure!(
-        file.api_version == "apiserver.config.k8s.io/v1" && file.kind == "EncryptionConfiguration",
+        matches!(
+            (&*file.api_version, &*file.kind),
+            ("apiserver.config.k8s.io/v1", "EncryptionConfiguration") | ("v1", "EncryptionConfig")
+        ),
         "expected apiVersion apiserver.config.k8s.io/v1 and kind EncryptionConfiguration"
     );
     ensure!(!file.resources.is_empty(), "resources: at least one is required");
