@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use jiff::{SignedDuration, Timestamp};
 use pki::authority::{AUTHORITY_LIFETIME, LEAF_LIFETIME};
+use pki::key::Algorithm;
 use pki::layout::{self, Ca, Certificate, Cluster, Kubeconfig};
 use pki::{Authority, Facts, Leaf, Pair, inspect};
 
@@ -135,8 +136,18 @@ pub fn signer(
     lifetime: SignedDuration,
     now: Timestamp,
 ) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
+    signer_with(dirs, Algorithm::default(), lifetime, now)
+}
+
+/// Like [`signer`], generating keys of the given type.
+pub(crate) fn signer_with(
+    dirs: &Dirs,
+    algorithm: Algorithm,
+    lifetime: SignedDuration,
+    now: Timestamp,
+) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
     let certs = dirs.certs.clone();
-    move |ca, leaf| Ok(authority(&certs, ca, now)?.issue_for(leaf, lifetime, now)?)
+    move |ca, leaf| Ok(authority(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
 }
 
 pub(crate) fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
@@ -155,6 +166,7 @@ pub(crate) fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<
 pub(crate) fn ensure_authorities(
     dirs: &Dirs,
     all: &[Ca],
+    algorithm: Algorithm,
     lifetime: SignedDuration,
     now: Timestamp,
 ) -> anyhow::Result<Vec<PathBuf>> {
@@ -166,7 +178,7 @@ pub(crate) fn ensure_authorities(
             if key.exists() {
                 bail!("{} exists, but its certificate {} is missing", key.display(), cert.display());
             }
-            write_pair(&base, &Authority::create_for(ca.common_name(), lifetime, now)?)?;
+            write_pair(&base, &Authority::create_with(ca.common_name(), algorithm, lifetime, now)?)?;
             written.push(cert);
         }
     }
@@ -185,8 +197,8 @@ pub fn ensure_certificates(
     renew: Renew,
     now: Timestamp,
 ) -> anyhow::Result<Vec<PathBuf>> {
-    let mut written = ensure_authorities(dirs, &Ca::ALL, AUTHORITY_LIFETIME, now)?;
-    service_account_keys(dirs, &mut written)?;
+    let mut written = ensure_authorities(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
+    service_account_keys(dirs, Algorithm::default(), &mut written)?;
     let wanted = Wanted { certificates: layout::certificates(cluster), ..Wanted::none(dirs, cluster) };
     wanted.ensure(&signer(dirs, LEAF_LIFETIME, now), renew, now, &mut written)?;
     Ok(written)
@@ -268,7 +280,11 @@ pub(crate) fn has_its_key(pair: &Pair) -> bool {
     pki::key::pkcs8(pair.key_pem.as_bytes()).is_ok() && pair.is_matched()
 }
 
-pub(crate) fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+pub(crate) fn service_account_keys(
+    dirs: &Dirs,
+    algorithm: Algorithm,
+    written: &mut Vec<PathBuf>,
+) -> anyhow::Result<()> {
     let (key, public) = (dirs.certs.join("sa.key"), dirs.certs.join("sa.pub"));
     if files::read(&key)?.is_some() {
         anyhow::ensure!(
@@ -279,7 +295,7 @@ pub(crate) fn service_account_keys(dirs: &Dirs, written: &mut Vec<PathBuf>) -> a
         );
         return Ok(());
     }
-    let (private_pem, public_pem) = pki::service_account_keys()?;
+    let (private_pem, public_pem) = pki::authority::service_account_keys_with(algorithm)?;
     files::write(&public, &public_pem, PUBLIC)?;
     files::write(&key, &private_pem, PRIVATE)?;
     written.push(key);

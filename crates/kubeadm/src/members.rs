@@ -42,6 +42,7 @@ impl Members {
     pub fn connect(url: &str, with: &External) -> anyhow::Result<Self> {
         let mut options = ConnectOptions::new().with_connect_timeout(Duration::from_secs(2));
         if !with.ca_file.is_empty() {
+            daemon::tls::install_provider();
             let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(files::text(&with.ca_file)?));
             if !with.cert_file.is_empty() {
                 tls = tls.identity(Identity::from_pem(files::text(&with.cert_file)?, files::text(&with.key_file)?));

@@ -59,12 +59,19 @@ pub fn published(api: &Api) -> anyhow::Result<Option<Files>> {
 }
 
 /// A stage that has been reached changes nothing.
-fn next(mut state: Files, stage: Stage, lifetime: jiff::SignedDuration, now: Timestamp) -> anyhow::Result<Files> {
+fn next(
+    mut state: Files,
+    stage: Stage,
+    algorithm: pki::key::Algorithm,
+    lifetime: jiff::SignedDuration,
+    now: Timestamp,
+) -> anyhow::Result<Files> {
     let bundle: Vec<String> = pki::inspect::each(&state[BUNDLE]).map(|pem| format!("{}\n", pem.trim_end())).collect();
     let bundle = match (stage, &bundle[..], state.contains_key(NEXT_KEY)) {
         (Stage::Trust, [old], _) => {
             // Under the old one's name, clients would try the wrong key.
-            let new = pki::Authority::create_for(&format!("kubernetes-{}", now.as_second()), lifetime, now)?;
+            let new =
+                pki::Authority::create_with(&format!("kubernetes-{}", now.as_second()), algorithm, lifetime, now)?;
             state.insert(NEXT_KEY.to_owned(), new.key_pem);
             format!("{old}{}", new.cert_pem)
         }
@@ -108,7 +115,7 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
     let own =
         || sealed::own(host).map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect());
     let before = published(&api)?.map_or_else(own, Ok)?;
-    let after = next(before.clone(), stage, host.authority_validity(), Timestamp::now())?;
+    let after = next(before.clone(), stage, host.key_algorithm(), host.authority_validity(), Timestamp::now())?;
     if after != before {
         all_follow(host, &before[BUNDLE])?;
     }
@@ -158,9 +165,9 @@ mod tests {
             (Stage::Trust, Stage::Finish, "kubernetes-0", 1),
         ];
         for (too_early, stage, signer, trusted) in stages {
-            assert!(next(state.clone(), too_early, LIFETIME, now).is_err(), "{too_early:?}");
-            state = next(state, stage, LIFETIME, now).expect("in order");
-            assert_eq!(next(state.clone(), stage, LIFETIME, now).ok().as_ref(), Some(&state));
+            assert!(next(state.clone(), too_early, Default::default(), LIFETIME, now).is_err(), "{too_early:?}");
+            state = next(state, stage, Default::default(), LIFETIME, now).expect("in order");
+            assert_eq!(next(state.clone(), stage, Default::default(), LIFETIME, now).ok().as_ref(), Some(&state));
             let authority =
                 pki::Authority::load(&pki::Pair { cert_pem: state[BUNDLE].clone(), key_pem: state[KEY].clone() });
             assert!(state[BUNDLE].starts_with(authority.expect("a pair").cert_pem()));

@@ -129,9 +129,10 @@ pub fn make(host: &Host, dirs: Dirs, sort: &str, name: &str, dry_run: bool) -> a
         println!("[{sort}] would generate {name} if missing or due for renewal");
         return Ok(());
     }
-    let mut written = certs::ensure_authorities(&wanted.dirs, &authorities, host.authority_validity(), now)?;
+    let mut written =
+        certs::ensure_authorities(&wanted.dirs, &authorities, host.key_algorithm(), host.authority_validity(), now)?;
     if is_meant("certs", "sa") {
-        certs::service_account_keys(&wanted.dirs, &mut written)?;
+        certs::service_account_keys(&wanted.dirs, host.key_algorithm(), &mut written)?;
     }
     renew::these(host, &wanted, Renew::Due, None, &mut written).map(|()| report(&written))
 }
@@ -207,17 +208,45 @@ impl Kubeconfig {
         let (own, now) = (host.local.clone(), Timestamp::now());
         host.overlay(config.as_deref(), Purpose::Init)?;
         host.local = own;
-        let pair = certs::authority(paths::PKI.as_ref(), Ca::Cluster, now)?.issue_user(
-            &client_name,
-            &org,
-            validity_period,
-            now,
-        )?;
+        let pair = certs::authority(paths::PKI.as_ref(), Ca::Cluster, now)?
+            .with_key_algorithm(host.key_algorithm())
+            .issue_user(&client_name, &org, validity_period, now)?;
         let server = host.server(&Servers::new());
         print!(
             "{}",
             pki::kubeconfig::render(&host.cluster.cluster_name, &server, &files::text(paths::CA)?, &client_name, &pair)
         );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encryption_algorithm_applies_to_new_keys_only() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let dirs = Dirs { certs: dir.path().to_owned(), kubeconfigs: dir.path().to_owned() };
+        let generate = |algorithm: &str| {
+            let (path, mut host) = (dir.path().join("config"), Host { is_control_plane: true, ..Host::default() });
+            let kind = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration";
+            std::fs::write(&path, format!("{kind}\nencryptionAlgorithm: {algorithm}"))?;
+            host.overlay(Some(&path), Purpose::Init)?;
+            host.local.node_registration.name = "node".to_owned();
+            let stored: Host = serde_json::from_value(json!(host))?;
+            make(&stored, dirs.clone(), "certs", "all", false)
+        };
+        let algorithm = |name: &str| {
+            let pem = std::fs::read(dir.path().join(name)).expect(name);
+            pki::jws::SigningKey::from_pem(&pem).expect(name).public().algorithm()
+        };
+        assert!(generate("RSA-1024").is_err());
+        generate("ECDSA-P384")?;
+        assert_eq!(["ca.key", "apiserver.key", "sa.key"].map(algorithm), ["ES384"; 3]);
+        std::fs::remove_file(dir.path().join("sa.key"))?;
+        generate("RSA-2048")?;
+        assert_eq!(["ca.key", "apiserver.key", "sa.key"].map(algorithm), ["ES384", "ES384", "RS256"]);
         Ok(())
     }
 }

@@ -20,17 +20,15 @@ const FIELDS: [(&str, Judge); 20] = [
     ("nodeRegistration.imagePullSerial", image),
     ("unmountFlags", |_| Ok(Some("remaining mounts are always unmounted with MNT_DETACH"))),
     ("etcd.local.imageTag", image),
-    ("certificatesDir", |value| only(value, paths::PKI)),
-    ("caCertPath", |value| only(value, paths::CA)),
     ("encryptionAlgorithm", algorithm),
     ("etcd.local.dataDir", data),
     ("apiServer.extraVolumes", volumes),
     ("controllerManager.extraVolumes", volumes),
     ("scheduler.extraVolumes", volumes),
     ("featureGates", gates),
-    ("patches.directory", |_| {
-        bail!("not supported, because components run as systemd units: use extraArgs or a systemd drop-in")
-    }),
+    ("patches.directory", patches),
+    ("apply.patches.directory", patches),
+    ("node.patches.directory", patches),
     ("timeouts.tlsBootstrap", |_| Ok(Some("the timeout is fixed at 30s per certificate"))),
     ("timeouts.upgradeManifests", |_| Ok(Some("components run as systemd units, not static pods"))),
 ];
@@ -64,23 +62,14 @@ fn image(_: &Value) -> anyhow::Result<Option<&'static str>> {
     Ok(Some("components run from the package's binaries, and the container runtime selects the sandbox image"))
 }
 
-fn only(value: &Value, fixed: &str) -> anyhow::Result<Option<&'static str>> {
-    ensure!(
-        value.as_str().is_some_and(|path| path.trim_end_matches('/') == fixed),
-        "must be {fixed}, the path that the systemd units use"
-    );
-    Ok(None)
+fn patches(_: &Value) -> anyhow::Result<Option<&'static str>> {
+    bail!("not supported, because components run as systemd units: use extraArgs or a systemd drop-in")
 }
 
 fn algorithm(value: &Value) -> anyhow::Result<Option<&'static str>> {
-    match value.as_str() {
-        Some("ECDSA-P256") => Ok(None),
-        Some("RSA-2048") => Ok(Some("generated keys are always ECDSA-P256")),
-        _ => bail!(
-            "only ECDSA-P256 keys can be generated; to use CAs with another key type, put them in {} first",
-            paths::PKI
-        ),
-    }
+    let names = Vec::from_iter(pki::key::Algorithm::ALL.iter().map(|algorithm| algorithm.name()));
+    ensure!(names.iter().any(|name| value == name), "must be one of {}", names.join(", "));
+    Ok(None)
 }
 
 fn data(value: &Value) -> anyhow::Result<Option<&'static str>> {

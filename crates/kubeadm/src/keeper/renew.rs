@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use pki::{Leaf, Pair, Usage};
 use serde_json::json;
 
-use super::approve::{CLIENT, KUBELET_CLIENT, KUBELET_SERVING};
+use super::approve::{CLIENT, CURRENT_CERTIFICATE, KUBELET_CLIENT, KUBELET_SERVING};
 use crate::certs::{self, Renew};
 use crate::config::{Host, Servers};
 use crate::rest::{Api, SIGNING_REQUESTS, has_condition};
@@ -79,11 +79,16 @@ pub fn these(
 ) -> anyhow::Result<()> {
     let now = Timestamp::now();
     if host.is_control_plane {
-        return wanted.ensure(&certs::signer(&wanted.dirs, host.validity(), now), renew, now, written);
+        return wanted.ensure(
+            &certs::signer_with(&wanted.dirs, host.key_algorithm(), host.validity(), now),
+            renew,
+            now,
+            written,
+        );
     }
     let ask = |_, leaf: &Leaf| {
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
-            return ask(&Api::of(token.clone())?, leaf, false);
+            return ask(&Api::of(token.clone())?, leaf, host.key_algorithm(), false);
         }
         let own = certs::embedded(&files::text(paths::etc(KUBELET_KUBECONFIG))?)
             .context("kubelet.conf has no embedded client certificate")?;
@@ -92,7 +97,7 @@ pub fn these(
             !has_expired || signer(leaf) == KUBELET_CLIENT,
             "the client certificate in kubelet.conf has expired and must be renewed first"
         );
-        ask(&as_node(wanted, &own, has_expired)?, leaf, has_expired)
+        ask(&as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
     };
     wanted.ensure(&ask, renew, now, written)
 }
@@ -106,6 +111,14 @@ fn as_node(wanted: &certs::Wanted, own: &Pair, has_expired: bool) -> anyhow::Res
     Api::of(Kubeconfig { others: [wanted.others.clone(), former].concat(), ..config })
 }
 
+/// Returns only the certificate's PEM block, even if the file also holds a key.
+fn current_serving_certificate() -> Option<String> {
+    const END: &str = "-----END CERTIFICATE-----";
+    let text = files::text(paths::etc("pki/kubelet.crt")).ok()?;
+    let (block, _) = text[text.find("-----BEGIN CERTIFICATE-----")?..].split_once(END)?;
+    Some(format!("{block}{END}\n"))
+}
+
 fn signer(leaf: &Leaf) -> &'static str {
     match leaf.usage {
         Usage::Client if leaf.organization.is_some() => KUBELET_CLIENT,
@@ -116,11 +129,17 @@ fn signer(leaf: &Leaf) -> &'static str {
 
 /// The first of the host's authorities must sign, or the host would say that it has followed a rotation too early. Only one whose
 /// certificate `has_expired` takes any of them: it cannot hear which is the first now.
-fn ask(api: &Api, leaf: &Leaf, has_expired: bool) -> anyhow::Result<Pair> {
-    let (request, key_pem) = pki::request::make(leaf)?;
+fn ask(api: &Api, leaf: &Leaf, algorithm: pki::key::Algorithm, has_expired: bool) -> anyhow::Result<Pair> {
+    let (request, key_pem) = pki::request::make_with(leaf, algorithm)?;
     let usages = ["digital signature", if leaf.usage == Usage::Client { "client auth" } else { "server auth" }];
     let spec = json!({"request": BASE64_STANDARD.encode(request), "signerName": signer(leaf), "usages": usages});
-    let asked = api.post(SIGNING_REQUESTS, &json!({"metadata": {"generateName": "csr-"}, "spec": spec}))?;
+    let mut metadata = json!({"generateName": "csr-"});
+    if signer(leaf) == KUBELET_SERVING
+        && let Some(current) = current_serving_certificate()
+    {
+        metadata["annotations"] = json!({CURRENT_CERTIFICATE: current});
+    }
+    let asked = api.post(SIGNING_REQUESTS, &json!({"metadata": metadata, "spec": spec}))?;
     let name = asked["metadata"]["name"].as_str().unwrap_or_default();
     let status = system::until(PATIENCE, || {
         let mut now = api.get(&format!("{SIGNING_REQUESTS}/{name}"))?;
@@ -128,7 +147,7 @@ fn ask(api: &Api, leaf: &Leaf, has_expired: bool) -> anyhow::Result<Pair> {
             now["status"]["certificate"].is_string() || has_condition(&now, "Denied") || has_condition(&now, "Failed");
         ensure!(
             is_over,
-            "CertificateSigningRequest {name} has not been signed: check that no API server or other Node uses this \
+            "CertificateSigningRequest {name} has not been signed: check that no API server, Service or other Node uses this \
              node's name or address, and that kube-certs and kube-controller-manager are running on a control-plane \
              node"
         );

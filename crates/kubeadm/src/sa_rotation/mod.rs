@@ -159,7 +159,8 @@ fn begin(host: &Host) -> anyhow::Result<Rotation> {
             "extraArgs sets {flag}, so kubeadm does not manage the ServiceAccount key"
         );
     }
-    Rotation::new(files::text(paths::etc(KEY))?, files::text(paths::etc(PUBLIC))?, pki::service_account_keys()?.0)
+    let (new_key, _) = pki::authority::service_account_keys_with(host.key_algorithm())?;
+    Rotation::new(files::text(paths::etc(KEY))?, files::text(paths::etc(PUBLIC))?, new_key)
 }
 
 pub fn run(host: &Host, stage: Stage, force: bool, dry_run: bool) -> anyhow::Result<()> {

@@ -4,7 +4,6 @@ use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use jiff::{SignedDuration, Timestamp};
 use ring::digest::{SHA256, digest};
-use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -14,8 +13,6 @@ use crate::rest::each;
 const MAX_TOKEN_AGE: i64 = 24 * 3600;
 /// Seconds for the kubelet to write a renewed token and for the application to read it.
 const RELOAD_MARGIN: i64 = 300;
-/// A P-256 `SubjectPublicKeyInfo` ends with a point of this length.
-const POINT_BYTES: usize = 65;
 pub const ORDER: &str = "ServiceAccount key rotation stages must run in this order: trust, sign, finish";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, clap::ValueEnum)]
@@ -93,12 +90,8 @@ impl Rotation {
 
     /// Checks the signature, because tokens in Secrets have no key ID.
     pub fn is_new_token(&self, token: &str) -> bool {
-        let verify = || {
-            let ((message, signature), key) = (token.rsplit_once('.')?, public(&self.new_key).ok()?);
-            let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.last_chunk::<POINT_BYTES>()?);
-            key.verify(message.as_bytes(), &BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?).ok()
-        };
-        verify().is_some()
+        let key = pki::jws::SigningKey::from_pem(self.new_key.as_bytes());
+        key.is_some_and(|key| key.public().verify(token).is_some())
     }
 
     /// Returns until when a pod may use a token of the old key, if it can have one.
@@ -120,6 +113,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn tokens_of_a_new_key_of_another_type_are_recognized() -> anyhow::Result<()> {
+        let (old, public) = pki::service_account_keys()?;
+        let (new, _) = pki::authority::service_account_keys_with(pki::key::Algorithm::EcdsaP384)?;
+        let rotation = Rotation::new(old.clone(), public, new.clone())?;
+        for (key, expected) in [(old, false), (new, true)] {
+            let token = pki::jws::SigningKey::from_pem(key.as_bytes()).context("a key")?.sign(None, b"{}")?;
+            assert_eq!(rotation.is_new_token(&token), expected);
+        }
+        Ok(())
+    }
 
     #[test]
     fn stages_run_in_order_and_retire_only_the_old_key() -> anyhow::Result<()> {
