@@ -32,7 +32,7 @@ fn below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let entry = entry?;
         if !entry.file_type()?.is_dir() {
-            if entry.path().is_dir() {
+            if entry.path().canonicalize().is_ok_and(|target| target.is_dir() && !target.starts_with(ETC)) {
                 eprintln!(
                     "warning: your files behind the symlink {} are not included in the backup",
                     entry.path().display()
@@ -60,7 +60,8 @@ fn ours(host: &Host) -> BTreeSet<PathBuf> {
         wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
     let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
     let notes = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING].map(str::to_owned);
-    pairs.chain(kubeconfigs).chain(notes).chain(host.secrets()).map(|name| paths::etc(&name)).collect()
+    let all = pairs.chain(kubeconfigs).chain(notes).chain(host.secrets()).map(|name| paths::etc(&name));
+    all.flat_map(|path| [host.locate(&path), path]).collect()
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub fn open(secret: &Value, with: &str) -> anyhow::Result<Files> {
 
 /// What all control planes have alike.
 pub fn own(host: &Host) -> anyhow::Result<Files> {
-    host.secrets().iter().map(|name| Ok((name.clone(), files::text(paths::etc(name))?))).collect()
+    host.secrets().iter().map(|name| Ok((name.clone(), files::text(host.locate(&paths::etc(name)))?))).collect()
 }
 
 /// Of the files, those of [`Host::secrets`].

@@ -21,7 +21,7 @@ pub enum Config {
         #[arg(long, value_delimiter = ',', value_parser = ["KubeletConfiguration", "KubeProxyConfiguration"])]
         component_configs: Vec<String>,
     },
-    /// Validate a kubeadm configuration file (kubelet and kube-proxy settings are not fully checked)
+    /// Validate a kubeadm configuration file, including its kubelet and kube-proxy settings
     Validate {
         /// Path of the kubeadm configuration file to validate
         #[arg(long)]
@@ -36,7 +36,7 @@ pub enum Config {
         #[arg(long)]
         new_config: Option<PathBuf>,
     },
-    /// List or pull containerd's sandbox (pause) image, the only image that a node requires
+    /// List or pull the runtime's sandbox (pause) image, the only image that a node requires
     Images(Images),
 }
 
@@ -48,7 +48,7 @@ pub struct Images {
     /// Path of a kubeadm configuration file to read the CRI socket from
     #[arg(long)]
     config: Option<PathBuf>,
-    /// CRI socket of the container runtime [default: unix:///run/containerd/containerd.sock]
+    /// CRI socket of the container runtime [default: the first found of containerd, CRI-O and cri-dockerd]
     #[arg(long)]
     cri_socket: Option<String>,
     #[command(flatten)]
@@ -59,7 +59,13 @@ impl Config {
     pub fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Print { which, component_configs } => print!("{}", printed(&which, &component_configs)?),
-            Self::Validate { config } => validate(&config).map(|()| println!("ok"))?,
+            Self::Validate { config } => {
+                let ignored = crate::component_configs::check(&validate(&config)?)?;
+                if !ignored.is_empty() {
+                    eprintln!("warning: the kubelet ignores {}", ignored.join(", "));
+                }
+                println!("ok");
+            }
             Self::Migrate { old_config, new_config } => {
                 validate(&old_config)?;
                 let all = config::migrate(&files::text(old_config)?)?;
@@ -87,7 +93,7 @@ fn printed(which: &str, besides: &[String]) -> anyhow::Result<String> {
     })
 }
 
-fn validate(path: &Path) -> anyhow::Result<()> {
+fn validate(path: &Path) -> anyhow::Result<Host> {
     let mut host = Host { is_control_plane: true, ..Host::default() };
     let run = host.overlay(Some(path), Purpose::Init)?;
     let to_join =
@@ -99,16 +105,17 @@ fn validate(path: &Path) -> anyhow::Result<()> {
     if host.name().is_empty() {
         host.local.node_registration.name = "node".to_owned();
     }
-    host.validate().and_then(|()| daemons::files(&host)).map(drop)
+    host.validate().and_then(|()| daemons::files(&host)).map(|_| host)
 }
 
 impl Images {
     fn run(self) -> anyhow::Result<()> {
         let mut host = Host::default();
         host.overlay(self.config.as_deref(), Purpose::Init)?;
-        let image = self.source.check().and_then(|()| system::sandbox_image())?;
+        let socket = self.cri_socket.unwrap_or(host.local.node_registration.cri_socket);
+        let image = self.source.check().and_then(|()| crate::runtime::sandbox_image(&socket))?;
         if self.verb == "pull" {
-            system::pull(&self.cri_socket.unwrap_or(host.local.node_registration.cri_socket), &image)?;
+            system::pull(&socket, &image)?;
             print!("[config/images] Pulled ");
         }
         println!("{image}");

@@ -73,6 +73,7 @@ impl Join {
         let map = api.get(shared::PATH)?;
         let (mut host, shared) = (shared::configured(&host, &map)?, Shared::of(&map)?);
         self.local.fill(&mut host, Some(&endpoint))?;
+        run.ca_cert_path.iter().try_for_each(|path| crate::cert_dir::check_ca_path(&host, path))?;
         check_place(&api, &host, &shared)?;
         let (plan, release) = (self.local.preflight(&host, &run)?, Release::of(&host)?);
         let plan = match self.control_plane {
@@ -97,7 +98,7 @@ impl Join {
         }
         ensure!(
             found.token.is_some() || found.identity.is_some(),
-            "the discovery file has no credentials: set --tls-bootstrap-token"
+            "the discovery file has no credentials: set --tls-bootstrap-token (exec plugins are not run for discovery)"
         );
         Ok(found)
     }
@@ -182,7 +183,9 @@ fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
     let file: serde_json::Value = daemon::config::yaml(&files::text(path)?)
         .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_fault(&error)))?;
     if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
-        return Ok(client::kubeconfig::read(path)?);
+        let config = client::kubeconfig::read(path)?;
+        ensure!(!config.ca.is_empty(), "discovery file {} has no certificate-authority", path.display());
+        return Ok(config);
     }
     let field = |name| {
         file["clusters"][0]["cluster"][name]
@@ -207,7 +210,7 @@ fn displaces(host: &Host, servers: &config::Servers) -> bool {
 fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
     let (name, address) = (host.name(), host.address().ip().to_string());
     let node = api.find(&format!("/api/v1/nodes/{name}"))?.unwrap_or_default();
-    let is_here = crate::rest::each(&node["status"]["addresses"]).any(|known| known["address"] == *address);
+    let is_here = crate::node_addresses::includes(&node, &address);
     ensure!(
         is_here || !has_condition(&node, "Ready"),
         "a Node with name {name:?} and status \"Ready\" already exists in the cluster: set a different --node-name"
@@ -218,7 +221,7 @@ fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
          {name}` on another control-plane node first"
     );
     let known = Shared::known()?;
-    let pins = shared::pins(&files::read(paths::CA.as_ref())?.unwrap_or_default());
+    let pins = shared::pins(&files::read(&host.locate(paths::CA.as_ref()))?.unwrap_or_default());
     let is_known = pins.is_empty() || shared::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
     ensure!(
         known.epoch.is_empty() || known.epoch == shared.epoch || files::is_empty(paths::STORE),

@@ -170,7 +170,7 @@ struct Local {
     /// Port that the API server on this node listens on [default: 6443]
     #[arg(long)]
     apiserver_bind_port: Option<u16>,
-    /// CRI socket of the container runtime [default: unix:///run/containerd/containerd.sock]
+    /// CRI socket of the container runtime [default: the first found of containerd, CRI-O and cri-dockerd]
     #[arg(long)]
     cri_socket: Option<String>,
     /// Preflight checks whose errors are shown as warnings, such as `Swap,Ports`, or `all`
@@ -273,7 +273,21 @@ fn set<T: Clone>(field: &mut T, given: &Option<T>) {
 
 impl Cli {
     pub fn read<T: Into<std::ffi::OsString> + Clone>(words: impl IntoIterator<Item = T>) -> Result<Self, clap::Error> {
+        let mut words = Vec::<std::ffi::OsString>::from_iter(words.into_iter().map(Into::into));
+        command_first(&mut words);
         clap::FromArgMatches::from_arg_matches(&as_in_go(Self::command()).try_get_matches_from(words)?)
+    }
+}
+
+/// Moves a leading `--kubeconfig` behind the subcommand that it belongs to. Upstream accepts either order.
+fn command_first(words: &mut [std::ffi::OsString]) {
+    let command = match words.get(1).and_then(|word| word.to_str()) {
+        Some("--kubeconfig") => 3,
+        Some(word) if word.starts_with("--kubeconfig=") => 2,
+        _ => return,
+    };
+    if let Some(words) = words.get_mut(1..=command) {
+        words.rotate_right(1);
     }
 }
 
@@ -357,6 +371,10 @@ mod tests {
             "join phase kubelet-start a:1 --discovery-token abcdef.0123456789abcdef",
             "reset -f --cri-socket unix:///x --cleanup-tmp-dir",
             "token create --ttl 0 --groups system:bootstrappers:a --usages authentication --dry-run",
+            "--kubeconfig /k token create",
+            "--kubeconfig=/k token delete abcdef",
+            "reset -f --cert-dir /etc/kubernetes/ssl",
+            "upgrade node --config=/c --etcd-upgrade=false",
             "certs check-expiration -o json",
             "certs keep -v 2 --logging-format json",
             "kubeconfig user --client-name a --org b --org c",

@@ -27,6 +27,9 @@ pub struct Reset {
     /// CRI socket of the container runtime to remove pods from [default: the node's configured socket]
     #[arg(long)]
     cri_socket: Option<String>,
+    /// Directory to delete the cluster's certificates and keys from [default: the node's certificatesDir]
+    #[arg(long)]
+    cert_dir: Option<PathBuf>,
     /// Ignored: reset always deletes /etc/kubernetes/tmp
     #[arg(long, hide = true)]
     cleanup_tmp_dir: bool,
@@ -42,6 +45,10 @@ impl Reset {
         let run = self.steps.complete(Host::default().overlay(self.config.as_deref(), Purpose::Reset)?);
         let (phase, mut host) = (phase(&self.words)?, Host::installed().ok().flatten().unwrap_or_default());
         set(&mut host.local.node_registration.cri_socket, &self.cri_socket.or(run.resetting.cri_socket.clone()));
+        let cert_dir = self.cert_dir.or(run.resetting.certificates_dir.clone());
+        if let Some(dir) = cert_dir.filter(|dir| dir != std::path::Path::new(paths::PKI)) {
+            host.cluster.certificates_dir = Some(dir);
+        }
         let (is_last, is_cleanup) =
             (is_last(&host), phase.as_deref().is_some_and(|phase| phase.starts_with("cleanup-node")));
         ensure!(

@@ -6,8 +6,8 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daemon::flags::BooleanArg as _;
 
-use crate::config::{self, Host, Purpose};
-use crate::paths::{CURRENT, LEFT, PREVIOUS};
+use crate::config::{self, Host, Purpose, Timeouts, UpgradeOptions, Upgrading};
+use crate::paths::{CURRENT, LEFT, PKI, PREVIOUS};
 use crate::plan::Plan;
 use crate::release::{self, Release};
 use crate::rest::Api;
@@ -21,32 +21,39 @@ pub enum Upgrade {
     Diff(Target),
     /// Upgrade this node: back up the cluster (on a control-plane node), then restart each component in turn with the
     /// new binaries and flags
-    #[command(visible_alias = "node")]
-    Apply {
-        #[command(flatten)]
-        target: Target,
-        /// Print the steps without running them
-        #[arg(long)]
-        dry_run: bool,
-        /// Comma-separated list of phases to skip: preflight, backup, upload-config, addon, cleanup
-        #[arg(long, value_delimiter = ',')]
-        skip_phases: Vec<String>,
-        /// Ignored: certificates are renewed automatically before they expire
-        #[arg(long, hide = true, boolean())]
-        certificate_renewal: Option<bool>,
-        /// Ignored: upgrade never prompts for confirmation
-        #[arg(long, short, hide = true)]
-        yes: bool,
-        /// Ignored; accepted for compatibility with upstream kubeadm
-        #[arg(long, short, hide = true)]
-        force: bool,
-    },
+    Apply(Apply),
+    /// Same as `apply`, but reads the `node` section of an UpgradeConfiguration
+    Node(Apply),
     /// Roll this node back to the binaries and configuration that it ran before the last upgrade
     Rollback {
         /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct Apply {
+    #[command(flatten)]
+    target: Target,
+    /// Print the steps without running them
+    #[arg(long)]
+    dry_run: bool,
+    /// Comma-separated list of phases to skip: preflight, backup, upload-config, addon, cleanup
+    #[arg(long, value_delimiter = ',')]
+    skip_phases: Vec<String>,
+    /// Ignored: certificates are renewed automatically before they expire
+    #[arg(long, hide = true, boolean())]
+    certificate_renewal: Option<bool>,
+    /// Ignored: upgrade never prompts for confirmation
+    #[arg(long, short, hide = true)]
+    yes: bool,
+    /// Ignored; accepted for compatibility with upstream kubeadm
+    #[arg(long, short, hide = true)]
+    force: bool,
+    /// Ignored: the store is upgraded with the other components
+    #[arg(long, hide = true, boolean())]
+    etcd_upgrade: Option<bool>,
 }
 
 #[derive(Debug, Args)]
@@ -64,20 +71,37 @@ pub struct Target {
     allow_experimental_upgrades: bool,
 }
 
+/// Selects a subcommand's section of an UpgradeConfiguration.
+type Section = fn(Upgrading) -> UpgradeOptions;
+
 impl Target {
-    fn host(&self, now: &Host) -> anyhow::Result<Host> {
-        self.version.as_deref().map_or(Ok(()), config::check_version)?;
-        if !self.ignore_preflight_errors.is_empty() {
+    /// Returns the host after the upgrade, and the options and timeouts from the configuration file.
+    fn read(&self, now: &Host, section: Section) -> anyhow::Result<(Host, UpgradeOptions, Timeouts)> {
+        let (new, upgrading) = self.host(now)?;
+        let (timeouts, options) = (upgrading.timeouts.clone(), section(upgrading));
+        self.version.as_deref().or(options.kubernetes_version.as_deref()).map_or(Ok(()), config::check_version)?;
+        if !self.ignore_preflight_errors.is_empty() || !options.ignore_preflight_errors.is_empty() {
             eprintln!(
                 "warning: --ignore-preflight-errors has no effect: use --skip-phases=preflight to skip the checks"
             );
         }
+        if options.print_config {
+            print!("{}", new.yaml());
+        }
+        Ok((new, options, timeouts))
+    }
+
+    fn host(&self, now: &Host) -> anyhow::Result<(Host, Upgrading)> {
         let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
         let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
         for phase in &run.skip_phases {
             super::init::switch_off(&mut new.cluster, phase);
         }
         ensure!(new.has_store() == now.has_store(), "an upgrade cannot switch between etcd.local and etcd.external");
+        ensure!(
+            new.cert_dir() == now.cert_dir() || crate::cert_dir::is_same(new.cert_dir(), PKI.as_ref()),
+            "to change certificatesDir, first move the files and make {PKI} a symlink to the new directory"
+        );
         ensure!(run.joining.is_none(), "upgrade does not accept a JoinConfiguration: use an InitConfiguration");
         if new.name().is_empty() {
             now.name().clone_into(&mut new.local.node_registration.name);
@@ -109,7 +133,7 @@ impl Target {
         }
         new.validate()?;
         new.complete_endpoint();
-        Ok(new)
+        Ok((new, run.upgrading))
     }
 }
 
@@ -121,7 +145,7 @@ impl Upgrade {
         );
         match self {
             Self::Plan(target) => {
-                let release = Release::of(&target.host(&now)?)?;
+                let release = Release::of(&target.read(&now, |all| all.plan)?.0)?;
                 let changes = release.changes().join(", ");
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
@@ -138,33 +162,48 @@ impl Upgrade {
                 Ok(())
             }
             Self::Diff(target) => {
-                print!("{}", Release::of(&target.host(&now)?)?.differences());
+                print!("{}", Release::of(&target.read(&now, |all| all.diff)?.0)?.differences());
                 Ok(())
             }
-            Self::Apply { target, dry_run, mut skip_phases, certificate_renewal, .. } => {
-                if certificate_renewal.is_some() {
-                    eprintln!("warning: --certificate-renewal has no effect: certificates are renewed automatically");
-                }
-                // Who has switched an add-on off tells upstream's so again at every upgrade.
-                skip_phases.retain(|phase| {
-                    let mut cluster = now.cluster.clone();
-                    !(super::init::switch_off(&mut cluster, phase) && cluster == now.cluster)
-                });
-                // The snapshot that counts was taken by the run that was interrupted.
-                skip_phases.extend(release::left().map(|_| "backup".to_owned()));
-                let (before, after): (Vec<_>, Vec<_>) =
-                    skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
-                let new = target.host(&now)?;
-                let release = Release::of(&new)?;
-                let name = release.name.clone();
-                let last = Plan::upgraded(&new, target.config.is_some()).without(&after)?;
-                Plan::prepare(&now, Some(release), backup::place("upgrade")).without(&before)?.run(&now, dry_run)?;
-                let last_whole = release::left().and(release::behind(PREVIOUS)).unwrap_or(running);
-                switch(&last_whole, (&new, &name), dry_run)?;
-                last.run(&new, dry_run)
-            }
+            Self::Apply(apply) => apply.run(&now, running, |all| all.apply),
+            Self::Node(apply) => apply.run(&now, running, |all| all.node),
             Self::Rollback { dry_run } => roll_back(running, dry_run),
         }
+    }
+}
+
+impl Apply {
+    fn run(self, now: &Host, running: String, section: Section) -> anyhow::Result<()> {
+        let Self { target, dry_run, skip_phases, certificate_renewal, etcd_upgrade, .. } = self;
+        let (new, options, timeouts) = target.read(now, section)?;
+        let dry_run = dry_run || options.dry_run;
+        let mut skip_phases = if skip_phases.is_empty() { options.skip_phases } else { skip_phases };
+        if now.has_store() && !etcd_upgrade.unwrap_or(options.etcd_upgrade) {
+            eprintln!("warning: --etcd-upgrade has no effect: the store is upgraded with the other components");
+        }
+        if certificate_renewal.is_some() || !options.certificate_renewal {
+            eprintln!("warning: --certificate-renewal has no effect: certificates are renewed automatically");
+        }
+        // Installers skip the phases of disabled add-ons at every upgrade.
+        skip_phases.retain(|phase| {
+            ![now, &new].iter().any(|host| {
+                let mut cluster = host.cluster.clone();
+                super::init::switch_off(&mut cluster, phase) && cluster == host.cluster
+            })
+        });
+        // The snapshot that counts was taken by the run that was interrupted.
+        skip_phases.extend(release::left().map(|_| "backup".to_owned()));
+        let (before, after): (Vec<_>, Vec<_>) =
+            skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
+        let release = Release::of(&new)?;
+        let name = release.name.clone();
+        let last = Plan::upgraded(&new, target.config.is_some()).without(&after)?;
+        Plan::prepare(now, Some(release), backup::place("upgrade"))
+            .without(&before)?
+            .run_within(&timeouts, now, dry_run)?;
+        let last_whole = release::left().and(release::behind(PREVIOUS)).unwrap_or(running);
+        switch(&last_whole, (&new, &name), &timeouts, dry_run)?;
+        last.run_within(&timeouts, &new, dry_run)
     }
 }
 
@@ -199,7 +238,7 @@ fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
     last.run(&old, false)
 }
 
-fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result<()> {
+fn switch(from: &str, (new, to): (&Host, &str), timeouts: &Timeouts, dry_run: bool) -> anyhow::Result<()> {
     // To itself: all daemons are to be restarted.
     let left = Some(from.to_owned()).filter(|from| from != to);
     let plan = Plan::switch(new, left.clone(), to);
@@ -212,7 +251,7 @@ fn switch(from: &str, (new, to): (&Host, &str), dry_run: bool) -> anyhow::Result
         files::remove(shared::note(to))?;
     }
     release::point(LEFT, from)?;
-    if let Err(error) = plan.run(new, false) {
+    if let Err(error) = plan.run_within(timeouts, new, false) {
         ensure!(left.is_some(), "{error:#}\nRun `kubeadm upgrade rollback` to return to the previous release");
         eprintln!("[rollback] {error:#}");
         release::point(LEFT, to)?;

@@ -2,11 +2,13 @@
 //! story: each begins where the one before has ended, and the first that fails ends it.
 
 mod backups;
+mod cloud;
 mod emulator;
 mod families;
 mod founding;
 mod habits;
 mod inventory;
+mod kubespray;
 mod living;
 mod load;
 mod machine;
@@ -77,9 +79,14 @@ pub const ALL: &[Case] = cases![
     sa_rotation::recovery_rotates_the_service_account_key_under_load,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
+    cloud::cloud_source_checks_pass_by_default,
+    cloud::cloud_controllers_may_set_other_addresses,
+    cloud::cloud_addresses_of_others_get_no_certificate,
+    cloud::cloud_defaults_spare_an_existing_cluster,
     habits::habits_found_a_cluster_on_an_external_etcd,
     habits::habits_switch_addons_and_restore,
     habits::built_ins_yield_to_add_ons_across_upgrades,
+    kubespray::kubespray_settings_create_upgrade_and_reset_a_cluster,
     shutdown::logind_delays_a_shutdown_until_pods_have_stopped,
     shutdown::slices_are_managed_over_dbus,
 ];
