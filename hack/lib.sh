@@ -72,6 +72,12 @@ need_node() {
     need_kubectl
 }
 
+# need_e2e_tools: installs the programs that the stand-ins for upstream's e2e images contain.
+need_e2e_tools() {
+    packages curl=curl wget=wget dig=bind9-dnsutils nc.openbsd=netcat-openbsd iperf=iperf stress=stress \
+        conntrack=conntrack etcd=etcd-server openssl=openssl mkfs.ext4=e2fsprogs pgrep=procps
+}
+
 # need_python_client: the official client, and gRPC for the plugins of a node, for the tests.
 need_python_client() {
     [ -e /opt/coxswain-python/installed.2 ] && return 0

@@ -57,6 +57,10 @@ def serve(stand_ins: StandIns) -> None:
 
     class Registry(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
+            if self.path == "/v2/":
+                # CRI-O checks the API version first.
+                self.send_response(200)
+                return self.end_headers()
             found = re.match(r"/v2.*/([^/]+)/(manifests|blobs)/(sha256:\w+|v?\d[\w.-]*|latest)(\?|$)", self.path)
             if not found or found[1] not in stand_ins.images:
                 return self.send_error(404)

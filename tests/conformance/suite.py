@@ -16,6 +16,7 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
+import crio
 import ginkgo
 import offline
 import specs
@@ -59,6 +60,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--procs", type=positive, default=8, metavar="N", help="concurrent specs in the parallel phase (default: 8)")
     add("--nodes", type=int, choices=[1, 2, 3], help="default: 2, or 3 with --wide")
     add("--proxy-mode", choices=["iptables", "nftables"], default="iptables", help="default: iptables")
+    add("--cri-o", type=absolute, metavar="DIR", help="run pods on CRI-O: the directory with crio and pinns")
     add("--images", choices=["auto", "real", "stand-ins"], default="auto", help="auto: real ones if they are reachable")
     add("--extra-arg", action="append", default=[], metavar="COMPONENT=FLAG", help="as for coxswain up")
     add("--time-limit", type=positive, metavar="MINUTES", help="stop after this time, and keep finished results")
@@ -73,6 +75,11 @@ def parse_arguments() -> argparse.Namespace:
     for name in ["e2e.test", "ginkgo"] + (["agnhost"] if args.images == "stand-ins" else []):
         if not shutil.which(args.suite / name):
             parser.error(f"{args.suite / name} is missing or not executable")
+    for name in ["crio", "pinns"] if args.cri_o else []:
+        if not shutil.which(args.cri_o / name):
+            parser.error(f"{args.cri_o / name} is missing or not executable")
+    if args.cri_o and args.wide:
+        parser.error("--wide needs containerd")
     args.nodes = args.nodes or (3 if args.wide else 2)
     if args.wide:
         # As in upstream's test clusters.
@@ -146,7 +153,11 @@ def run_batches(args: argparse.Namespace, batches: list[list[specs.Spec]], journ
         if args.images == "stand-ins":
             (work / "blobs").mkdir()
             offline.serve(StandIns(args.suite, args.bin / "pause", work / "blobs"))
+        if args.cri_o:
+            cluster.mounts.append(f"{args.cri_o}:{crio.PROGRAMS}:ro")
         cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.dual_stack, args.extra_arg)
+        if args.cri_o:
+            crio.start(cluster, args.images == "stand-ins", has_capability("CAP_SYS_RESOURCE"))
         if args.wide:
             cluster.prepare_wide(args.suite / "manifests")
         print(f"To inspect the cluster: nsenter -n -t {os.getpid()} kubectl --kubeconfig {cluster.kubeconfig} ...")
@@ -200,6 +211,8 @@ def main() -> int:
         raise RuntimeError(f"another run is using {args.dir}; choose another --dir") from error
     version = subprocess.check_output([args.suite / "e2e.test", "--version"], text=True).splitlines()[-1]
     settings = {"suite": version, "images": args.images, "proxy mode": args.proxy_mode}
+    if args.cri_o:
+        settings["runtime"] = "CRI-O"
     path, resume = args.dir / "results.json", args.resume or args.retry_failed or bool(args.merge)
     if path.exists() and not resume:
         path.replace(args.dir / "results.previous.json")

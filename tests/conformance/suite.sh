@@ -13,9 +13,12 @@ done
 
 need_root
 need_node
-packages curl=curl wget=wget dig=bind9-dnsutils nc.openbsd=netcat-openbsd iperf=iperf stress=stress \
-    conntrack=conntrack etcd=etcd-server openssl=openssl mkfs.ext4=e2fsprogs pgrep=procps
+need_e2e_tools
 [ -x /opt/coxswain-nginx/usr/sbin/nginx ] || unpack_package nginx /opt/coxswain-nginx
+if [[ " $*" == *" --cri-o"* ]]; then
+    packages conmon=conmon
+    export COXSWAIN_RUNTIMES=''
+fi
 # Image volumes and user namespaces need containerd 2.
 if [ -z "${COXSWAIN_RUNTIMES+given}" ]; then
     runtime="$(need_containerd sid)" || die "failed to fetch containerd 2; set COXSWAIN_RUNTIMES='' to use the host's"
