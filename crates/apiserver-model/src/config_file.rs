@@ -15,14 +15,6 @@ use crate::metrics::{Reloads, sha256};
 pub const VERSIONS: &[&str] =
     &["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
 
-/// The system CA bundles of common distributions.
-pub(crate) const SYSTEM_ROOTS: &[&str] = &[
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 const RETRY: Duration = Duration::from_secs(5);
 
 pub trait Configuration: Send + Sync + 'static {

@@ -1,10 +1,13 @@
 //! A `kube::Client` over HTTP/2 with mutual TLS: all watches of a daemon share one connection, a dead peer is noticed
 //! by pings, and a renewed kubeconfig is used from the next request on.
+//!
+//! Daemons reach the API server through a proxy only if `proxy-url` is set. On nodes, `HTTPS_PROXY` is commonly meant
+//! for image pulls.
 
-use std::convert::identity;
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context as _, ensure};
+use futures::future::BoxFuture;
 use http::{HeaderValue, header};
 use kube::client::Body;
 use kube::client::middleware::BaseUriLayer;
@@ -12,7 +15,8 @@ use tower::{BoxError, Service, ServiceBuilder};
 
 use crate::accounts::Accounts;
 use crate::in_cluster;
-use crate::kubeconfig::{self, Kubeconfig};
+use crate::kubeconfig::{Context, Kubeconfig};
+use crate::outbound::{self, User};
 use crate::pool::{Narrow, Pool, ResponseBody};
 
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
@@ -24,15 +28,20 @@ pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Clie
 /// Like [`connect`]. Unless it is empty, `master` replaces the server URL of the kubeconfig. An empty `kubeconfig`
 /// selects the in-cluster configuration.
 pub fn connect_at(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::Result<kube::Client> {
-    connect_to(with_master(in_cluster::unless_kubeconfig(kubeconfig)?, master)?, user_agent)
+    connect_context(load(kubeconfig, master)?, user_agent)
         .with_context(|| format!("failed to create an API client from kubeconfig {}", kubeconfig.display()))
 }
 
-/// The same identity for others of the cluster, such as kubelets: requests name whom they are for by a whole URL.
+/// Connects to other servers of the cluster, such as kubelets, with the same user and CAs. Requests have absolute URLs.
 pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
-    let config = kubeconfig::read(kubeconfig)?;
-    let alone = |all| Kubeconfig { others: Vec::new(), ..all };
-    Ok(client(Transport { server: None, ..Transport::new(config, alone, user_agent)? }))
+    let without_api_server: Narrow = |Context { config, settings, .. }| {
+        config.others.clear();
+        (settings.server_name, settings.proxy, settings.insecure) = (None, None, false);
+    };
+    Ok(client(Transport {
+        server: None,
+        ..Transport::new(Context::read(kubeconfig)?, without_api_server, user_agent)?
+    }))
 }
 
 /// Connects as service accounts of a namespace. `own` asks for their tokens.
@@ -53,9 +62,18 @@ pub fn connect_accounts_at(
     namespace: &'static str,
     own: kube::Client,
 ) -> anyhow::Result<Accounts> {
-    let config = with_master(in_cluster::unless_kubeconfig(kubeconfig)?, master)?;
-    let nobody = |all| Kubeconfig { identity: None, ..all };
-    Ok(Accounts { transport: Transport::new(config, nobody, user_agent)?, own, namespace })
+    let anonymous: Narrow = |context| context.settings.user = User::default();
+    Ok(Accounts { transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?, own, namespace })
+}
+
+fn load(kubeconfig: &Path, master: &str) -> anyhow::Result<Context> {
+    let mut context = if kubeconfig.as_os_str().is_empty() {
+        Context::complete(in_cluster::unless_kubeconfig(kubeconfig)?)?
+    } else {
+        Context::read(kubeconfig)?
+    };
+    context.config = with_master(context.config, master)?;
+    Ok(context)
 }
 
 fn with_master(config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfig> {
@@ -70,13 +88,51 @@ fn with_master(config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfig> {
     Ok(Kubeconfig { server, ..config })
 }
 
-/// Connects to what a configuration names, which need not be an API server.
+/// Connects to the server of `config`. [`Context::complete`] supplies the remaining kubeconfig fields.
 pub fn connect_to(config: Kubeconfig, user_agent: &str) -> anyhow::Result<kube::Client> {
-    Transport::new(config, identity, user_agent).map(client)
+    connect_context(Context::complete(config)?, user_agent)
+}
+
+/// Like [`connect`], for a context that has been read.
+pub fn connect_context(context: Context, user_agent: &str) -> anyhow::Result<kube::Client> {
+    if let Some(kubeconfig) = context.config.files.first().map(|path| path.display()) {
+        if context.settings.user.is_anonymous() {
+            tracing::warn!(%kubeconfig, "the kubeconfig has no credentials; requests are anonymous");
+        }
+        if context.settings.insecure {
+            tracing::warn!(%kubeconfig, "insecure-skip-tls-verify is set; the API server is not verified");
+        }
+    }
+    Transport::new(context, |_| (), user_agent).map(client)
+}
+
+/// Connects as kubectl does: runs the credential plugin first, and honors `HTTPS_PROXY`. The client uses HTTP/1.1, so
+/// requests can be upgraded, and does not watch the kubeconfig.
+pub fn connect_interactive(
+    context: Context,
+    user_agent: &'static str,
+) -> BoxFuture<'static, anyhow::Result<kube::Client>> {
+    Box::pin(async move {
+        let Context { config, settings, .. } = context;
+        let (user, agent) = (settings.user.clone(), versioned(user_agent)?);
+        let transport = outbound::Transport::new(settings.or_env_proxy())?;
+        user.sign_in().await?;
+        let service = ServiceBuilder::new().layer(BaseUriLayer::new(config.server)).service_fn(
+            move |mut request: http::Request<Body>| {
+                request.headers_mut().insert(header::USER_AGENT, agent.clone());
+                transport.clone().send(request)
+            },
+        );
+        Ok(kube::Client::new(service, config.namespace))
+    })
+}
+
+fn versioned(user_agent: &str) -> anyhow::Result<HeaderValue> {
+    Ok(HeaderValue::from_str(&format!("{user_agent}/{}", daemon::VERSION))?)
 }
 
 /// Connections, and what all requests over them have in common.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Transport {
     pub pool: Pool,
     /// Where requests go that do not say it.
@@ -86,25 +142,19 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    fn new(config: Kubeconfig, narrow: Narrow, user_agent: &str) -> anyhow::Result<Self> {
+    fn new(context: Context, narrow: Narrow, user_agent: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            server: Some(config.server.clone()),
-            namespace: config.namespace.clone(),
-            agent: HeaderValue::from_str(&format!("{user_agent}/{}", daemon::VERSION))?,
-            pool: Pool::new(config, narrow)?,
+            server: Some(context.config.server.clone()),
+            namespace: context.config.namespace.clone(),
+            agent: versioned(user_agent)?,
+            pool: Pool::new(context, narrow)?,
         })
     }
 }
 
 fn client(transport: Transport) -> kube::Client {
     let pool = transport.pool.clone();
-    let authorized = tower::service_fn(move |mut request: http::Request<Body>| {
-        if let Some(bearer) = pool.bearer() {
-            request.headers_mut().insert(header::AUTHORIZATION, bearer);
-        }
-        pool.clone().send(request)
-    });
-    addressed(transport, authorized)
+    addressed(transport, tower::service_fn(move |request| pool.clone().send(request)))
 }
 
 /// A client whose requests say where they go and who sends them.

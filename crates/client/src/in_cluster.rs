@@ -54,11 +54,12 @@ mod tests {
         write("token", "first\n");
         assert!(load(dir.path(), url.clone()).is_err(), "the CA is required");
         write("ca.crt", &pki::Authority::create("ca", jiff::Timestamp::now()).expect("a CA").cert_pem);
-        let pool = Pool::new(load(dir.path(), url).expect("complete"), std::convert::identity).expect("a pool");
-        assert_eq!(pool.bearer().expect("a token"), "Bearer first");
+        let context = kubeconfig::Context::complete(load(dir.path(), url).expect("complete")).expect("valid");
+        let pool = Pool::new(context, |_| ()).expect("a pool");
+        assert_eq!(pool.token().expect("a token"), "first");
         write("token", "second");
         let rotated = async {
-            while pool.bearer().expect("a token") != "Bearer second" {
+            while pool.token().expect("a token") != "second" {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

@@ -1,104 +1,29 @@
-//! Reading a kubeconfig: the current context's server, trust and identity.
+//! Reads kubeconfig files. Reading never runs a credential plugin; the first request does.
+
+mod auth;
+mod exec;
+mod file;
+mod oidc;
+mod sources;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use anyhow::Context as _;
+use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
+use self::file::{AuthInfo, Cluster, File, NamedUser};
+use self::sources::{Sources, certificates, identity};
+use crate::outbound::{Credential, Proxy, Settings, User, is_https};
+
+pub use self::file::Error;
+pub use self::sources::Credentials;
+
 const SERVERS: &str = "coxswain.io/servers";
 
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("cannot read kubeconfig {}", .0.display())]
-    Read(PathBuf, #[source] std::io::Error),
-    #[error("{} is not a valid kubeconfig: {}", .0.display(), .1)]
-    Parse(PathBuf, String),
-    #[error("{}: {}", .0.display(), .1)]
-    Invalid(PathBuf, String),
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct File {
-    #[serde(default)]
-    current_context: String,
-    #[serde(default)]
-    contexts: Vec<NamedContext>,
-    #[serde(default)]
-    clusters: Vec<NamedCluster>,
-    #[serde(default)]
-    users: Vec<NamedUser>,
-}
-
-#[derive(Deserialize)]
-struct NamedContext {
-    name: String,
-    context: Context,
-}
-
-#[derive(Deserialize)]
-struct Context {
-    cluster: String,
-    #[serde(default)]
-    user: String,
-    #[serde(default)]
-    namespace: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct NamedCluster {
-    name: String,
-    cluster: Cluster,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct Cluster {
-    server: String,
-    certificate_authority: Option<PathBuf>,
-    certificate_authority_data: Option<String>,
-    extensions: Option<Vec<Extension>>,
-    #[serde(default)]
-    insecure_skip_tls_verify: bool,
-}
-
-#[derive(Deserialize)]
-struct Extension {
-    name: String,
-    #[serde(default)]
-    extension: serde_json::Value,
-}
-
-#[derive(Deserialize)]
-struct NamedUser {
-    name: String,
-    #[serde(default)]
-    user: User,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct User {
-    client_certificate: Option<PathBuf>,
-    client_certificate_data: Option<String>,
-    client_key: Option<PathBuf>,
-    client_key_data: Option<String>,
-    token: Option<String>,
-    #[serde(rename = "tokenFile")]
-    token_file: Option<PathBuf>,
-}
-
-/// What a user shows a server.
-pub struct Credentials {
-    pub identity: Option<CertifiedKey>,
-    pub token: Option<String>,
-}
-
-/// What the current context says.
+/// The server, CAs and static credentials of a context. [`Context`] has the remaining fields.
 #[derive(Clone, Debug)]
 pub struct Kubeconfig {
     pub server: http::Uri,
@@ -113,10 +38,10 @@ pub struct Kubeconfig {
 }
 
 impl Kubeconfig {
-    /// Of a server, whose authorities are in `ca`, and a certificate and key to show it.
+    /// Builds a configuration from PEM: the CAs of the server, and a client certificate with its key.
     pub fn of(server: http::Uri, ca: Option<&[u8]>, own: Option<(&[u8], &[u8])>) -> anyhow::Result<Self> {
-        let ca = ca.map(certificates).transpose().map_err(anyhow::Error::msg)?.unwrap_or_default();
-        let identity = own.map(|(cert, key)| identity(cert, key)).transpose().map_err(anyhow::Error::msg)?;
+        let ca = certificates(ca)?;
+        let identity = own.map(|(cert, key)| identity(cert, key)).transpose()?;
         Ok(Self {
             server,
             others: Vec::new(),
@@ -127,118 +52,140 @@ impl Kubeconfig {
             files: Vec::new(),
         })
     }
-}
 
-/// Reads the file and everything it points at; relative paths are relative to it.
-pub fn read(path: &Path) -> Result<Kubeconfig, Error> {
-    let config = read_webhook(path)?;
-    if config.ca.is_empty() {
-        return Err(Error::Invalid(path.to_owned(), "the cluster has no certificate-authority".into()));
+    fn has_credentials_of(&self, other: &Self) -> bool {
+        let [ours, theirs] = [self, other].map(|config| config.identity.as_ref().map(|key| &key.cert));
+        self.token == other.token && ours == theirs
     }
-    Ok(config)
 }
 
-/// The same for a server that need not have an authority of its own.
-pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
-    let file = parse(path)?;
-    let invalid = |why: String| Error::Invalid(path.to_owned(), why);
-    let context = file.contexts.iter().find(|c| c.name == file.current_context);
-    let context =
-        &context.ok_or_else(|| invalid(format!("current-context {:?} not found", file.current_context)))?.context;
-    let cluster = file.clusters.iter().find(|c| c.name == context.cluster);
-    let cluster = &cluster.ok_or_else(|| invalid(format!("cluster {:?} not found", context.cluster)))?.cluster;
-    if cluster.insecure_skip_tls_verify {
-        return Err(invalid("insecure-skip-tls-verify is not supported: set certificate-authority instead".into()));
-    }
-    let nobody = User::default();
-    let user = file.users.iter().find(|u| u.name == context.user).map(|u| &u.user);
-    let user = user.or(context.user.is_empty().then_some(&nobody));
-    let user = user.ok_or_else(|| invalid(format!("user {:?} not found", context.user)))?;
-    let server =
-        cluster.server.parse().map_err(|e| invalid(format!("invalid server URL {:?}: {e}", cluster.server)))?;
-
-    let mut sources = Sources { base: path.parent().unwrap_or(Path::new(".")), files: vec![path.to_owned()] };
-    let ca = sources.pem(cluster.certificate_authority_data.as_deref(), cluster.certificate_authority.as_deref());
-    let ca = ca.map_err(|e| invalid(format!("certificate-authority: {e}")))?;
-    let ca = ca.as_deref().map(certificates).transpose().map_err(|e| invalid(format!("certificate-authority: {e}")))?;
-    let Credentials { identity, token } = sources.credentials(user).map_err(invalid)?;
-    Ok(Kubeconfig {
-        server,
-        namespace: context.namespace.clone().unwrap_or_else(|| "default".to_owned()),
-        ca: ca.unwrap_or_default(),
-        others: others(cluster).map_err(|e| invalid(format!("invalid extension {SERVERS}: {e}")))?,
-        identity,
-        token,
-        files: sources.files,
-    })
+/// One context of a kubeconfig, with every field applied.
+#[derive(Clone)]
+pub struct Context {
+    /// The servers, the namespace and the files to watch.
+    pub config: Kubeconfig,
+    /// The TLS options, proxy and user that connections use.
+    pub settings: Settings,
+    entries: Box<(Cluster, AuthInfo)>,
 }
 
-/// All users of a file by their names, whatever its contexts say.
-pub fn read_users(path: &Path) -> Result<Vec<(String, Credentials)>, Error> {
-    let mut sources = Sources { base: path.parent().unwrap_or(Path::new(".")), files: Vec::new() };
-    let read = |NamedUser { name, user }| match sources.credentials(&user) {
-        Ok(credentials) => Ok((name, credentials)),
-        Err(why) => Err(Error::Invalid(path.to_owned(), format!("user {name:?}: {why}"))),
-    };
-    parse(path)?.users.into_iter().map(read).collect()
-}
-
-fn parse(path: &Path) -> Result<File, Error> {
-    let text = std::fs::read_to_string(path).map_err(|e| Error::Read(path.to_owned(), e))?;
-    // Without the lines around the fault, of which one may have a token.
-    daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), daemon::config::yaml_fault(&e)))
-}
-
-fn others(cluster: &Cluster) -> serde_json::Result<Vec<SocketAddr>> {
-    let found = cluster.extensions.iter().flatten().find(|extension| extension.name == SERVERS);
-    found.map_or(Ok(Vec::new()), |found| Deserialize::deserialize(&found.extension["addresses"]))
-}
-
-struct Sources<'a> {
-    base: &'a Path,
-    files: Vec<PathBuf>,
-}
-
-impl Sources<'_> {
-    fn credentials(&mut self, user: &User) -> Result<Credentials, String> {
-        let cert = self.pem(user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
-        let key = self.pem(user.client_key_data.as_deref(), user.client_key.as_deref());
-        let cert = cert.map_err(|e| format!("client-certificate: {e}"))?;
-        let key = key.map_err(|e| format!("client-key: {e}"))?;
-        let token = self.pem(None, user.token_file.as_deref()).map_err(|e| format!("tokenFile: {e}"))?;
-        Ok(Credentials {
-            identity: match (cert, key) {
-                (Some(cert), Some(key)) => Some(identity(&cert, &key)?),
-                (None, None) => None,
-                _ => return Err("client-certificate and client-key must be set together".into()),
-            },
-            token: user.token.clone().or(token.map(|token| String::from_utf8_lossy(&token).trim().to_owned())),
-        })
-    }
-
-    /// Inline data wins over a file, as in kubectl.
-    fn pem(&mut self, data: Option<&str>, file: Option<&Path>) -> Result<Option<Vec<u8>>, String> {
-        if let Some(data) = data.filter(|d| !d.is_empty()) {
-            return STANDARD.decode(data.trim()).map(Some).map_err(|e| format!("invalid base64: {e}"));
+impl Context {
+    /// Reads the current context of an API client. Relative paths start at the file's directory.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let context = Self::read_webhook(path)?;
+        if !is_https(&context.config.server) && context.config.ca.is_empty() && !context.settings.user.is_anonymous() {
+            return Err(Error::Invalid(path.to_owned(), "a user with credentials needs an https server".into()));
         }
-        let Some(file) = file else { return Ok(None) };
-        let file = self.base.join(file);
-        let bytes = std::fs::read(&file).map_err(|e| format!("cannot read {}: {e}", file.display()))?;
-        self.files.push(file);
-        Ok(Some(bytes))
+        Ok(context)
+    }
+
+    /// Like [`Context::read`], but allows credentials over plain HTTP.
+    pub fn read_webhook(path: &Path) -> Result<Self, Error> {
+        let context = Self::resolve(&File::read(path)?, sources_of(path), &[path.to_owned()]);
+        context.map_err(|error| Error::Invalid(path.to_owned(), format!("{error:#}")))
+    }
+
+    /// Resolves the current context of `merged`, which was read from `files`. Relative paths start at the working
+    /// directory.
+    pub fn from_merged(merged: &kube::config::Kubeconfig, files: &[PathBuf]) -> anyhow::Result<Self> {
+        let file = serde_json::from_value(serde_json::to_value(merged)?)?;
+        let mut context = Self::resolve(&file, Sources::new(PathBuf::new()), files)?;
+        // No single file describes this context, so it cannot be reloaded from one.
+        context.config.files.clear();
+        Ok(context)
+    }
+
+    /// Completes `config` from the first of its `files`. Without files, no credential plugin can run. Credentials
+    /// that differ from the file's replace its whole user.
+    pub fn complete(config: Kubeconfig) -> anyhow::Result<Self> {
+        let file = config.files.first().filter(|path| path.is_file());
+        let read = file.map(|path| Self::read_webhook(path)).transpose()?;
+        let keeps_user = read.as_ref().is_some_and(|read| read.config.has_credentials_of(&config));
+        let (mut settings, entries) = read.map(|read| (read.settings, read.entries)).unwrap_or_default();
+        settings.ca.clone_from(&config.ca);
+        if !keeps_user {
+            settings.user = User::fixed(Credential::new(config.identity.clone(), config.token.as_deref())?);
+        }
+        Ok(Self { config, settings, entries })
+    }
+
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.entries == other.entries
+            && self.config.ca == other.config.ca
+            && self.config.has_credentials_of(&other.config)
+    }
+
+    fn resolve(file: &File, mut sources: Sources, kubeconfigs: &[PathBuf]) -> anyhow::Result<Self> {
+        let name = file.current_context.as_str();
+        // Without a current context, client-go selects the unnamed cluster and user.
+        let unnamed = (name.is_empty() && file.cluster("").is_some()).then(Default::default);
+        let context = file.context(name).or(unnamed).with_context(|| format!("current-context {name:?} not found"))?;
+        let name = context.cluster.as_str();
+        let cluster = file.cluster(name).with_context(|| format!("cluster {name:?} not found"))?;
+        let server = server_url(cluster.server.get().with_context(|| format!("cluster {name:?} has no server"))?)?;
+        let pem = sources.read(&cluster.certificate_authority_data, &cluster.certificate_authority);
+        let pem = pem.context("certificate-authority")?;
+        let ca = certificates(pem.as_deref()).context("certificate-authority")?;
+        let others = cluster.extension(SERVERS).map(|found| Vec::<SocketAddr>::deserialize(&found["addresses"]));
+        let others = others.transpose().with_context(|| format!("invalid extension {SERVERS}"))?.unwrap_or_default();
+
+        let name = context.user.as_str();
+        let info = file.user(name).or(name.is_empty().then(AuthInfo::default));
+        let info = info.with_context(|| format!("user {name:?} not found"))?;
+        let for_plugin = Some(exec::cluster_info(&cluster, pem.as_deref()));
+        let (Credentials { identity, token }, user) =
+            auth::resolve(name, &info, &mut sources, kubeconfigs, for_plugin)?;
+
+        let settings = Settings {
+            insecure: cluster.insecure_skip_tls_verify == Some(true),
+            server_name: cluster.tls_server_name.get().map(str::to_owned),
+            proxy: cluster.proxy_url.get().map(Proxy::fixed).transpose().context("invalid proxy-url")?,
+            disable_compression: cluster.disable_compression == Some(true),
+            user,
+            ..Settings::trusting(ca.clone())
+        };
+        let namespace = context.namespace.get().unwrap_or("default").to_owned();
+        let files = [kubeconfigs, sources.files.as_slice()].concat();
+        let config = Kubeconfig { server, others, namespace, ca, identity, token, files };
+        Ok(Self { config, settings, entries: Box::new((cluster, info)) })
     }
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certs: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|e| e.to_string())?;
-    if certs.is_empty() { Err("no PEM certificate found".into()) } else { Ok(certs) }
+fn server_url(server: &str) -> anyhow::Result<http::Uri> {
+    let url = if server.contains("://") { server.to_owned() } else { format!("https://{server}") };
+    url.parse().with_context(|| format!("invalid server URL {server:?}"))
 }
 
-fn identity(cert: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| format!("client-key: {e}"))?;
-    let certs = certificates(cert).map_err(|e| format!("client-certificate: {e}"))?;
-    CertifiedKey::from_der(certs, key, &daemon::tls::provider())
-        .map_err(|e| format!("client-certificate and client-key: {e}"))
+fn sources_of(kubeconfig: &Path) -> Sources {
+    Sources::new(kubeconfig.parent().unwrap_or(Path::new(".")).to_owned())
+}
+
+/// Returns the [`Context::config`] of [`Context::read`].
+pub fn read(path: &Path) -> Result<Kubeconfig, Error> {
+    Context::read(path).map(|context| context.config)
+}
+
+/// Returns the [`Context::config`] of [`Context::read_webhook`].
+pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
+    Context::read_webhook(path).map(|context| context.config)
+}
+
+/// Returns the static credentials of every user in a file, by name.
+pub fn read_users(path: &Path) -> Result<Vec<(String, Credentials)>, Error> {
+    map_users(path, |_, info| sources_of(path).credentials(info))
+}
+
+/// Returns every user in a file, by name.
+pub fn read_webhook_users(path: &Path) -> Result<Vec<(String, User)>, Error> {
+    map_users(path, |name, info| Ok(auth::resolve(name, info, &mut sources_of(path), &[path.to_owned()], None)?.1))
+}
+
+fn map_users<T>(path: &Path, read: impl Fn(&str, &AuthInfo) -> anyhow::Result<T>) -> Result<Vec<(String, T)>, Error> {
+    let read = |NamedUser { name, user }: &NamedUser| match read(name.as_str(), &user.clone().unwrap_or_default()) {
+        Ok(user) => Ok((name.as_str().to_owned(), user)),
+        Err(error) => Err(Error::Invalid(path.to_owned(), format!("user {:?}: {error:#}", name.as_str()))),
+    };
+    File::read(path)?.users.iter().flatten().map(read).collect()
 }
 
 #[cfg(test)]
@@ -259,8 +206,11 @@ mod tests {
         let path = std::env::temp_dir().join(format!("coxswain-webhook-{}", std::process::id()));
         let text = "{clusters: [{name: c, cluster: {server: 'http://a/b'}}], contexts: [{name: x, context: {cluster: c}}], current-context: x}";
         std::fs::write(&path, text).expect("writable");
-        let (of_webhook, of_api) = (read_webhook(&path), read(&path));
+        let of_webhook = read_webhook(&path);
+        std::fs::write(&path, text.replacen('{', "{users: [{user: {token: t}}], ", 1)).expect("writable");
+        let of_api = read(&path);
         std::fs::remove_file(&path).expect("written above");
-        assert!(of_webhook.is_ok_and(|config| config.server == "http://a/b") && of_api.is_err());
+        assert!(of_webhook.is_ok_and(|config| config.server == "http://a/b"));
+        assert!(of_api.is_err_and(|error| error.to_string().contains("https")));
     }
 }

@@ -4,12 +4,12 @@
 pub mod accounts;
 pub mod connect;
 pub mod delegation;
-mod dial;
 pub mod in_cluster;
 pub mod informer;
 pub mod kubeconfig;
 pub mod leader;
 pub mod metrics;
+pub mod outbound;
 mod pool;
 pub mod queue;
 pub mod rate;

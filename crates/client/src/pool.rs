@@ -5,27 +5,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-use daemon::servers::Servers;
 use daemon::watch_file::Watch;
-use http::{HeaderValue, Request, Response, Uri};
+use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::BoxBody;
 use hyper::body::Bytes;
-use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
-use hyper_util::client::legacy::{Builder, Client};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::client::Body;
 use parking_lot::Mutex;
-use rustls::ClientConfig;
-use rustls::sign::SingleCertAndKey;
 use tower::BoxError;
-use tower::timeout::Timeout;
-use tower::util::BoxCloneSyncService;
 
-use crate::dial::Dial;
-use crate::kubeconfig::{self, Kubeconfig};
-use crate::metrics::Call;
+use crate::kubeconfig::Context;
+use crate::outbound::Transport;
 use crate::streams::{Connections, Stream};
 
 /// As client-go: a silent connection is pinged, and dropped when the ping is not answered within as long.
@@ -43,73 +33,62 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// The name that every API server has in its certificate.
 const ANY_SERVER: &str = "kubernetes";
 
-/// Takes from a kubeconfig what a client is not to use.
-pub type Narrow = fn(Kubeconfig) -> Kubeconfig;
-
-type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<tokio::net::TcpStream>>, BoxError>;
+/// Removes the parts of a kubeconfig that a client must not use.
+pub type Narrow = fn(&mut Context);
 
 /// The body of a response. Its stream counts as open until it is dropped.
 pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
 
 /// Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Pool(Arc<Mutex<State>>);
 
-#[derive(Debug)]
 struct State {
-    config: Kubeconfig,
+    context: Context,
     /// Which server is tried first.
     turn: usize,
     since: Instant,
-    bearer: Option<HeaderValue>,
-    builder: Builder,
-    connector: Connector,
-    connections: Connections<Client<Connector, Body>>,
+    template: Arc<Transport>,
+    connections: Connections<Arc<Transport>>,
 }
 
 impl State {
-    fn new(config: Kubeconfig, turn: usize) -> anyhow::Result<Self> {
-        let mut servers: Vec<Uri> = Vec::new();
-        let mut https = HttpsConnectorBuilder::new().with_tls_config(tls(&config)?).https_or_http();
+    fn new(context: Context, turn: usize) -> anyhow::Result<Self> {
+        let (config, mut settings) = (&context.config, context.settings.clone());
         if !config.others.is_empty() {
+            let servers = &mut settings.servers;
             servers.push(config.server.clone());
-            let others = config.others.iter().filter_map(|other| format!("https://{other}").parse().ok());
+            let others = config.others.iter().filter_map(|other| format!("https://{other}").parse::<http::Uri>().ok());
             servers.extend(others.filter(|other| *other != config.server));
             let first = turn % servers.len();
             servers.rotate_left(first);
-            https = https.with_server_name_resolver(FixedServerNameResolver::new(ANY_SERVER.try_into()?));
+            settings.server_name.get_or_insert_with(|| ANY_SERVER.to_owned());
         }
-        let ping = if servers.is_empty() { PING } else { PING_AMONG_SEVERAL };
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder
-            .timer(TokioTimer::new())
-            .pool_timer(TokioTimer::new())
+        let ping = if config.others.is_empty() { PING } else { PING_AMONG_SEVERAL };
+        (settings.http2, settings.connect_timeout) = (true, ping.max(HANDSHAKE));
+        settings
+            .builder
             .http2_keep_alive_interval(ping)
             .http2_keep_alive_timeout(ping)
             // hyper takes a connection for idle when one watch is all that is left of it.
             .http2_keep_alive_while_idle(true)
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let connector = Connector::new(Timeout::new(
-            https.enable_all_versions().wrap_connector(Dial::new(servers)),
-            ping.max(HANDSHAKE),
-        ));
-        let mut bearer =
-            config.token.as_ref().map(|token| HeaderValue::from_str(&format!("Bearer {token}"))).transpose()?;
-        bearer.iter_mut().for_each(|bearer| bearer.set_sensitive(true));
-        Ok(Self { config, turn, bearer, since: Instant::now(), builder, connector, connections: Connections::new() })
+        let template = Transport::new(settings)?;
+        Ok(Self { context, turn, since: Instant::now(), template, connections: Connections::new() })
     }
 
-    fn open_stream(&mut self) -> (Client<Connector, Body>, Stream) {
-        self.connections.open_stream(|| self.builder.build(self.connector.clone()))
+    fn open_stream(&mut self) -> (Arc<Transport>, Stream) {
+        self.connections.open_stream(|| Arc::new(self.template.fork()))
     }
 }
 
 impl Pool {
     /// Follows the files that the configuration was read from.
-    pub fn new(config: Kubeconfig, narrow: Narrow) -> anyhow::Result<Self> {
-        let files = config.files.clone();
-        let pool = Arc::new(Mutex::new(State::new(narrow(config), 0)?));
+    pub fn new(mut context: Context, narrow: Narrow) -> anyhow::Result<Self> {
+        let files = context.config.files.clone();
+        narrow(&mut context);
+        let pool = Arc::new(Mutex::new(State::new(context, 0)?));
         if let Some(path) = files.first() {
             match Watch::new(files.iter().map(PathBuf::as_path)) {
                 Ok(watch) => drop(tokio::spawn(follow(path.clone(), narrow, Arc::downgrade(&pool), watch))),
@@ -121,18 +100,14 @@ impl Pool {
         Ok(Self(pool))
     }
 
-    /// Of the token that the kubeconfig has now.
-    pub fn bearer(&self) -> Option<HeaderValue> {
-        self.0.lock().bearer.clone()
+    #[cfg(test)]
+    pub fn token(&self) -> Option<String> {
+        self.0.lock().context.config.token.clone()
     }
 
     pub async fn send(self, request: Request<Body>) -> Result<Response<ResponseBody>, BoxError> {
-        let (http, stream) = self.0.lock().open_stream();
-        let call = Call::begin(&request);
-        let answer = http.request(request).await;
-        if let Some(call) = call {
-            call.end(answer.as_ref().ok());
-        }
+        let (transport, stream) = self.0.lock().open_stream();
+        let answer = transport.send(request).await;
         if answer.as_ref().map_or(true, |answer| answer.status().is_server_error()) {
             self.move_on();
         }
@@ -145,25 +120,13 @@ impl Pool {
 
     fn move_on(&self) {
         let mut state = self.0.lock();
-        if !state.config.others.is_empty()
+        if !state.context.config.others.is_empty()
             && state.since.elapsed() > STAY
-            && let Ok(next) = State::new(state.config.clone(), state.turn + 1)
+            && let Ok(next) = State::new(state.context.clone(), state.turn + 1)
         {
             *state = next;
         }
     }
-}
-
-fn tls(config: &Kubeconfig) -> anyhow::Result<ClientConfig> {
-    let servers = Servers::new(config.ca.clone()).context("invalid certificate-authority")?;
-    let builder = ClientConfig::builder_with_provider(daemon::tls::provider())
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(servers));
-    Ok(match config.identity.clone() {
-        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
-        None => builder.with_no_client_auth(),
-    })
 }
 
 async fn follow(path: PathBuf, narrow: Narrow, pool: Weak<Mutex<State>>, mut watch: Watch) {
@@ -176,11 +139,12 @@ async fn follow(path: PathBuf, narrow: Narrow, pool: Weak<Mutex<State>>, mut wat
 }
 
 fn reload(path: &std::path::Path, narrow: Narrow, state: &Mutex<State>) -> anyhow::Result<()> {
-    let said = |of: &Kubeconfig| (of.ca.clone(), of.others.clone(), of.identity.as_ref().map(|own| own.cert.clone()));
-    let server = state.lock().config.server.clone();
-    let new = if path.is_dir() { crate::in_cluster::load(path, server)? } else { kubeconfig::read(path)? };
-    let (new, mut state) = (narrow(new), state.lock());
-    if said(&new) != said(&state.config) || new.token != state.config.token {
+    let server = state.lock().context.config.server.clone();
+    let mut new =
+        if path.is_dir() { Context::complete(crate::in_cluster::load(path, server)?)? } else { Context::read(path)? };
+    narrow(&mut new);
+    let mut state = state.lock();
+    if !new.is_same_as(&state.context) {
         *state = State::new(new, state.turn)?;
         tracing::info!(kubeconfig = %path.display(), "reloaded kubeconfig");
     }

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use client::kubeconfig::Context;
+use client::outbound::Dial;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
@@ -45,18 +47,18 @@ struct Local {
 
 impl Upstream {
     pub async fn new(flags: &Flags) -> anyhow::Result<Self> {
-        let (config, local) = match &flags.server {
-            Some(server) => (anonymous_config(server, flags)?, None),
+        let (client, local) = match &flags.server {
+            Some(server) => (anonymous_client(server, flags).context("failed to create the API client")?, None),
             None => {
                 let context = flags.connect.context.clone().or(flags.connect.read()?.current_context);
                 let args = ConnectArgs { context, ..flags.connect.clone() };
-                let config = args.config().await?;
-                let local = Local { args, server: config.cluster_url.clone(), reloaded: None.into() };
-                (config, Some(local))
+                let context = args.load()?;
+                let local = Local { args, server: context.config.server.clone(), reloaded: None.into() };
+                (local_client(context).await?, Some(local))
             }
         };
-        let namespace = config.default_namespace.clone();
-        Ok(Self { namespace, client: Mutex::new(connect(config).await?), local })
+        let namespace = client.default_namespace().to_owned();
+        Ok(Self { namespace, client: Mutex::new(client), local })
     }
 
     /// The kubeconfig context in local mode, and `None` otherwise.
@@ -89,7 +91,7 @@ impl Upstream {
         let client = self.client.lock().clone();
         let cause = match tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request.map(Body::from))).await {
             Ok(Ok(response)) => return Ok(response),
-            Ok(Err(error)) => describe(error),
+            Ok(Err(error)) => anyhow::Error::new(error).root_cause().to_string(),
             Err(_) => format!("no response within {RESPONSE_TIMEOUT:?}"),
         };
         tracing::debug!(error = cause, "API server request failed");
@@ -99,38 +101,37 @@ impl Upstream {
 
 impl Local {
     async fn reconnect(&self) -> anyhow::Result<kube::Client> {
-        let config = self.args.config().await?;
-        anyhow::ensure!(config.cluster_url == self.server, "the context now names another server; restart to use it");
-        connect(config).await
+        let context = self.args.load()?;
+        anyhow::ensure!(
+            context.config.server == self.server,
+            "the context now names another server; restart to use it"
+        );
+        local_client(context).await
     }
 }
 
-fn anonymous_config(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::Config> {
+/// The client of a shared dashboard. It reads no kubeconfig, so it has no identity that a user could borrow.
+fn anonymous_client(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::Client> {
     let mut config = kube::Config::new(server.clone());
     config.tls_server_name = flags.tls_server_name.clone();
     if let Some(file) = &flags.certificate_authority {
         config.root_cert = Some(daemon::tls::certificates(file)?.iter().map(|cert| cert.to_vec()).collect());
         config.root_cert_file = Some(file.clone());
     }
-    Ok(config)
-}
-
-/// Describes an error without the environment and output of an exec plugin, which may contain secrets.
-fn describe(error: kube::Error) -> String {
-    let error = anyhow::Error::new(error);
-    let auth = error.chain().find_map(|cause| cause.downcast_ref::<kube::client::AuthError>());
-    auth.map_or_else(|| error.root_cause().to_string(), inspect::credentials_error)
-}
-
-/// Builds the client on a blocking thread, because that runs the exec plugin.
-async fn connect(config: kube::Config) -> anyhow::Result<kube::Client> {
-    tokio::task::spawn_blocking(move || build_client(config)).await?.context("failed to create the API client")
-}
-
-/// kube-rs's default stack has no TCP keepalive, and limits neither buffers nor idle connections.
-fn build_client(mut config: kube::Config) -> anyhow::Result<kube::Client> {
-    anyhow::ensure!(config.proxy_url.is_none(), "connecting through a proxy (proxy-url) is not supported");
     config.headers.push((USER_AGENT, format!("kube-dashboard/{}", daemon::VERSION).try_into()?));
+    let http: legacy::Client<_, Body> = http_builder().build(config.rustls_https_connector_with_connector(tcp())?);
+    let service =
+        tower::ServiceBuilder::new().layer(config.base_uri_layer()).layer(config.extra_headers_layer()?).service(http);
+    Ok(kube::Client::new(service, config.default_namespace))
+}
+
+/// The client of local mode, which acts as the kubeconfig's user.
+async fn local_client(mut context: Context) -> anyhow::Result<kube::Client> {
+    (context.settings.dial, context.settings.builder) = (Dial::new(tcp()), http_builder());
+    client::connect::connect_interactive(context, "kube-dashboard").await.context("failed to create the API client")
+}
+
+fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -138,19 +139,16 @@ fn build_client(mut config: kube::Config) -> anyhow::Result<kube::Client> {
     tcp.set_keepalive(Some(KEEPALIVE));
     tcp.set_keepalive_interval(Some(KEEPALIVE));
     tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
-    let auth = config.auth_layer().map_err(|error| anyhow::anyhow!(describe(error)))?;
-    let http: legacy::Client<_, Body> = legacy::Client::builder(TokioExecutor::new())
+    tcp
+}
+
+fn http_builder() -> legacy::Builder {
+    let mut builder = legacy::Client::builder(TokioExecutor::new());
+    builder
         .pool_timer(TokioTimer::new())
         .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
-        .http1_max_buf_size(MAX_BUFFER_BYTES)
-        .build(config.rustls_https_connector_with_connector(tcp)?);
-    let service = tower::ServiceBuilder::new()
-        .layer(config.base_uri_layer())
-        .option_layer(auth)
-        .layer(config.extra_headers_layer()?)
-        .map_err(tower::BoxError::from)
-        .service(http);
-    Ok(kube::Client::new(service, config.default_namespace))
+        .http1_max_buf_size(MAX_BUFFER_BYTES);
+    builder
 }
 
 /// Reads a short JSON response. Anything else gives `null`.

@@ -1,11 +1,12 @@
-//! kubectl's connection flags. Unlike the daemons' loader, this one merges files and runs exec credential plugins.
+//! kubectl's connection flags. Unlike daemons, commands merge the files in `$KUBECONFIG` and can select a context.
 
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use client::kubeconfig::Context;
+use client::outbound::Proxy;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 
-use crate::transport::{Error, credentials_error};
+use crate::transport::Error;
 
 // The flags that select a cluster, a user and a namespace. A doc comment would replace the command's help.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -22,7 +23,25 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    /// Loads the selected context. Fails if it is missing, is invalid or needs a proxy.
+    /// Loads the selected context. Fails if it is missing or invalid.
+    pub fn load(&self) -> Result<Context, Error> {
+        let files = self.files()?;
+        let mut merged = merge(&files)?;
+        let name = self.context.clone().or(merged.current_context).filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| invalid(KubeconfigError::CurrentContextNotSet))?;
+        if !merged.contexts.iter().any(|context| context.name == name) {
+            return Err(invalid(KubeconfigError::LoadContext(name)));
+        }
+        merged.current_context = Some(name);
+        let mut context = Context::from_merged(&merged, &files)
+            .map_err(|error| Error::Invalid(format!("invalid kubeconfig: {error:#}")))?;
+        if let Some(namespace) = self.namespace.clone().filter(|namespace| !namespace.is_empty()) {
+            context.config.namespace = namespace;
+        }
+        Ok(context)
+    }
+
+    /// Like [`Self::load`], for callers that build their own kube-rs client.
     pub async fn config(&self) -> Result<kube::Config, Error> {
         let file = self.read()?;
         let name = self.context.as_ref().or(file.current_context.as_ref());
@@ -33,15 +52,8 @@ impl ConnectArgs {
 
         let options = KubeConfigOptions { context: self.context.clone(), ..KubeConfigOptions::default() };
         let mut config = kube::Config::from_custom_kubeconfig(file, &options).await.map_err(invalid)?;
-        let no_proxy = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy")).unwrap_or_default();
-        let host = config.cluster_url.host().unwrap_or_default();
-        if config.proxy_url.take().is_some() && (names_proxy || !bypasses_proxy(host, &no_proxy)) {
-            let fix = if names_proxy {
-                "remove proxy-url from the kubeconfig".into()
-            } else {
-                format!("add {host} to NO_PROXY")
-            };
-            return Err(Error::Invalid(format!("connecting through a proxy is not supported; {fix}")));
+        if !names_proxy && !Proxy::from_env().applies_to(&config.cluster_url) {
+            config.proxy_url = None;
         }
         if let Some(namespace) = self.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
             config.default_namespace.clone_from(namespace);
@@ -54,18 +66,20 @@ impl ConnectArgs {
         Ok(config)
     }
 
-    /// Creates a client for [`Self::config`], and runs the exec credential plugin if there is one.
+    /// Creates a client for [`Self::load`], and runs the exec credential plugin if there is one.
     pub async fn connect(&self) -> Result<kube::Client, Error> {
-        kube::Client::try_from(self.config().await?).map_err(|error| match error {
-            kube::Error::Auth(error) => Error::Invalid(credentials_error(&error)),
-            other => Error::Invalid(format!("failed to create an API client: {other}")),
-        })
+        let connecting = client::connect::connect_interactive(self.load()?, "coxswain");
+        connecting.await.map_err(|error| Error::Invalid(format!("{error:#}")))
     }
 
     /// Reads and merges the kubeconfig files. As in kubectl, files in `$KUBECONFIG` that do not exist are skipped.
     pub fn read(&self) -> Result<Kubeconfig, Error> {
+        merge(&self.files()?)
+    }
+
+    fn files(&self) -> Result<Vec<PathBuf>, Error> {
         let mut files = match (&self.kubeconfig, std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty())) {
-            (Some(file), _) => return merge(std::slice::from_ref(file)),
+            (Some(file), _) => return Ok(vec![file.clone()]),
             (None, Some(list)) => Vec::from_iter(std::env::split_paths(&list)),
             (None, None) => Vec::from_iter(std::env::home_dir().map(|home| home.join(".kube/config"))),
         };
@@ -75,22 +89,24 @@ impl ConnectArgs {
                 "no kubeconfig found; pass --kubeconfig, set KUBECONFIG, or run `coxswain kubeconfig --merge`";
             return Err(Error::Invalid(message.to_owned()));
         }
-        merge(&files)
+        Ok(files)
     }
 }
 
 fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
     let mut all = Kubeconfig::default();
     for file in files {
-        all = Kubeconfig::read_from(file).and_then(|next| all.merge(next)).map_err(|error| {
-            let file = file.display();
-            Error::Invalid(match error {
-                KubeconfigError::ReadConfig(error, _) => format!("cannot read kubeconfig {file}: {error}"),
-                // The lines around the error may contain a token.
-                KubeconfigError::Parse(error) => format!("invalid kubeconfig {file}: {}", error.without_snippet()),
-                other => format!("invalid kubeconfig {file}: {other}"),
-            })
-        })?;
+        all = Kubeconfig::read_from(file).and_then(|next| all.merge(without_empty_paths(next, file))).map_err(
+            |error| {
+                let file = file.display();
+                Error::Invalid(match error {
+                    KubeconfigError::ReadConfig(error, _) => format!("cannot read kubeconfig {file}: {error}"),
+                    // The lines around the error may contain a token.
+                    KubeconfigError::Parse(error) => format!("invalid kubeconfig {file}: {}", error.without_snippet()),
+                    other => format!("invalid kubeconfig {file}: {other}"),
+                })
+            },
+        )?;
     }
     if all.contexts.is_empty() {
         let files = Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(":");
@@ -99,22 +115,21 @@ fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
     Ok(all)
 }
 
+/// kubectl treats an empty path as absent, but kube-rs resolves it to the directory of the kubeconfig.
+fn without_empty_paths(mut config: Kubeconfig, file: &Path) -> Kubeconfig {
+    let clusters = config.clusters.iter_mut().filter_map(|entry| entry.cluster.as_mut());
+    let users = config.auth_infos.iter_mut().filter_map(|entry| entry.auth_info.as_mut());
+    let of_users = users.flat_map(|user| [&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
+    for path in clusters.map(|cluster| &mut cluster.certificate_authority).chain(of_users) {
+        path.take_if(|path| Some(Path::new(path.as_str())) == file.parent());
+    }
+    config
+}
+
 fn invalid(error: KubeconfigError) -> Error {
     Error::Invalid(match error {
         KubeconfigError::LoadContext(name) => format!("the kubeconfig has no context {name:?}"),
         KubeconfigError::CurrentContextNotSet => "the kubeconfig has no current context; pass --context".to_owned(),
         other => format!("invalid kubeconfig: {other}"),
-    })
-}
-
-/// Whether a host is loopback or listed in `NO_PROXY`.
-pub fn bypasses_proxy(host: &str, no_proxy: &str) -> bool {
-    let host = host.trim_matches(['[', ']']);
-    let address = host.parse::<IpAddr>().ok();
-    let mut entries = no_proxy.split(',').map(str::trim).chain(["localhost", "127.0.0.0/8", "::1"]);
-    entries.any(|entry| match (entry.parse::<ipnet::IpNet>(), address) {
-        _ if entry == "*" || entry == host => true,
-        (network, Some(address)) => network.is_ok_and(|network| network.contains(&address)),
-        (_, None) => !entry.is_empty() && host.ends_with(&format!(".{}", entry.trim_start_matches(['*', '.']))),
     })
 }

@@ -77,10 +77,21 @@ async fn ages_use_the_server_clock() {
 }
 
 #[test]
-fn no_proxy_matches_hosts_domains_and_networks() {
-    let bypasses = |host| crate::connect::bypasses_proxy(host, "a.test, 10.0.0.0/8,");
-    assert_eq!(["a.test", "b.a.test", "10.1.1.1", "127.0.0.1", "[::1]"].map(bypasses), [true; 5]);
-    assert_eq!(["ba.test", "11.1.1.1", "other."].map(bypasses), [false; 3]);
+fn empty_paths_in_a_kubeconfig_are_absent() {
+    let path = std::env::temp_dir().join(format!("coxswain-empty-paths-{}", std::process::id()));
+    let file = json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "clusters": [{"name": "a", "cluster": {"server": "https://a.test", "certificate-authority": ""}}],
+        "users": [{"name": "a", "user": {"client-certificate": "", "client-key": "", "tokenFile": ""}}],
+    });
+    std::fs::write(&path, file.to_string()).expect("writable");
+    let of_daemon = client::kubeconfig::Context::read(&path);
+    let of_command = crate::ConnectArgs { kubeconfig: Some(path.clone()), ..Default::default() }.load();
+    std::fs::remove_file(&path).expect("written above");
+    for context in [of_daemon.expect("valid"), of_command.expect("valid")] {
+        assert!(context.config.ca.is_empty() && context.settings.user.is_anonymous());
+    }
 }
 
 #[test]

@@ -103,6 +103,9 @@ pub async fn fetch(
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> Error {
     let chain = || std::iter::successors(Some(error), |error| error.source());
+    if let Some(error) = chain().find(|error| error.is::<client::outbound::CredentialError>()) {
+        return Error::Transport(error.to_string());
+    }
     Error::Transport(match chain().find_map(|error| error.downcast_ref()) {
         Some(error) => credentials_error(error),
         None => format!("failed to reach the API server: {}", chain().last().unwrap_or(error)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use client::kube::client::Body;
-use client::kubeconfig::Kubeconfig;
+use client::kubeconfig::{self, Kubeconfig};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use jiff::Timestamp;
@@ -22,14 +22,20 @@ pub const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 pub struct Api(client::kube::Client);
 
 impl Api {
-    /// As its kubeconfig is now.
-    pub fn by(kubeconfig: &Path) -> anyhow::Result<Self> {
-        Self::of(client::kubeconfig::read(kubeconfig)?)
+    /// Connects with a local kubeconfig, without watching it for changes.
+    pub fn by(path: &Path) -> anyhow::Result<Self> {
+        Self::connect(kubeconfig::Context::read(path)?)
     }
 
+    /// Uses only the static credentials of `config`, so a kubeconfig from discovery cannot run an exec plugin.
     pub fn of(config: Kubeconfig) -> anyhow::Result<Self> {
+        Self::connect(kubeconfig::Context::complete(Kubeconfig { files: Vec::new(), ..config })?)
+    }
+
+    fn connect(mut context: kubeconfig::Context) -> anyhow::Result<Self> {
         let _within = RUNTIME.enter();
-        client::connect::connect_to(Kubeconfig { files: Vec::new(), ..config }, "kubeadm").map(Self)
+        context.config.files.clear();
+        client::connect::connect_context(context, "kubeadm").map(Self)
     }
 
     /// With all rights that a host has.
@@ -39,9 +45,10 @@ impl Api {
 
     /// The same for one server, whatever the others do.
     pub fn at(host: &Host, server: std::net::SocketAddr) -> anyhow::Result<Self> {
-        let config =
-            client::kubeconfig::read(&paths::etc(if host.is_control_plane { "admin.conf" } else { "kubelet.conf" }))?;
-        Self::of(Kubeconfig { server: format!("https://{server}").parse()?, others: Vec::new(), ..config })
+        let mut context =
+            kubeconfig::Context::read(&paths::etc(if host.is_control_plane { "admin.conf" } else { "kubelet.conf" }))?;
+        (context.config.server, context.config.others) = (format!("https://{server}").parse()?, Vec::new());
+        Self::connect(context)
     }
 
     /// Of a server that is not known yet: it is told nothing, and what it says must be verified.

@@ -420,10 +420,9 @@ profiles:
         check("percentageOfNodesToScore: 101", "not in valid range [0-100]");
         check("leaderElection: {leaseDuration: 5s}", "LeaseDuration must be greater than RenewDeadline");
         check("profiles: [{plugins: {placementScore: {enabled: [{name: A}]}}}]", "TopologyAwareWorkloadScheduling");
-        check("extenders: [{urlPrefix: 'https://x', tlsConfig: {serverName: other}}]", "serverName: not supported");
+        check("extenders: [{urlPrefix: 'https://x', tlsConfig: {insecure: true, caFile: a}}]", "cannot be combined");
         check("extenders: [{}]", "urlPrefix");
         check("extenders: [{urlPrefix: 'http://x/y', prioritizeVerb: p}]", "must have a positive weight");
-        check("extenders: [{urlPrefix: 'https://x/y'}]", "tlsConfig.caFile");
         let binder = "{urlPrefix: 'http://x', bindVerb: b}";
         check(&format!("extenders: [{binder}, {binder}]"), "multiple extenders implementing bind");
         check("podInitialBackoffSeconds: 0", "must be greater than 0");

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use client::kubeconfig::Kubeconfig;
+use client::kubeconfig::{self, Kubeconfig};
+use client::outbound;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
+use kube::client::Body;
 use kube::{Api, Client};
 use scheduling::PodInfo;
 use scheduling::framework::Rejection;
@@ -49,9 +51,7 @@ struct TlsConfig {
     ca_data: Option<ByteString>,
     cert_data: Option<ByteString>,
     key_data: Option<Key>,
-    /// Only `false` is taken.
     insecure: bool,
-    /// Must be empty or the host of `urlPrefix`.
     server_name: String,
 }
 
@@ -96,21 +96,12 @@ pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
     for (at, one) in all.iter().enumerate() {
         let uri: http::Uri = one.url_prefix.parse().with_context(|| format!("extenders[{at}].urlPrefix"))?;
         ensure!(uri.authority().is_some(), "extenders[{at}].urlPrefix: Invalid value: must be an absolute URL");
-        ensure!(
-            one.tls_config
-                .as_ref()
-                .is_none_or(|tls| tls.server_name.is_empty() || uri.host() == Some(&tls.server_name)),
-            "extenders[{at}].tlsConfig.serverName: not supported; the certificate must name the host of urlPrefix"
-        );
         let weighed = one.prioritize_verb.is_empty() || one.weight > 0;
         ensure!(weighed, "extenders[{at}].weight: Invalid value: must have a positive weight applied to it");
+        let is_contradictory = |tls: &TlsConfig| tls.insecure && (tls.ca_file.is_some() || tls.ca_data.is_some());
         ensure!(
-            !one.is_https()
-                || one
-                    .tls_config
-                    .as_ref()
-                    .is_some_and(|tls| !tls.insecure && (tls.ca_file.is_some() || tls.ca_data.is_some())),
-            "extenders[{at}].tlsConfig.caFile: Required value: set caFile or caData; insecure is not supported"
+            !one.is_https() || !one.tls_config.as_ref().is_some_and(is_contradictory),
+            "extenders[{at}].tlsConfig.insecure: Invalid value: cannot be combined with caFile or caData"
         );
     }
     let mut managed = BTreeSet::new();
@@ -159,7 +150,21 @@ impl ExtenderConfig {
         let cert = tls.cert_data.map(|data| data.0).or(read(&tls.cert_file)?);
         let key = tls.key_data.map(|data| data.0.0).or(read(&tls.key_file)?);
         let config = Kubeconfig::of(self.url().parse()?, ca.as_deref(), cert.as_deref().zip(key.as_deref()))?;
-        client::connect::connect_to(config, "kube-scheduler")
+        let mut settings = kubeconfig::Context::complete(config)?.settings.or_env_proxy();
+        settings.insecure = tls.insecure && self.is_https();
+        settings.server_name = Some(tls.server_name).filter(|name| !name.is_empty());
+        let http = outbound::Client::new(settings, &format!("kube-scheduler/{}", daemon::VERSION))?;
+        let timeout = if self.timeout.is_zero() { PATIENCE } else { self.timeout };
+        // The leader election fence wraps a `kube::Client`.
+        let service = tower::service_fn(move |request: http::Request<Body>| {
+            let (http, (head, body)) = (http.clone(), request.into_parts());
+            async move {
+                let request = http::Request::from_parts(head, body.collect_bytes().await?);
+                let response = http.fetch(request, &outbound::Options::new(timeout, MAX_RESPONSE_BYTES)).await?;
+                anyhow::Ok(response.map(Body::from))
+            }
+        });
+        Ok(Client::new(service, "default"))
     }
 }
 
@@ -202,6 +207,8 @@ fn folded(answer: Value) -> Value {
 const SCALE: i64 = 10;
 /// Without an `httpTimeout`.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A response may list every Node in full.
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 pub struct Extenders {
     /// The API server.
@@ -314,17 +321,17 @@ impl Extenders {
 }
 
 async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value) -> anyhow::Result<Value> {
-    let request = http::Request::post(format!("/{verb}"))
+    let request = http::Request::post(format!("{}/{verb}", config.url().trim_end_matches('/')))
         .header("content-type", "application/json")
         .body(serde_json::to_vec(body)?.into())?;
-    let patience = if config.timeout.is_zero() { PATIENCE } else { config.timeout };
-    let failed = || format!("failed {verb} with extender at URL {}/{verb}", config.url_prefix.trim_end_matches('/'));
-    let exchange = async {
-        let answer = client.send(request).await.with_context(failed)?;
-        anyhow::ensure!(answer.status() == http::StatusCode::OK, "{}, code {}", failed(), answer.status().as_u16());
-        serde_json::from_slice(&answer.into_body().collect_bytes().await.with_context(failed)?).with_context(failed)
-    };
-    tokio::time::timeout(patience, exchange).await.with_context(|| format!("{}: request timed out", failed()))?
+    let url = outbound::redacted(request.uri());
+    let failed = || format!("failed {verb} with extender at URL {url}");
+    let answer = client.send(request).await.map_err(|error| match error {
+        kube::Error::Service(cause) => anyhow::anyhow!("{}: {cause}", failed()),
+        other => anyhow::Error::new(other).context(failed()),
+    })?;
+    ensure!(answer.status() == http::StatusCode::OK, "{}, code {}", failed(), answer.status().as_u16());
+    serde_json::from_slice(&answer.into_body().collect_bytes().await.with_context(failed)?).with_context(failed)
 }
 
 type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);

@@ -73,6 +73,7 @@ impl Webhook {
     }
 
     fn plain(remote: Remote, version: &str, lives: [Duration; 2]) -> Self {
+        let remote = remote.with_backoff(Remote::AUTH_BACKOFF);
         let (version, answers) = (version.to_owned(), ResponseCache::default());
         Self { remote, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
     }

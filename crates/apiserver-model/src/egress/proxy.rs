@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use client::outbound::SYSTEM_ROOTS;
 use daemon::tls::{self, ReloadingCert};
 use http::uri::Authority;
 use http::{Request, StatusCode, header};
@@ -22,7 +23,6 @@ use traces::Span;
 use super::config::{Route, TlsConfig};
 use super::konnectivity::Tunnel;
 use super::{Stream, host_and_port, tcp};
-use crate::config_file::SYSTEM_ROOTS;
 use crate::metrics::{Counters, Gauges, Histograms, histograms, plain};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,37 +1,28 @@
 //! HTTPS clients that keep their connections: one for each [`Key`].
 
 use std::collections::HashMap;
-use std::error::Error as _;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::client::outbound::{self, Client, Dial, Options, Retry, Settings, User};
 use base64::Engine as _;
 use bytes::Bytes;
 use daemon::servers::Servers;
-use http::{HeaderValue, Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use http::{Method, Request, Response, StatusCode, Uri, header};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName};
+use serde_json::Value;
+use uuid::Uuid;
 
 use super::{Address, Error, Users};
-use crate::config_file::SYSTEM_ROOTS;
 use crate::egress::{Dialer, Egress, Network};
 
-/// The network, the CA bundle, the expected server name and the client certificates.
-type Key = (Network, String, String, Option<Vec<CertificateDer<'static>>>);
-type Https = Client<HttpsConnector<Dialer>, Full<Bytes>>;
+/// The network, the CA bundle, the expected server name and the user.
+type Key = (Network, String, String, Option<Uuid>);
 
 /// More clients than this are not kept; those that are in use are made again.
 const MAX_CLIENTS: usize = 256;
-const MAX_IDLE_PER_HOST: usize = 25;
-const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// An answer may hold a patch that makes a whole object, in base64.
 const MAX_ANSWER: usize = 4 << 20;
 /// What a webhook says when it fails is quoted up to here.
@@ -39,7 +30,7 @@ const MAX_QUOTED: usize = 2048;
 
 #[derive(Default)]
 pub struct Clients {
-    pool: Mutex<HashMap<Key, Https>>,
+    pool: Mutex<HashMap<Key, Client>>,
     egress: Egress,
 }
 
@@ -50,42 +41,50 @@ impl Clients {
     }
 
     /// `ca` is PEM in base64.
-    pub(super) async fn post(&self, ca: &str, to: &Address, users: &Users, body: Vec<u8>) -> Result<Bytes, Error> {
+    pub(super) async fn post(
+        &self,
+        ca: &str,
+        to: &Address,
+        users: &Users,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
         let failed = |cause: String| Error::Call { url: to.url.clone(), cause };
-        let authority = to.url.trim_start_matches("https://").split(['/', '?']).next().unwrap_or_default();
-        let user = users.of(authority);
-        let client = self.client(ca, to, user.and_then(|user| user.identity.as_ref())).map_err(failed)?;
-        let mut request = Request::post(&to.target);
-        if let Some(token) = user.and_then(|user| user.token.as_ref()) {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        let parse = |url: &str| url.parse::<Uri>().map_err(|e| failed(e.to_string()));
+        let url = parse(&to.url)?;
+        if url.scheme_str() != Some("https") {
+            return Err(failed("the URL must use https".to_owned()));
         }
-        let mut request = request
-            .header(header::HOST, authority)
-            .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
-            .header(header::ACCEPT, HeaderValue::from_static("application/json, */*"))
-            .header(header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"))
-            .body(Full::from(body))
+        let client = self.client(ca, to, users.of(outbound::host_and_port(&url))).map_err(failed)?;
+        let mut options = Options::new(timeout, MAX_ANSWER);
+        options.retry = Retry::IfRequested;
+        options.endpoint = parse(&to.target)?.into_parts().authority;
+        let request = Request::post(&url)
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::ACCEPT, "application/json, */*")
+            .body(Bytes::from(body))
             .map_err(|e| failed(e.to_string()))?;
-        traces::inject(request.headers_mut());
-        let answer = client.request(request).await;
-        crate::metrics::record_client_request(
-            authority,
-            "POST",
-            answer.as_ref().ok().map(|answer| answer.status().as_u16()),
-        );
-        let answer = answer.map_err(|e| failed(causes(&e)))?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| failed(e.to_string()))?;
-        let body = body.to_bytes();
-        if status.is_success() { Ok(body) } else { Err(Error::Answer(refusal(status, &body))) }
+        let response = fetch(&client, request, &options).await.map_err(failed)?;
+        if response.status().is_success() {
+            return Ok(response.into_body());
+        }
+        let call = failed(outbound::describe_status(&url, &response));
+        Err(Error::Answer(format!("{} ({call})", refusal(response.status(), response.body()))))
     }
 
-    fn client(&self, ca: &str, to: &Address, own: Option<&CertifiedKey>) -> Result<Https, String> {
-        let key = (to.network, ca.to_owned(), to.name.clone(), own.map(|own| own.cert.clone()));
+    fn client(&self, ca: &str, to: &Address, user: Option<&(Uuid, User)>) -> Result<Client, String> {
+        let key = (to.network, ca.to_owned(), to.name.clone(), user.map(|(id, _)| *id));
         if let Some(known) = self.pool.lock().get(&key) {
             return Ok(known.clone());
         }
-        let made = make(ca, &to.name, own, self.egress.dialer(to.network))?;
+        let mut settings = routed(Settings::trusting(trusted(&decoded(ca)?)?), &self.egress.dialer(to.network));
+        settings.server_name = Some(to.name.clone());
+        settings.user = user.map(|(_, user)| user.clone()).unwrap_or_default();
+        if to.network == Network::Cluster {
+            // A proxy outside the cluster cannot reach a Service.
+            settings.proxy = None;
+        }
+        let made = Client::new(settings, "kube-apiserver-admission").map_err(|e| format!("{e:#}"))?;
         let mut clients = self.pool.lock();
         if clients.len() >= MAX_CLIENTS {
             clients.clear();
@@ -95,32 +94,24 @@ impl Clients {
     }
 }
 
-pub(super) fn tls(servers: Arc<Servers>, own: Option<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
-    let tls = ClientConfig::builder_with_provider(daemon::tls::provider())
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(servers);
-    Ok(match own {
-        Some(own) => tls.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-        None => tls.with_no_client_auth(),
-    })
+/// Connects with `dialer`. An egress selector's proxy takes precedence over `HTTPS_PROXY`.
+pub(super) fn routed(mut settings: Settings, dialer: &Dialer) -> Settings {
+    settings.dial = Dial::new(dialer.clone());
+    if dialer.is_direct() { settings.or_env_proxy() } else { settings }
 }
 
-fn make(ca: &str, name: &str, own: Option<&CertifiedKey>, dialer: Dialer) -> Result<Https, String> {
-    let tls = tls(verifier(&decoded(ca)?)?, own.cloned()).map_err(|e| e.to_string())?;
-    let name = ServerName::try_from(name.to_owned()).map_err(|e| e.to_string())?;
-    // HTTP/1.1, so that calls at the same time spread over the endpoints of a service.
-    let https = HttpsConnectorBuilder::new()
-        .with_tls_config(tls)
-        .https_only()
-        .with_server_name_resolver(FixedServerNameResolver::new(name))
-        .enable_http1()
-        .wrap_connector(dialer);
-    Ok(Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_max_idle_per_host(MAX_IDLE_PER_HOST)
-        .build(https))
+/// Sends a request with the trace context, and counts it.
+pub(super) async fn fetch(
+    client: &Client,
+    mut request: Request<Bytes>,
+    options: &Options,
+) -> Result<Response<Bytes>, String> {
+    traces::inject(request.headers_mut());
+    let (url, method) = (request.uri().clone(), if request.method() == Method::GET { "GET" } else { "POST" });
+    let response = client.fetch(request, options).await;
+    let code = response.as_ref().ok().map(|response| response.status().as_u16());
+    crate::metrics::record_client_request(outbound::host_and_port(&url), method, code);
+    response.map_err(|error| error.to_string())
 }
 
 fn decoded(ca: &str) -> Result<Vec<u8>, String> {
@@ -135,7 +126,7 @@ pub fn verifier(bundle: &[u8]) -> Result<Arc<Servers>, String> {
 /// The certificates of a bundle, as PEM; the system's when it is empty.
 pub(super) fn trusted(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     if bundle.is_empty() {
-        let found = SYSTEM_ROOTS.iter().find_map(|path| daemon::tls::certificates(Path::new(path)).ok());
+        let found = Some(outbound::system_roots()).filter(|roots| !roots.is_empty());
         return found.ok_or_else(|| "tls: no caBundle is set and no system CA certificates were found".to_owned());
     }
     let certificates: Vec<_> =
@@ -143,23 +134,30 @@ pub(super) fn trusted(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, Str
     if certificates.is_empty() { Err("caBundle: no certificate found".to_owned()) } else { Ok(certificates) }
 }
 
-/// The innermost say what happened.
-pub(super) fn causes(error: &hyper_util::client::legacy::Error) -> String {
-    let mut words = Vec::new();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        words.push(inner.to_string());
-        cause = inner.source();
-    }
-    words.dedup();
-    if words.is_empty() { error.to_string() } else { words.join(": ") }
-}
-
+/// Returns client-go's message for an error response.
 fn refusal(status: StatusCode, body: &[u8]) -> String {
-    if status == StatusCode::NOT_FOUND {
-        return "the server could not find the requested resource".to_owned();
+    let body = &body[..body.len().min(MAX_QUOTED)];
+    let object: Value = serde_json::from_slice(body).unwrap_or_default();
+    if let Some(message) = object["message"].as_str().filter(|_| object["kind"] == "Status") {
+        return message.to_owned();
     }
-    let said = String::from_utf8_lossy(&body[..body.len().min(MAX_QUOTED)]).trim().to_owned();
-    let said = if said.is_empty() { "unknown".to_owned() } else { said };
-    format!("an error on the server ({said:?}) has prevented the request from succeeding")
+    let text = String::from_utf8_lossy(body);
+    let text = Some(text.trim()).filter(|text| !text.is_empty()).unwrap_or("unknown");
+    let message = match status.as_u16() {
+        400 => "the server rejected our request for an unknown reason",
+        401 => "the server has asked for the client to provide credentials",
+        403 | 406 | 415 => text,
+        404 => "the server could not find the requested resource",
+        405 => "the server does not allow this method on the requested resource",
+        409 => "the server reported a conflict",
+        422 => "the server rejected our request due to an error in our request",
+        429 => "the server has received too many requests and has asked us to try again later",
+        503 => "the server is currently unable to handle the request",
+        504 => {
+            "the server was unable to return a response in the time allotted, but may still be processing the request"
+        }
+        500.. => &format!("an error on the server ({text:?}) has prevented the request from succeeding"),
+        code => &format!("the server responded with the status code {code} but did not return more information"),
+    };
+    message.to_owned()
 }

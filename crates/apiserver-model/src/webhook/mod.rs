@@ -10,6 +10,7 @@ mod users;
 use std::ops::Deref;
 use std::time::Duration;
 
+use ::client::outbound::clean_url;
 use api::ApiError;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -113,11 +114,7 @@ impl Endpoint {
         let address = self.address(seconds, resolve)?;
         let ca = self.ca_bundle.as_deref().unwrap_or_default();
         let span = Span::client("HTTP POST").with("url.full", &address.url);
-        let asked = span.run(api.webhook_clients().post(ca, &address, users, body));
-        let answer = match tokio::time::timeout(timeout, asked).await {
-            Ok(answer) => answer,
-            Err(_) => Err(Error::Call { url: address.url, cause: "context deadline exceeded".to_owned() }),
-        };
+        let answer = span.run(api.webhook_clients().post(ca, &address, users, body, timeout)).await;
         // The error can quote the response, and so a Secret.
         answer.inspect_err(|_| span.fail(&"the webhook call failed"))
     }
@@ -127,16 +124,14 @@ impl Endpoint {
         seconds: u64,
         resolve: impl FnOnce(&Service, u16) -> Result<ServiceAddress, ApiError>,
     ) -> Result<Address, Error> {
-        let timed = |url: &str| format!("{url}?timeout={seconds}s");
+        let timed = |url: &str| format!("{}?timeout={seconds}s", clean_url(url));
         let Some(service) = &self.service else {
-            let mut url = timed(self.url.as_deref().unwrap_or_default());
-            let scheme_end = url.find("://").unwrap_or(0);
-            url[..scheme_end].make_ascii_lowercase();
+            let url = timed(self.url.as_deref().unwrap_or_default());
             let name = host(&url).to_owned();
             return Ok(Address { target: url.clone(), url, name, network: Network::ControlPlane });
         };
         let port = service.port.unwrap_or(443);
-        let path = service.path.as_deref().unwrap_or_default().trim_start_matches('/');
+        let path = service.path.as_deref().unwrap_or_default();
         let name = format!("{}.{}.svc", service.name, service.namespace);
         let url = timed(&format!("https://{name}:{port}/{path}"));
         let resolved = resolve(service, port);
@@ -173,13 +168,14 @@ mod tests {
 
     #[test]
     fn where_a_webhook_is() {
+        check(&json!({"url": "https://a//x/"}), ["https://a/x?timeout=7s", "https://a/x?timeout=7s", "a"]);
         check(&json!({"url": "HTTPS://a/X"}), ["https://a/X?timeout=7s", "https://a/X?timeout=7s", "a"]);
         check(
             &json!({"url": "https://[::1]:9/x"}),
             ["https://[::1]:9/x?timeout=7s", "https://[::1]:9/x?timeout=7s", "::1"],
         );
         check(
-            &json!({"service": {"namespace": "n", "name": "s", "path": "/a/b", "port": 443}}),
+            &json!({"service": {"namespace": "n", "name": "s", "path": "/a/b/", "port": 443}}),
             ["https://s.n.svc:443/a/b?timeout=7s", "https://[fd00::1]:8443/a/b?timeout=7s", "s.n.svc"],
         );
     }

@@ -2,24 +2,18 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ::client::kubeconfig::Context;
+use ::client::outbound::{self, Client, Options, Retry, Settings};
 use anyhow::Context as _;
 use bytes::Bytes;
-use daemon::servers::Servers;
 use http::{Request, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
-use rustls::sign::CertifiedKey;
-use rustls_pki_types::CertificateDer;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::client::{causes, tls, trusted};
+use super::client::{fetch, routed, trusted};
 use crate::egress::Dialer;
 
 const MAX_ANSWER: usize = 1 << 20;
@@ -27,27 +21,27 @@ const MAX_ANSWER: usize = 1 << 20;
 const MAX_REMEMBERED: usize = 8192;
 
 pub struct Remote {
-    http: Client<HttpsConnector<Dialer>, Full<Bytes>>,
-    /// Of a webhook.
+    client: Client,
+    /// The URL of a webhook. Empty for an issuer.
     url: String,
-    token: Option<String>,
-    timeout: Duration,
+    options: Options,
 }
 
 impl Remote {
+    /// The first retry delay of authentication and authorization webhooks.
+    pub const AUTH_BACKOFF: Duration = Duration::from_millis(500);
+
     pub fn webhook(kubeconfig: &Path, timeout: Duration) -> anyhow::Result<Self> {
         Self::webhook_via(kubeconfig, timeout, &Dialer::default())
     }
 
     /// Like [`Remote::webhook`], connecting with an egress dialer.
     pub fn webhook_via(kubeconfig: &Path, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
-        let config = ::client::kubeconfig::read_webhook(kubeconfig)?;
-        let ca = if config.ca.is_empty() { trusted(&[]).map_err(anyhow::Error::msg)? } else { config.ca };
-        Ok(Self {
-            url: config.server.to_string(),
-            token: config.token,
-            ..Self::new(ca, config.identity, timeout, dialer)?
-        })
+        let Context { config, settings, .. } = Context::read_webhook(kubeconfig)?;
+        let mut remote = Self::new(settings, timeout, dialer).with_context(|| kubeconfig.display().to_string())?;
+        remote.url = outbound::clean_url(&config.server.to_string());
+        remote.options.retry = Retry::IfRequested;
+        Ok(remote)
     }
 
     /// Whoever these authorities vouch for, or the system's when there are none.
@@ -57,29 +51,32 @@ impl Remote {
 
     /// Like [`Remote::anybody`], connecting with an egress dialer.
     pub fn anybody_via(ca_pem: &str, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
-        Self::new(trusted(ca_pem.as_bytes()).map_err(anyhow::Error::msg)?, None, timeout, dialer)
+        Self::new(Settings::trusting(trusted(ca_pem.as_bytes()).map_err(anyhow::Error::msg)?), timeout, dialer)
     }
 
-    fn new(
-        ca: Vec<CertificateDer<'static>>,
-        own: Option<CertifiedKey>,
-        timeout: Duration,
-        dialer: &Dialer,
-    ) -> anyhow::Result<Self> {
-        let tls = tls(Arc::new(Servers::new(ca).context("invalid CA certificates")?), own)?;
-        let https = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(dialer.clone());
-        let http = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(https);
-        Ok(Self { http, url: String::new(), token: None, timeout })
+    fn new(settings: Settings, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
+        let client = Client::new(routed(settings, dialer), &format!("kube-apiserver/{}", daemon::VERSION))?;
+        Ok(Self { client, url: String::new(), options: Options::new(timeout, MAX_ANSWER) })
+    }
+
+    /// Makes up to five attempts within the timeout if failures are transient. The delays grow from `first`.
+    #[must_use]
+    pub fn with_backoff(mut self, first: Duration) -> Self {
+        self.options.retry = Retry::Backoff(first);
+        self
+    }
+
+    /// Refuses redirects to other hosts, because request bodies contain tokens.
+    #[must_use]
+    pub fn with_secret_bodies(mut self) -> Self {
+        self.options.has_secret_body = true;
+        self
     }
 
     /// An empty answer is null.
     pub async fn post(&self, json: impl Into<Bytes>) -> Result<Value, String> {
         let request = Request::post(&self.url).header(header::CONTENT_TYPE, "application/json");
-        self.send(request, json.into()).await.map(parse).map_err(|why| format!("Post {:?}: {why}", self.url))
+        self.send(request, json.into()).await.map(parse).map_err(|why| format!("Post {:?}: {why}", shown(&self.url)))
     }
 
     pub async fn get(&self, url: &str) -> Result<Value, String> {
@@ -88,32 +85,22 @@ impl Remote {
 
     /// Returns the body of a successful GET without parsing it.
     pub async fn get_bytes(&self, url: &str) -> Result<Bytes, String> {
-        self.send(Request::get(url), Bytes::new()).await.map_err(|why| format!("Get {url:?}: {why}"))
+        self.send(Request::get(url), Bytes::new()).await.map_err(|why| format!("Get {:?}: {why}", shown(url)))
     }
 
-    async fn send(&self, mut request: http::request::Builder, body: Bytes) -> Result<Bytes, String> {
-        if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Bytes, String> {
+        let request = request.header(header::ACCEPT, "application/json, */*").body(body).map_err(|e| e.to_string())?;
+        let url = request.uri().clone();
+        let response = fetch(&self.client, request, &self.options).await?;
+        if !response.status().is_success() {
+            return Err(format!("unexpected {}", outbound::describe_status(&url, &response)));
         }
-        let mut request =
-            request.header(header::ACCEPT, "application/json").body(Full::new(body)).map_err(|e| e.to_string())?;
-        traces::inject(request.headers_mut());
-        let answer = async {
-            let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-            let method = if request.method() == http::Method::GET { "GET" } else { "POST" };
-            let answer = self.http.request(request).await;
-            let code = answer.as_ref().ok().map(|answer| answer.status().as_u16());
-            // The label must not contain credentials from the URL.
-            crate::metrics::record_client_request(host.rsplit('@').next().unwrap_or_default(), method, code);
-            let answer = answer.map_err(|e| causes(&e))?;
-            if !answer.status().is_success() {
-                return Err(format!("unexpected HTTP status {}", answer.status()));
-            }
-            let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await.map_err(|e| e.to_string())?;
-            Ok(body.to_bytes())
-        };
-        tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+        Ok(response.into_body())
     }
+}
+
+fn shown(url: &str) -> String {
+    url.parse().map_or_else(|_| url.to_owned(), |url| outbound::redacted(&url))
 }
 
 fn parse(body: Bytes) -> Value {
@@ -138,7 +125,7 @@ impl ResponseCache {
             return Ok(status.clone());
         }
         let Some(status) = remote.post(review).await?.get("status").filter(|status| status.is_object()).cloned() else {
-            return Err("the webhook response has no status".to_owned());
+            return Err(format!("Post {:?}: the webhook response has no status", shown(&remote.url)));
         };
         let mut known = self.0.lock();
         if known.len() >= MAX_REMEMBERED {

@@ -6,10 +6,13 @@ use std::path::Path;
 
 use anyhow::ensure;
 
-use ::client::kubeconfig::{self, Credentials};
+use ::client::kubeconfig;
+use ::client::outbound::User;
+use uuid::Uuid;
 
+/// Users by host pattern. Each has a unique ID, because different users must not share connections.
 #[derive(Default)]
-pub struct Users(HashMap<String, Credentials>);
+pub struct Users(HashMap<String, (Uuid, User)>);
 
 impl std::fmt::Debug for Users {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -19,18 +22,15 @@ impl std::fmt::Debug for Users {
 
 impl Users {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        let users = kubeconfig::read_users(path)?;
+        let users = kubeconfig::read_webhook_users(path)?;
         for (name, user) in &users {
-            ensure!(
-                user.identity.is_some() || user.token.is_some(),
-                "kubeconfig user {name:?} needs a client certificate or a token"
-            );
+            ensure!(!user.is_anonymous(), "kubeconfig user {name:?} has no credentials");
         }
-        Ok(Self(users.into_iter().collect()))
+        Ok(Self(users.into_iter().map(|(name, user)| (name, (Uuid::new_v4(), user))).collect()))
     }
 
     /// For a host as a URL has it. The port 443 goes without saying, on either side.
-    pub(super) fn of(&self, authority: &str) -> Option<&Credentials> {
+    pub(super) fn of(&self, authority: &str) -> Option<&(Uuid, User)> {
         if self.0.is_empty() {
             return None;
         }
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn the_nearest_name_counts() {
-        let user = |name: &str| (name.to_owned(), Credentials { identity: None, token: Some(name.to_owned()) });
+        let user = |name: &str| (name.to_owned(), (Uuid::new_v4(), User::default()));
         let users = Users(["a.n.svc", "*.n.svc", "*.svc:8443", "b.io:443", "*"].map(user).into());
         for (authority, expected) in [
             ("a.n.svc:443", "a.n.svc"),
@@ -59,7 +59,7 @@ mod tests {
             ("b.io:444", "*"),
             ("an.svc", "*"),
         ] {
-            assert_eq!(users.of(authority).and_then(|user| user.token.as_deref()), Some(expected));
+            assert_eq!(users.of(authority).map(|user| user.0), Some(users.0[expected].0));
         }
     }
 }

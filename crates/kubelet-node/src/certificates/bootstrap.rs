@@ -68,6 +68,10 @@ async fn ask(settings: &Settings, client: kube::Client) {
     }
 }
 
+fn non_empty(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| !text.is_empty())
+}
+
 /// The current context of a kubeconfig.
 struct Current {
     cluster: Value,
@@ -89,12 +93,15 @@ impl Current {
         let (mut cluster, mut user) = (find("cluster", &context["cluster"]), find("user", &context["user"]));
         for (field, value) in [&mut cluster, &mut user].into_iter().filter_map(Value::as_object_mut).flatten() {
             if let ("certificate-authority" | "client-certificate" | "client-key" | "tokenFile", Some(named)) =
-                (&**field, value.as_str())
+                (&**field, non_empty(value))
             {
                 *value = json!(path.with_file_name(named));
             }
         }
-        let part = |field: &str| match (user[format!("{field}-data")].as_str(), user[field].as_str()) {
+        if let Some(command) = user["exec"]["command"].as_str().filter(|command| command.contains('/')) {
+            user["exec"]["command"] = json!(path.with_file_name(command));
+        }
+        let part = |field: &str| match (non_empty(&user[format!("{field}-data")]), non_empty(&user[field])) {
             (Some(data), _) => Ok(String::from_utf8(base64::prelude::BASE64_STANDARD.decode(data)?)?),
             (None, Some(named)) => std::fs::read_to_string(named).context(named.to_owned()),
             (None, None) => Ok(String::new()),

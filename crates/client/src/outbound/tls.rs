@@ -1,0 +1,87 @@
+//! Server verification and client certificates.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use daemon::servers::Servers;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+
+/// The system CA bundles of common distributions.
+pub const SYSTEM_ROOTS: &[&str] = &[
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Reads the system's CA certificates. `SSL_CERT_FILE` and `SSL_CERT_DIR` each add to them, and together replace them.
+pub fn system_roots() -> Vec<CertificateDer<'static>> {
+    let [file, dirs] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var_os(name).filter(|it| !it.is_empty()));
+    let read = |path: &Path| daemon::tls::certificates(path).ok();
+    let mut roots = Vec::new();
+    if file.is_none() || dirs.is_none() {
+        roots = SYSTEM_ROOTS.iter().find_map(|path| read(Path::new(path))).unwrap_or_default();
+    }
+    let listings = dirs.iter().flat_map(std::env::split_paths).filter_map(|dir| dir.read_dir().ok());
+    let files = listings.flatten().flatten().map(|entry| entry.path()).chain(file.map(PathBuf::from));
+    roots.extend(files.filter_map(|path| read(&path)).flatten());
+    roots.retain(|root| Servers::new(vec![root.clone()]).is_ok());
+    roots
+}
+
+/// Returns a configuration without a client certificate. An empty `ca` selects the system's CAs.
+pub(super) fn config(ca: Vec<CertificateDer<'static>>, insecure: bool) -> anyhow::Result<ClientConfig> {
+    let verifier: Arc<dyn ServerCertVerifier> = if insecure {
+        ensure!(ca.is_empty(), "specifying a root certificates file with the insecure flag is not allowed");
+        Arc::new(SkipVerify(Servers::new(ca)?))
+    } else {
+        Arc::new(Servers::new(if ca.is_empty() { system_roots() } else { ca }).context("invalid CA certificates")?)
+    };
+    Ok(ClientConfig::builder_with_provider(daemon::tls::provider())
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth())
+}
+
+/// Accepts any certificate whose key the server holds.
+#[derive(Debug)]
+struct SkipVerify(Servers);
+
+impl ServerCertVerifier for SkipVerify {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, cert, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, cert, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
