@@ -119,6 +119,11 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         reserved.remove(service.uid());
         return plan;
     }
+    if let Some(message) = external::reason_to_yield(service) {
+        reserved.remove(service.uid());
+        plan.events.push(normal(&reference(service), "LoadBalancerYielded", message));
+        return plan;
+    }
     match addresses(observed, reserved) {
         Ok(addresses) if addresses == shown => {}
         Ok(addresses) => {
@@ -151,6 +156,7 @@ fn give_way(Observed { service, services, .. }: &Observed) -> Option<Op> {
 
 fn show(service: &Service, addresses: &[IpAddr]) -> Op {
     let mut shown = service.clone();
+    external::count_assignment(&mut shown, addresses.is_empty());
     let ingress = |address: &IpAddr| LoadBalancerIngress {
         ip: Some(address.to_string()),
         ip_mode: Some("VIP".to_owned()),
@@ -226,7 +232,7 @@ pub fn is_able(node: &Node) -> bool {
 
 fn has_family(node: &Node, of: &IpAddr) -> bool {
     let mut own = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    own.any(|own| own.type_ == "InternalIP" && own.address.contains(':') == of.is_ipv6())
+    own.any(|own| matches!(&*own.type_, "InternalIP" | "ExternalIP") && own.address.contains(':') == of.is_ipv6())
 }
 
 fn of_service(slice: &EndpointSlice, service: &Service) -> bool {

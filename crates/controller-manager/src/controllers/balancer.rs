@@ -2,7 +2,7 @@
 //! handed out one after the other. Without a pool it only removes the finalizers that it added earlier.
 
 use client::{Change, Key};
-use controllers::balancer::{self, Observed, Range, Reserved, finalizer};
+use controllers::balancer::{self, Observed, Range, Reserved, external, finalizer};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -62,7 +62,7 @@ impl Controller for Shell {
         }
         // A second write would conflict with the first, which queues the Service again.
         if plan.ops.is_empty() {
-            plan.ops.extend(finalizer::update(&service, &self.pool));
+            plan.ops.extend(finalizer::update(&service, &self.pool).or_else(|| external::reset_count(&service)));
         }
         plan
     }

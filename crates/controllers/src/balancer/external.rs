@@ -1,7 +1,19 @@
-//! Recognizes Services whose address was assigned by another load balancer controller, such as MetalLB.
+//! Recognizes Services that another load balancer controller, such as MetalLB, has taken over.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use serde_json::json;
+
+use crate::meta::Meta;
+use crate::plan::{Op, PatchType, Target};
+
+/// `UID/COUNT`: how often a pool address was written over an empty ingress list, or over another controller's.
+///
+/// MetalLB clears foreign addresses even when it has none to assign, which leaves no trace in `managedFields`. The UID
+/// makes a copied or restored Service start from zero.
+const ASSIGNMENTS: &str = "coxswain.io/load-balancer-assignments";
+/// One retry, because the API server also clears the list when a Service's type is changed and changed back.
+const MAX_ASSIGNMENTS: u8 = 2;
 
 /// Reduces a Service's `managedFields` to the entry of another controller that wrote its ingress list, if any.
 pub fn ingress_manager(entries: Vec<ManagedFieldsEntry>) -> Option<Vec<ManagedFieldsEntry>> {
@@ -23,11 +35,72 @@ pub(super) fn is_assigned(service: &Service, pool: &[super::Range]) -> bool {
         && !super::ingress(service).iter().any(|address| pool.iter().any(|range| range.contains(address)))
 }
 
+fn assignments(service: &Service) -> u8 {
+    let count = || service.annotation(ASSIGNMENTS)?.strip_prefix(service.uid())?.strip_prefix('/')?.parse().ok();
+    count().unwrap_or(0)
+}
+
+fn has_our_address(service: &Service) -> bool {
+    !super::ingress(service).is_empty() && !service.metadata.managed_fields.iter().flatten().any(is_external)
+}
+
+/// Returns an Event message if another controller keeps removing or replacing the Service's pool address.
+pub(super) fn reason_to_yield(service: &Service) -> Option<String> {
+    (assignments(service) >= MAX_ASSIGNMENTS && !has_our_address(service)).then(|| {
+        format!("Another controller removed the built-in load balancer's address. To retry, remove the annotation {ASSIGNMENTS}")
+    })
+}
+
+/// Updates the count in a Service whose ingress list is about to be replaced, so that one write changes both.
+pub(super) fn count_assignment(service: &mut Service, is_release: bool) {
+    if is_release {
+        service.metadata.annotations.get_or_insert_default().remove(ASSIGNMENTS);
+    } else if !has_our_address(service) {
+        let count = format!("{}/{}", service.uid(), assignments(service).saturating_add(1));
+        service.metadata.annotations.get_or_insert_default().insert(ASSIGNMENTS.to_owned(), count);
+    }
+}
+
+/// Returns the write that removes the assignment count from a Service that no longer needs a pool address.
+pub fn reset_count(service: &Service) -> Option<Op> {
+    service.annotation(ASSIGNMENTS).filter(|_| !super::is_balanced(service) && !service.deleting())?;
+    let metadata = json!({"resourceVersion": service.metadata.resource_version, "annotations": {ASSIGNMENTS: null}});
+    Some(Op::patch_status(Target::of(service), PatchType::Merge, json!({"metadata": metadata})))
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::Value;
 
+    use super::*;
     use crate::balancer::{Observed, Reserved, plan};
+    use crate::plan::Verb;
+    use crate::testing::object;
+
+    /// Counts the writes, up to ten, while another controller clears the status after each.
+    fn writes(service: &mut Value) -> usize {
+        let pool = ["10.0.0.1".parse().expect("a range")];
+        let write = || {
+            let observed = Observed { service: &object(service.clone()), services: &[], pool: &pool };
+            let verb = plan(&observed, &mut Reserved::new()).ops.pop()?.verb;
+            let Verb::Update { object: written, .. } = verb else { panic!("expected a status update") };
+            service["metadata"] = written["metadata"].clone();
+            Some(())
+        };
+        std::iter::from_fn(write).take(10).count()
+    }
+
+    #[test]
+    fn an_address_that_another_controller_clears_is_retried_once() {
+        let mut service =
+            json!({"metadata": {"name": "a", "namespace": "ns", "uid": "a"}, "spec": {"type": "LoadBalancer"}});
+        assert_eq!([writes(&mut service), writes(&mut service)], [2, 0]);
+        service["metadata"]["uid"] = "restored".into();
+        assert_eq!(writes(&mut service), 2);
+        assert!(reset_count(&object(service.clone())).is_none());
+        service["spec"]["type"] = "ClusterIP".into();
+        assert!(reset_count(&object(service)).is_some());
+    }
 
     #[test]
     fn another_controllers_address_is_kept_and_one_of_an_earlier_pool_is_replaced() {
@@ -38,7 +111,7 @@ mod tests {
             ("kube-controller-manager", json!([{"ip": "192.0.2.1"}]), false),
         ] {
             let entry = json!({"manager": manager, "fieldsV1": {"f:status": {"f:loadBalancer": {"f:ingress": {}}}}});
-            let service: super::Service = crate::testing::object(json!({
+            let service: Service = object(json!({
                 "metadata": {"name": "a", "namespace": "ns", "uid": "a", "managedFields": [entry]},
                 "spec": {"type": "LoadBalancer"}, "status": {"loadBalancer": {"ingress": ingress}},
             }));
