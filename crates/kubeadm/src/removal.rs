@@ -8,11 +8,11 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use crate::config::Host;
-use crate::rest::{Api, each};
+use crate::rest::Api;
 use crate::shared::{self, Shared};
 use crate::step::others;
 use crate::system::until;
-use crate::{addons, revocation};
+use crate::{addons, node_addresses, revocation};
 
 /// For the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -92,9 +92,8 @@ fn namesake(host: &Host, server: Option<SocketAddr>, node: &Value) -> Option<IpA
     if let Some(server) = server {
         return (server != host.address()).then(|| server.ip());
     }
-    let internal = each(&node["status"]["addresses"]).filter(|one| one["type"] == "InternalIP");
-    let theirs: Vec<IpAddr> = internal.filter_map(|one| one["address"].as_str()?.parse().ok()).collect();
-    theirs.first().copied().filter(|_| !host.addresses().any(|own| theirs.contains(&own)))
+    let is_own = host.addresses().any(|own| node_addresses::includes(node, &own.to_string()));
+    node_addresses::preferred(node, node_addresses::PREFERRED_TYPES).filter(|_| !is_own)
 }
 
 #[cfg(test)]

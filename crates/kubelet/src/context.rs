@@ -59,7 +59,8 @@ impl Context {
     pub fn host_ips(&self) -> Vec<String> {
         let node = self.settings.has_cloud.then(|| self.node.get()).flatten();
         let told = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
-        let told: Vec<String> = told.filter(|one| one.type_ == "InternalIP").map(|one| one.address.clone()).collect();
+        let of_type = |wanted: &'static str| told.clone().filter(move |one| one.type_ == wanted);
+        let told = Vec::from_iter(of_type("InternalIP").chain(of_type("ExternalIP")).map(|one| one.address.clone()));
         if told.is_empty() {
             self.machine.ips.iter().map(IpAddr::to_string).collect()
         } else {

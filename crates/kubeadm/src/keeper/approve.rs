@@ -4,16 +4,20 @@
 use std::net::IpAddr;
 
 use base64::Engine as _;
+use controllers::balancer::Range;
+use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::config::{Host, Servers};
-use crate::rest::{Api, SIGNING_REQUESTS, each, has_condition};
-use crate::{certs, files, paths};
+use crate::rest::{Api, SIGNING_REQUESTS, each};
+use crate::{certs, files, node_addresses, paths};
 
 pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 pub const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
+/// The annotation in which a serving CSR shows the certificate that it renews.
+pub const CURRENT_CERTIFICATE: &str = "coxswain.io/current-certificate";
 const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
 /// Each is looked for among those of all nodes.
@@ -27,6 +31,10 @@ struct Known<'a> {
     nodes: Vec<Value>,
     /// Of nodes.
     leases: Vec<Value>,
+    services: Vec<Value>,
+    service_cidrs: Vec<IpNet>,
+    /// The cluster's CAs.
+    bundle: String,
 }
 
 pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
@@ -37,9 +45,13 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
     }
     let leases = api.list("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases")?;
     let served = pki::inspect::facts(&files::text(paths::etc("pki/apiserver.crt"))?)?.names;
-    let known = Known { host, servers, served, nodes: api.list("/api/v1/nodes")?, leases };
+    let has_serving = pending.iter().any(|request| request["spec"]["signerName"] == KUBELET_SERVING);
+    let (services, service_cidrs) =
+        if has_serving { (api.list("/api/v1/services")?, service_cidrs(api)?) } else { Default::default() };
+    let (nodes, bundle) = (api.list("/api/v1/nodes")?, files::text(paths::CA)?);
+    let known = Known { host, servers, served, nodes, leases, services, service_cidrs, bundle };
     for mut request in pending {
-        let Some(why) = known.approves(&request["spec"]) else { continue };
+        let Some(why) = known.approves(&request) else { continue };
         request["status"]["conditions"] =
             json!([{"type": "Approved", "status": "True", "reason": "AutoApproved", "message": why}]);
         let name = request["metadata"]["name"].as_str().unwrap_or_default();
@@ -52,8 +64,24 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn service_cidrs(api: &Api) -> anyhow::Result<Vec<IpNet>> {
+    let list = api.find("/apis/networking.k8s.io/v1/servicecidrs")?.unwrap_or_default();
+    let cidrs = each(&list["items"]).flat_map(|item| each(&item["spec"]["cidrs"]));
+    Ok(cidrs.filter_map(|cidr| cidr.as_str()?.parse().ok()).collect())
+}
+
+/// Returns a Service's addresses, load balancer hostnames and `NAME.NAMESPACE`, in canonical form.
+fn service_names(service: &Value) -> impl Iterator<Item = String> {
+    let (spec, ingress) = (&service["spec"], each(&service["status"]["loadBalancer"]["ingress"]));
+    let ips = each(&spec["clusterIPs"]).chain(each(&spec["externalIPs"])).chain([&spec["loadBalancerIP"]]);
+    let all = ips.chain(ingress.flat_map(|one| [&one["ip"], &one["hostname"]]));
+    let short = ["name", "namespace"].map(|field| service["metadata"][field].as_str().unwrap_or_default()).join(".");
+    all.filter_map(Value::as_str).map(certs::canonical).chain([short])
+}
+
 impl Known<'_> {
-    fn approves(&self, spec: &Value) -> Option<&'static str> {
+    fn approves(&self, request: &Value) -> Option<&'static str> {
+        let spec = &request["spec"];
         let pem = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(spec["request"].as_str()?).ok()?).ok()?;
         let (subject, hosts) = (pki::request::subject(&pem).ok()?, pki::request::hosts(&pem).ok()?);
         let user = |prefix, group: &str| {
@@ -71,9 +99,11 @@ impl Known<'_> {
             }
             KUBELET_SERVING => {
                 let node = user(NODE, NODES).filter(|node| is_for(node) && hosts.len() <= MAX_NAMES)?;
+                // A Service may list a node's own address as an external IP, which must not stop its renewals.
+                let held = self.held_names(request, &subject.common_name).unwrap_or_default();
                 hosts
                     .iter()
-                    .all(|name| self.may_serve(node, name))
+                    .all(|name| self.may_serve(node, name) && (held.contains(name) || !self.is_for_services(name)))
                     .then_some("Auto approving kubelet serving certificate: no other node or API server uses its SANs.")
             }
             KUBELET_CLIENT => {
@@ -98,7 +128,24 @@ impl Known<'_> {
         self.nodes.iter().any(|known| is_named(&known)) && heard.is_some_and(|heard| heard.as_second() <= expired)
     }
 
-    /// The authority is that of the API servers, too: nothing that a client may know one of them by, or a Service within the cluster.
+    /// Returns the SANs of the certificate that a request renews, if the cluster issued it to `user`.
+    fn held_names(&self, request: &Value, user: &str) -> Option<Vec<String>> {
+        let facts = pki::inspect::facts(request["metadata"]["annotations"][CURRENT_CERTIFICATE].as_str()?).ok()?;
+        let is_genuine = facts.common_name == user && pki::inspect::each(&self.bundle).any(|ca| facts.is_signed_by(ca));
+        is_genuine.then(|| facts.names.iter().map(|name| certs::canonical(name)).collect())
+    }
+
+    /// Whether a Service has this name or address, or may get it from the load balancer's pool.
+    fn is_for_services(&self, name: &str) -> bool {
+        let args = self.host.cluster.controller_manager.extra_args.iter();
+        let pool = args.filter(|arg| arg.name == "load-balancer-addresses").flat_map(|arg| arg.value.split(','));
+        let mut pool = pool.filter_map(|range| range.parse::<Range>().ok());
+        let name = certs::canonical(name);
+        name.parse().is_ok_and(|ip| pool.any(|range| range.contains(&ip)))
+            || self.services.iter().flat_map(service_names).any(|taken| taken == name)
+    }
+
+    /// Whether `name` belongs to no API server, other Node, pod or Service CIDR. Clients trust the same CA for those.
     fn may_serve(&self, node: &str, name: &str) -> bool {
         let networking = &self.host.cluster.networking;
         let fits = match name.parse::<IpAddr>() {
@@ -107,6 +154,7 @@ impl Known<'_> {
                     && !ip.is_loopback()
                     && !ip.is_unspecified()
                     && !networking.service_subnet.contains(&ip)
+                    && !self.service_cidrs.iter().any(|cidr| cidr.contains(&ip))
                     && !networking.pod_subnet.contains(&ip)
             }
             Err(_) => {
@@ -115,16 +163,9 @@ impl Known<'_> {
                     && name.split('.').all(|label| label != "svc")
             }
         };
-        // Not those that are left of hosts which had the address before, nor those that have come later and claim it.
-        let age = |of: &Value| of["metadata"]["creationTimestamp"].as_str().map(str::to_owned);
-        let own = self.nodes.iter().find(|own| own["metadata"]["name"] == node);
-        let counts = |other: &&Value| {
-            other["metadata"]["name"] != node
-                && has_condition(other, "Ready")
-                && own.is_none_or(|own| age(other) <= age(own))
-        };
-        let others = self.nodes.iter().filter(counts);
-        fits && others.flat_map(|other| each(&other["status"]["addresses"])).all(|address| address["address"] != name)
+        // Nodes write their own status, so neither age nor readiness shows which of two owns an address.
+        let mut others = self.nodes.iter().filter(|other| other["metadata"]["name"] != node);
+        fits && others.all(|other| other["metadata"]["name"] != name && !node_addresses::includes(other, name))
             && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
             && pki::layout::certificates(&self.host.layout())
                 .iter()
@@ -142,17 +183,44 @@ mod tests {
 
     /// `user` is in the group that goes with its name, and any certificate of its has expired at second 100.
     fn check(user: &str, signer: &str, leaf: &Leaf, expected: bool) {
-        let (host, servers) =
+        check_renewal(user, signer, leaf, ("", ""), expected);
+    }
+
+    /// Like [`check`], with the certificate that is renewed and the cluster's CA.
+    fn check_renewal(user: &str, signer: &str, leaf: &Leaf, (current, ca): (&str, &str), expected: bool) {
+        let (mut host, servers) =
             (crate::config::tests::host(true), [("b".to_owned(), ([192, 0, 2, 2], 6443).into())].into());
         let node = |name: &str, address: &str| json!({"metadata": {"name": name}, "status": {"addresses": [{"address": address}], "conditions": [{"type": "Ready", "status": "True"}]}});
         let lease = |name: &str, second| json!({"metadata": {"name": name}, "spec": {"renewTime": Timestamp::constant(second, 0)}});
-        let nodes = vec![node("w", "192.0.2.5"), node("x", "192.0.2.6")];
+        let mut nodes = vec![
+            node("w", "192.0.2.5"),
+            node("x", "192.0.2.6"),
+            node("newer", "192.0.2.20"),
+            node("down", "FD00:0::21"),
+        ];
+        nodes[2]["metadata"]["creationTimestamp"] = "2026-01-01T00:00:00Z".into();
+        nodes[2]["metadata"]["annotations"] = json!({"alpha.kubernetes.io/provided-node-ip": "192.0.2.22"});
+        nodes[3]["status"]["conditions"] = json!([]);
+        // The requester has written all that it asks for into its own status.
+        if let Some(own) = nodes.iter_mut().find(|own| own["metadata"]["name"].as_str() == user.strip_prefix(NODE)) {
+            own["status"]["addresses"] = leaf.names.iter().map(|name| json!({"address": name})).collect();
+        }
+        let pool = crate::config::Arg { name: "load-balancer-addresses".into(), value: "192.0.2.40-192.0.2.49".into() };
+        host.cluster.controller_manager.extra_args.push(pool);
+        let service = json!({
+            "metadata": {"name": "web", "namespace": "shop"},
+            "spec": {"externalIPs": ["192.0.2.30"]},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.31"}, {"hostname": "lb.example"}]}},
+        });
         let known = Known {
             host: &host,
             servers: &servers,
             served: vec!["API.example".into(), "fd00:0::9".into(), "*.Wild.example".into()],
             nodes,
             leases: vec![lease("w", 90), lease("x", 110), lease("gone", 90)],
+            services: vec![service],
+            service_cidrs: vec!["10.200.0.0/24".parse().expect("a CIDR")],
+            bundle: ca.to_owned(),
         };
         let group = match user.rsplit_once(':') {
             Some((kind, _)) => format!("{kind}s"),
@@ -162,7 +230,8 @@ mod tests {
         let extra = json!({"coxswain.io/expired-at": ["100"]});
         let spec =
             json!({"username": user, "groups": [group], "signerName": signer, "request": request, "extra": extra});
-        assert_eq!(known.approves(&spec).is_some(), expected, "{user} {leaf:?}");
+        let request = json!({"metadata": {"annotations": {CURRENT_CERTIFICATE: current}}, "spec": spec});
+        assert_eq!(known.approves(&request).is_some(), expected, "{user} {leaf:?}");
     }
 
     fn node(name: &str) -> Leaf {
@@ -185,6 +254,10 @@ mod tests {
         {
             serving("w", taken, false);
         }
+        for taken in ["192.0.2.20", "fd00::21", "192.0.2.22", "192.0.2.30", "192.0.2.31", "192.0.2.45", "10.200.0.7"] {
+            serving("w", taken, false);
+        }
+        ["web.shop", "lb.example"].into_iter().for_each(|name| serving(name, name, false));
         serving("w", "fd00::9", false);
         serving("w.wild.example", "w.wild.example", false);
         serving("w.wild.example", "192.0.2.7", true);
@@ -195,6 +268,25 @@ mod tests {
             serving(name, name, false);
         }
         check("system:node:w", KUBELET_SERVING, &Leaf { names: vec!["w".into()], ..node("x") }, false);
+    }
+
+    #[test]
+    fn only_the_holder_renews_an_address_that_a_service_lists() -> anyhow::Result<()> {
+        let (now, lifetime) = (Timestamp::now(), jiff::SignedDuration::from_hours(1));
+        let create = || anyhow::Ok(pki::Authority::load(&pki::Authority::create_for("kubernetes", lifetime, now)?)?);
+        let (ca, other_ca) = (create()?, create()?);
+        let leaf = |name: &str, ip: &str| Leaf { names: vec![ip.into()], usage: pki::Usage::Server, ..node(name) };
+        for (issuer, holder, held, wanted, expected) in [
+            (&ca, "w", "192.0.2.30", "192.0.2.30", true),
+            (&ca, "w", "192.0.2.5", "192.0.2.30", false),
+            (&ca, "x", "192.0.2.30", "192.0.2.30", false),
+            (&other_ca, "w", "192.0.2.30", "192.0.2.30", false),
+            (&ca, "w", "192.0.2.20", "192.0.2.20", false),
+        ] {
+            let current = issuer.issue_for(&leaf(holder, held), lifetime, now)?.cert_pem;
+            check_renewal("system:node:w", KUBELET_SERVING, &leaf("w", wanted), (&current, ca.cert_pem()), expected);
+        }
+        Ok(())
     }
 
     #[test]

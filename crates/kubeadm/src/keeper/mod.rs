@@ -7,6 +7,7 @@
 mod approve;
 pub(crate) mod readiness;
 pub mod renew;
+mod serving;
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, SyncSender};
@@ -40,6 +41,7 @@ struct Keeper {
     last_backup: Family<[(&'static str, String); 1], Gauge>,
     /// What was last said to be wrong.
     complaint: String,
+    serving: serving::ServingAddresses,
     /// `None` until it is known.
     dns: Arc<Mutex<Option<addons::Readiness>>>,
 }
@@ -52,6 +54,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         ends: Family::default(),
         last_backup: Family::default(),
         complaint: String::new(),
+        serving: serving::ServingAddresses::default(),
         dns: Arc::default(),
     };
     let health = Health::new();
@@ -115,7 +118,10 @@ fn watch_files(wake: SyncSender<()>) -> anyhow::Result<()> {
 impl Keeper {
     fn watch(&self, wake: &SyncSender<()>) {
         let named = |list: &str, name: &str| format!("{list}{WATCH}&fieldSelector=metadata.name%3D{name}");
-        let mut paths = vec![named("/api/v1/namespaces/kube-system/configmaps", "kubeadm-config")];
+        let mut paths = vec![
+            named("/api/v1/namespaces/kube-system/configmaps", "kubeadm-config"),
+            named("/api/v1/nodes", self.host.name()),
+        ];
         if self.host.is_control_plane {
             paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
@@ -147,10 +153,12 @@ impl Keeper {
 
     /// No part waits for another to succeed: a certificate that has expired keeps a host from hearing of the cluster, and a
     /// cluster that has changed keeps it from renewing.
-    fn look(&self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+    fn look(&mut self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         let (host, known) = (&self.host, Shared::known_or_none());
         let heard = self.hear(&known);
         let shared = heard.as_ref().unwrap_or(&known);
+        // First, so that a renewal keeps the Node's address. If that is refused, the configured one is still renewed.
+        let followed = if heard.is_ok() { self.serving.follow(host, &shared.servers, written) } else { Ok(()) };
         let renewed = renew::ensure(host, &shared.servers, Renew::Due, None, written);
         self.restart(&known, shared)?;
         shared.remember()?;
@@ -164,6 +172,7 @@ impl Keeper {
             .and(renew::replace_revoked(&api, host, &shared.servers, written))
             .and(served)
             .and(rotated)
+            .and(followed)
     }
 
     fn hear(&self, known: &Shared) -> anyhow::Result<Shared> {
