@@ -1,0 +1,96 @@
+# shellcheck shell=bash
+# Installs a CNI plugin as docs/add-ons.md describes, and checks it. $addons/PLUGIN has the plugin's manifest.yaml,
+# and in root/ the files of its images. Source local_nodes.sh or kubeadm_hosts.sh first.
+
+# install_cni PLUGIN [ENTRYPOINT]
+install_cni() {
+    local dir="${addons:?}/$1" names subnet
+    names="$(sed -n 's/^[ -]*image: //p' "$dir/manifest.yaml" | sort -u | xargs)"
+    image_archive "$names" "$dir/root" "${@:2}" | load_archive
+    subnet="$(kubectl -n kube-system get configmap kubeadm-config -o yaml | sed -n "s/^ *podSubnet: //p")"
+    sed "s,10.244.0.0/16,$subnet," "$dir/manifest.yaml" | kubectl apply -f -
+    kubectl wait nodes --all --for=condition=Ready --timeout=5m
+    kubectl -n kube-system rollout status daemonset coxswain-dns --timeout=5m
+    eventually refuses NotFound kubectl -n kube-system get endpointslice kube-dns
+}
+
+fetch() { kubectl exec "$1" -- timeout 5 wget -O- "http://$2"; }
+pod_ip() { kubectl get pod "$1" -o 'jsonpath={.status.podIP}'; }
+
+# Leaves the pods `one` on node-1 and `two` on node-2, and a Service for the second.
+check_traffic() {
+    pod one node-1 'emptyDir: {}'
+    pod two node-2 'emptyDir: {}'
+    kubectl label pod two app=two
+    kubectl expose pod two --port=80
+    kubectl wait pods one two --for=condition=Ready --timeout=5m
+    eventually prints nginx fetch one "$(pod_ip two)"
+    eventually prints nginx fetch two "$(pod_ip one)"
+    eventually prints nginx fetch one two.default.svc.cluster.local
+    eventually prints nginx fetch two two.default.svc.cluster.local
+}
+
+# egress RULES: allows only that egress from the default namespace.
+egress() {
+    kubectl apply -f - <<END
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: egress}
+spec: {podSelector: {}, policyTypes: [Egress], egress: [$1]}
+END
+}
+
+check_dns_policy() {
+    local lookup=(kubectl exec one -- nslookup -type=a kubernetes.default.svc.cluster.local)
+    egress ''
+    eventually refuses 'timed out' "${lookup[@]}"
+    egress '{ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}], to: [{
+        namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}},
+        podSelector: {matchLabels: {k8s-app: kube-dns}}}]}'
+    eventually prints 'Address: 10.96.0.1' "${lookup[@]}"
+    refuses 'Connecting to' fetch one "$(pod_ip two)"
+    kubectl delete networkpolicy egress
+}
+
+# The webhook is nginx with a fixed response, which v1beta1 accepts without the request's UID.
+check_webhook_without_node_1() {
+    mkdir hook
+    openssl req -x509 -newkey rsa:2048 -nodes -keyout hook/key -out hook/crt -subj /CN=hook \
+        -addext subjectAltName=DNS:hook.default.svc -addext basicConstraints=CA:FALSE 2>/dev/null
+    cat >hook/nginx.conf <<'END'
+user root; pid /run/hook.pid; error_log /tmp/log; events {}
+http { server { listen 443 ssl; ssl_certificate /v/crt; ssl_certificate_key /v/key; default_type application/json;
+  return 200 '{"apiVersion": "admission.k8s.io/v1beta1", "kind": "AdmissionReview",
+    "response": {"allowed": false, "status": {"message": "answered on node-2"}}}'; } }
+END
+    tar -c -C hook . | kubectl exec -i two -- sh -c 'tar -x -C /v && nginx -c /v/nginx.conf >/dev/null 2>&1'
+    kubectl expose pod two --name=hook --port=443
+    kubectl apply -f - <<END
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: hook}
+webhooks:
+- name: hook.coxswain.test
+  admissionReviewVersions: [v1beta1]
+  sideEffects: None
+  clientConfig: {service: {namespace: default, name: hook}, caBundle: $(base64 -w0 hook/crt)}
+  rules: [{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [secrets]}]
+END
+    eventually refuses 'answered on node-2' kubectl create secret generic probe --dry-run=server
+    stop_node node-1
+    refuses 'answered on node-2' kubectl create secret generic probe --dry-run=server
+    prints nginx fetch two two.default.svc.cluster.local
+}
+
+# Keeps the pods' logs, and returns the status that it was called with.
+save_pod_logs() {
+    local status=$?
+    set +e
+    trap - ERR
+    {
+        kubectl get -A pods,events -o wide --request-timeout=10s
+        on node-2 sh -c 'tail -n 40 /var/log/containers/*'
+    } >"${logs:?}/$(basename "$0" .sh).pods.log" 2>&1
+    return "$status"
+}
+trap 'save_pod_logs; remove_cluster' EXIT
