@@ -19,7 +19,11 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 pub fn trim(pod: &mut Pod) {
     let Some(spec) = &mut pod.spec else { return };
     if let Some(volumes) = &mut spec.volumes {
-        volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+        volumes.retain(|volume| {
+            volume.persistent_volume_claim.is_some()
+                || volume.ephemeral.is_some()
+                || csi_translation::Plugin::of_inline(volume).is_some()
+        });
     }
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         let Container { name, ports, resources, restart_policy, .. } = std::mem::take(container);
@@ -181,6 +185,14 @@ fn age_bucket(since: Option<jiff::Timestamp>, now: jiff::Timestamp) -> i64 {
 mod tests {
     use super::*;
     use crate::testing::{at, object};
+
+    #[test]
+    fn trimming_keeps_in_tree_volumes_that_need_attaching() {
+        let volumes = json!([{"name": "v", "cinder": {"volumeID": "c"}}]);
+        let mut pod: Pod = crate::testing::object(json!({"spec": {"containers": [], "volumes": volumes}}));
+        trim(&mut pod);
+        assert_eq!(json!(pod)["spec"]["volumes"], volumes);
+    }
 
     #[test]
     fn a_trimmed_pod_has_what_plans_read() {

@@ -59,7 +59,10 @@ pub fn in_tree_volumes_use_their_csi_driver(c: &Cluster) -> anyhow::Result<()> {
     ))?;
     c.apply(&pod("ebs-far", "env: []", &format!("nodeName: node-1, volumes: [{}]", disk("v", 1))))?;
     eventually(PATIENCE, || {
-        contains(&c.k("describe pod ebs-more ebs-far")?, &["exceed max volume count", "Multi-Attach error"])
+        contains(
+            &c.k("describe --show-events pod ebs-more ebs-far")?,
+            &["exceed max volume count", "Multi-Attach error"],
+        )
     })?;
     c.k("delete pod/ebs-more pod/ebs-far pod/ebs pvc/ebs")?;
     is_detached(c)?;
