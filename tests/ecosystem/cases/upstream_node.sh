@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Two local nodes run upstream's kubelet and kube-proxy instead of ours.
+# software: Upstream's kubelet and kube-proxy 1.34.3
+# checks: Serve a Deployment on two nodes: Services, DNS, a rollout, `logs`, `exec` and `top`
+# needs: bin/kubelet bin/kube-proxy
+# shellcheck source=tests/ecosystem/lib.sh
+. "$(dirname "$0")/../lib.sh"
+
+# `coxswain` runs the programs that are beside it.
+cp -al "$ours" programs
+rm programs/{kubelet,kube-proxy}
+cp "$addons/bin/kube-proxy" programs
+cp "$addons/bin/kubelet" programs/upstream-kubelet
+cat >programs/kubelet <<'END'
+#!/bin/bash -e
+# The kubelet sets these sysctls, which belong to the whole machine, so it gets copies.
+for key in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_maxkeys,keys/root_maxbytes}; do
+    copy="$(mktemp)"
+    cat "/proc/sys/$key" >"$copy"
+    mount --bind "$copy" "/proc/sys/$key"
+done
+# Unlike ours, it does not create its cgroupRoot.
+root="$(sed -n 's/^cgroupRoot: //p' "${0%/*}/../c/default/nodes/$HOSTNAME/kubelet.yaml")"
+for hierarchy in $(findmnt -n -l -t cgroup,cgroup2 -o TARGET); do mkdir -p "$hierarchy$root"; done
+exec "${0%/*}/upstream-kubelet" "$@"
+END
+chmod 755 programs/kubelet
+PATH="$work/programs:$PATH"
+start_cluster --nodes 2 --node-subnet 172.30.188.0/24 --pod-subnet 10.188.0.0/16 --extra-arg kube-proxy=--conntrack-max-per-core=0
+version="$(upstream-kubelet --version | cut -d ' ' -f 2)"
+prints "$version $version" kubectl get nodes -o 'jsonpath={..kubeletVersion}'
+prints "git_version=\"$version\"" get 172.30.188.11:10249/metrics
+
+kubectl cordon node-1
+kubectl create deployment web --image=nginx:debian --port=80 --replicas=2
+kubectl expose deployment web --type=NodePort
+kubectl run client --image=nginx:debian --overrides='{"spec": {"nodeName": "node-1"}}' -- sh -c 'echo started; exec nginx'
+port="$(kubectl get service web -o 'jsonpath={..nodePort}')"
+serves() {
+    kubectl rollout status deployment/web --timeout=3m
+    eventually prints nginx kubectl exec client -- timeout 3 wget -q -O - http://web
+    eventually prints nginx get "http://172.30.188.11:$port"
+}
+serves
+prints started kubectl logs client
+
+kubectl create secret generic word --from-literal WORD=sesame
+kubectl set env deployment/web --from secret/word
+serves
+eventually prints WORD=sesame kubectl exec deployment/web -- env
+eventually kubectl top node node-2
+kubectl delete deployment web --cascade=foreground --timeout=2m
