@@ -111,7 +111,7 @@ async fn beta_device_versions_are_optional_and_share_objects_with_v1() {
     let path = |version: &str| format!("/apis/resource.k8s.io/{version}/namespaces/default/resourceclaims/a");
     let apply = async |h: &Harness, version: &str, label: &str| {
         let claim = json!({"apiVersion": format!("resource.k8s.io/{version}"), "kind": "ResourceClaim",
-            "metadata": {"labels": {"a": label}},
+            "metadata": {"name": "a", "labels": {"a": label}},
             "spec": {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "gpu"}}]}}});
         let (path, body) = (format!("{}?fieldManager={version}", path(version)), claim.to_string().into_bytes());
         h.admin().send(http::Method::PATCH, &path, "application/apply-patch+yaml", body).await
