@@ -4,6 +4,7 @@ mod custom;
 mod definitions;
 mod discovery;
 mod foreign;
+mod parameters;
 mod paths;
 mod protobuf;
 mod upgrade;

@@ -1,5 +1,6 @@
 //! Routes non-resource paths: discovery, OpenAPI, version, health, metrics and OIDC discovery.
 
+mod resource_list;
 mod z_pages;
 
 use std::sync::Arc;
@@ -33,6 +34,10 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     }
     let catalog = api.catalog();
     let table = &catalog.table;
+    let resources = |group: &str, version: &str| match discovery::resources(table, group, version) {
+        Some(list) => Reply::ok(&resource_list::ordered(&list)),
+        None => found(None),
+    };
     Ok(match parts[..] {
         ["" | "index.html"] => Reply::ok(&index(api, &catalog)),
         ["version"] => Reply::ok(&version()),
@@ -40,9 +45,9 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
         ["flagz"] => z_pages::flagz(api, request)?,
         ["api"] => discover(&api.aggregated, &catalog, api.advertised(), request, true),
         ["apis"] => discover(&api.aggregated, &catalog, api.advertised(), request, false),
-        ["api", "v1"] => found(discovery::resources(table, "", "v1")),
+        ["api", "v1"] => resources("", "v1"),
         ["apis", group] => found(discovery::group(api.aggregated.discovery(&catalog).groups(table), group)),
-        ["apis", group, version] => found(discovery::resources(table, group, version)),
+        ["apis", group, version] => resources(group, version),
         ["openapi", "v2"] => openapi_v2(&api.aggregated, &catalog, request),
         ["openapi", "v3"] => openapi_v3(&api.aggregated, &catalog, request),
         ["openapi", "v3", ..] => {

@@ -138,7 +138,7 @@ fn list_definition(dialect: Dialect, schemas: &Schemas, row: &Resource) -> Optio
         "required": ["items"],
         "properties": {
             "apiVersion": property("apiVersion"),
-            "items": {"description": "items is the list of objects.", "type": "array",
+            "items": {"description": format!("List of {}.", row.plural), "type": "array",
                 "items": node_body(dialect, definition)},
             "kind": property("kind"),
             "metadata": metadata,

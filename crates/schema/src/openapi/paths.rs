@@ -6,7 +6,7 @@ use api::table::{Resource, Sub, Verbs};
 use serde_json::{Map, Value, json};
 
 use super::definitions::{self, gvk, list_name};
-use super::{Dialect, discovery};
+use super::{Dialect, discovery, parameters};
 use crate::builtin::Schemas;
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
@@ -299,6 +299,9 @@ impl Place<'_> {
             Dialect::V3 => {
                 parameter = json!({"name": name, "in": place, "schema": {"type": kind, "uniqueItems": true}});
             }
+        }
+        if let Some(description) = parameters::description(name) {
+            parameter["description"] = description.into();
         }
         if place == "path" {
             parameter["required"] = true.into();

@@ -108,3 +108,19 @@ fn what_generated_clients_go_by() {
     assert_eq!(schemas["io.k8s.api.core.v1.ContainerPort"]["properties"]["protocol"]["default"], "TCP");
     assert_eq!(schemas["io.k8s.api.core.v1.SecretKeySelector"]["required"], json!(["key"]));
 }
+
+#[test]
+fn parameters_and_list_items_have_descriptions() {
+    let document = document("", "v1");
+    for (path, item) in document["paths"].as_object().expect("paths") {
+        let owners = item.as_object().expect("a path item").values().chain([item]);
+        for parameter in owners.filter_map(|owner| owner["parameters"].as_array()).flatten() {
+            assert!(parameter["description"].is_string(), "{path}: {parameter}");
+        }
+    }
+    // Upstream's test/cmd searches for these phrases.
+    let text = document.to_string();
+    for phrase in ["list of returned", "List of services", "Watch for changes to the described resources"] {
+        assert!(text.contains(phrase), "{phrase}");
+    }
+}
