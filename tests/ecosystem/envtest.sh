@@ -5,6 +5,8 @@
 # shellcheck source=tests/ecosystem/lib.sh
 . "$(dirname "$0")/../lib.sh"
 export KUBEBUILDER_ASSETS="${ENVTEST_ASSETS:-$ours/envtest}" TMPDIR="$work" XDG_CACHE_HOME="$work/cache"
+# An unoptimized API server on a busy host can exceed the default of 20 seconds.
+export KUBEBUILDER_CONTROLPLANE_START_TIMEOUT=2m
 unset TEST_ASSET_{ETCD,KUBE_APISERVER,KUBECTL} USE_EXISTING_CLUSTER
 
 # run_suites DIR PACKAGE...: runs the suite of each package under the directory, and fails if any fails.

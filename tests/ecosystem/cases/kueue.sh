@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # software: Kueue ff69552
 # checks: Its webhook, core, Job and DRA envtest suites
-# needs: kueue/config/components/webhook kueue/config/components/crd/_output
+# needs: kueue/config/components/webhook kueue/config/components/crd/_output kueue/hack/testing/agnhost/Dockerfile
 # needs: kueue/test/integration/singlecluster/webhook/core/suite.test
 # needs: kueue/test/integration/singlecluster/controller/core/suite.test
 # needs: kueue/test/integration/singlecluster/controller/jobs/job/suite.test
