@@ -12,14 +12,22 @@ use crate::paths::{self, PKI};
 /// Directories that the systemd units cannot see.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
-/// Creates the host's `certificatesDir` and the link to it, unless it is the default.
-pub fn link(host: &Host) -> anyhow::Result<()> {
+/// Checks that the daemons could use the host's `certificatesDir`.
+pub fn check(host: &Host) -> anyhow::Result<()> {
     let Some(dir) = &host.cluster.certificates_dir else { return Ok(()) };
+    ensure!(!dir.starts_with(PKI), "certificatesDir cannot be inside {PKI}");
     ensure!(
         !HIDDEN.iter().any(|hidden| dir.starts_with(hidden)),
         "certificatesDir cannot be in {}, which the systemd units cannot read",
         HIDDEN.join(", ")
     );
+    Ok(())
+}
+
+/// Creates the host's `certificatesDir` and the link to it, unless it is the default.
+pub fn link(host: &Host) -> anyhow::Result<()> {
+    let Some(dir) = &host.cluster.certificates_dir else { return Ok(()) };
+    check(host)?;
     link_at(PKI.as_ref(), dir).with_context(|| format!("cannot use certificatesDir {}", dir.display()))
 }
 
@@ -74,6 +82,15 @@ mod tests {
         link_at(&link, &dir).and_then(|()| link_at(&link, &dir)).expect("repeatable");
         assert!(link_at(&link, &other).is_err() && link_at(&link, &link.join("inner")).is_err());
         assert_eq!(files::text(link.join("ca.key")).expect("linked"), "key");
+    }
+
+    #[test]
+    fn unusable_directories_are_refused() {
+        let mut host = crate::config::tests::host(true);
+        for (dir, is_valid) in [("/root/pki", false), ("/etc/kubernetes/pki/a", false), ("/etc/kubernetes/ssl", true)] {
+            host.cluster.certificates_dir = Some(dir.into());
+            assert_eq!(check(&host).is_ok(), is_valid, "{dir}");
+        }
     }
 
     #[test]

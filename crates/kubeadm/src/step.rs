@@ -145,7 +145,7 @@ impl std::fmt::Display for Step {
             Self::Remove(paths) => write!(f, "remove {}", paths.join(", ")),
             Self::EnableForwarding => write!(f, "enable IPv4 forwarding, now and in {}", cni::setup::SYSCTL_FILE),
             Self::UseCniDir(dir) => {
-                write!(f, "link the standard CNI plugins into {dir}, and make containerd search it")
+                write!(f, "copy the standard CNI plugins into {dir}, and make containerd search it")
             }
             Self::UndoCniSetup => write!(f, "undo any sysctl and containerd settings for another CNI plugin"),
             Self::LoadDnsImage => write!(f, "load the image {}", dns_pods::image::NAME),

@@ -182,7 +182,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     let exclusive = is_exclusive.then(|| Exclusive(volume_name(&claim).to_owned()));
     let acquire = || exclusive.map_or(Ok(()), |it| take_alone(&deps.settings().pods_dir(), pod_dir, &volume.name, &it));
     if let Some(of_driver) = said.csi {
-        let source = csi::Source::persistent(deps, pod, volume, (claim, found), of_driver).await?;
+        let source = Box::pin(csi::Source::persistent(deps, pod, volume, (claim, found), of_driver)).await?;
         if let Some((_, found)) = source.claim.as_deref().filter(|_| source.rules.se_linux_mount == Some(true))
             && csi::standing(volume, pod_dir).is_none()
         {

@@ -60,7 +60,9 @@ impl Config {
         match self {
             Self::Print { which, component_configs } => print!("{}", printed(&which, &component_configs)?),
             Self::Validate { config } => {
-                let ignored = crate::component_configs::check(&validate(&config)?)?;
+                let host = validate(&config)?;
+                crate::cert_dir::check(&host)?;
+                let ignored = crate::component_configs::check(&host)?;
                 if !ignored.is_empty() {
                     eprintln!("warning: the kubelet ignores {}", ignored.join(", "));
                 }

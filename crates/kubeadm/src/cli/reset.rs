@@ -69,6 +69,7 @@ impl Reset {
             })?;
         }
         let has_last_keys = is_last && !host.has_store() && std::path::Path::new(paths::ENCRYPTION).exists();
+        let linked_dir = std::fs::read_link(paths::PKI).ok();
         carry_out(
             Plan::reset(&host, is_last, (host.is_control_plane && has_last_keys).then(|| backup::place("keys"))),
             phase.as_deref(),
@@ -77,6 +78,9 @@ impl Reset {
         )?;
         for directory in [paths::SNAPSHOTS, paths::BACKUPS].into_iter().filter(|path| !files::is_empty(path)) {
             println!("Backups were kept in {directory}. They contain the cluster's private keys.");
+        }
+        if let Some(dir) = linked_dir.filter(|dir| phase.is_none() && !run.dry_run && dir.join("ca.key").exists()) {
+            println!("Private keys remain in {0}. Delete them with `kubeadm reset --cert-dir {0}`.", dir.display());
         }
         if phase.is_none() && !run.dry_run && !files::is_empty(paths::ETC) {
             println!("Your own files were kept in {}.", paths::ETC);

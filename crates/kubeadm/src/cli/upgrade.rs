@@ -132,6 +132,9 @@ impl Target {
             );
         }
         new.validate()?;
+        if self.config.is_some() {
+            crate::component_configs::check(&new)?;
+        }
         new.complete_endpoint();
         Ok((new, run.upgrading))
     }

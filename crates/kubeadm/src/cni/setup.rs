@@ -4,7 +4,7 @@
 //! there. Debian's containerd searches only `/usr/lib/cni`.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -30,14 +30,14 @@ pub fn enable_forwarding() -> anyhow::Result<()> {
     fs::write(IP_FORWARD, "1").context("failed to set net.ipv4.ip_forward")
 }
 
-/// Links the installed plugins into `dir`, and makes containerd search it. Its containers keep running.
+/// Copies the installed plugins into `dir`, and makes containerd search it. Its containers keep running.
 pub fn use_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
     let searched = runtime::cni_dirs(socket);
     let standard = super::find();
     let mut sources = searched.iter().map(Path::new).chain(standard.as_deref());
     sources
-        .try_for_each(|source| link_plugins(source, dir.as_ref()))
-        .with_context(|| format!("failed to link the CNI plugins into {dir}"))?;
+        .try_for_each(|source| copy_plugins(source, dir.as_ref()))
+        .with_context(|| format!("failed to copy the CNI plugins into {dir}"))?;
     let Some(old) = searched.first().filter(|_| !includes(&searched, dir)) else { return Ok(()) };
     let fix = format!("containerd searches {old} for CNI plugins: set its bin_dir to {dir} and restart it");
     let config = with_dir(&files::text(CONTAINERD_CONFIG).context(fix.clone())?, old, dir);
@@ -50,7 +50,7 @@ pub fn use_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
 
 /// Removes the sysctl file, and restores containerd's configuration if [`use_dir`] changed it.
 ///
-/// The links stay, like the plugin's own files: a runtime that has always searched their directory may need them.
+/// The copies stay, like the plugin's own files: a runtime that has always searched their directory may need them.
 pub fn undo() -> anyhow::Result<()> {
     files::remove(SYSCTL_FILE)?;
     let changed = files::read(CONTAINERD_CONFIG.as_ref())?.filter(|config| config.contains(ORIGINAL));
@@ -67,13 +67,15 @@ fn reconfigure(config: &str) -> anyhow::Result<()> {
     system::systemctl("try-restart", &["containerd"]).map(drop)
 }
 
-/// Links the files of `source` that `dir` lacks.
-fn link_plugins(source: &Path, dir: &Path) -> std::io::Result<()> {
+/// Copies the files of `source` that `dir` lacks. Symlinks would dangle in the pods that install a CNI plugin.
+fn copy_plugins(source: &Path, dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     for entry in fs::read_dir(source).into_iter().flatten().flatten() {
-        let link = dir.join(entry.file_name());
-        if entry.path().is_file() && link.symlink_metadata().is_err() {
-            symlink(entry.path(), link)?;
+        let target = dir.join(entry.file_name());
+        if entry.path().is_file() && target.symlink_metadata().is_err() {
+            let partial = dir.join(".coxswain-partial");
+            fs::copy(entry.path(), &partial)?;
+            fs::rename(partial, target)?;
         }
     }
     Ok(())
@@ -131,13 +133,14 @@ mod tests {
     }
 
     #[test]
-    fn links_never_replace_a_plugin() -> anyhow::Result<()> {
+    fn copies_never_replace_a_plugin() -> anyhow::Result<()> {
         let (source, dir) = (tempfile::tempdir()?, tempfile::tempdir()?);
         fs::write(source.path().join("bridge"), "packaged")?;
         fs::write(source.path().join("portmap"), "packaged")?;
         fs::write(dir.path().join("portmap"), "own")?;
-        link_plugins(source.path(), dir.path())?;
-        link_plugins(dir.path(), dir.path())?;
+        copy_plugins(source.path(), dir.path())?;
+        copy_plugins(dir.path(), dir.path())?;
+        source.close()?;
         assert_eq!(files::text(dir.path().join("bridge"))?, "packaged");
         assert_eq!(files::text(dir.path().join("portmap"))?, "own");
         Ok(())

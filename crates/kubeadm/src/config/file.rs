@@ -74,7 +74,7 @@ impl Host {
 }
 
 impl Cluster {
-    /// An add-on that was skipped at `init` stays off unless a file says that it is not.
+    /// Keeps the choices made at `init`, such as skipped add-ons, that a new file does not mention.
     fn after(mut self, before: &Self) -> Self {
         let dir = self.certificates_dir.take().or_else(|| before.certificates_dir.clone());
         self.certificates_dir = dir.filter(|dir| dir != Path::new(crate::paths::PKI));
@@ -87,6 +87,7 @@ impl Cluster {
         ] {
             *new = new.or(old).filter(|is_off| *is_off);
         }
+        self.encryption_algorithm = self.encryption_algorithm.or_else(|| before.encryption_algorithm.clone());
         self.dns.pods = self.dns.pods.or(before.dns.pods);
         self.cni_bin_dir = self.cni_bin_dir.or_else(|| before.cni_bin_dir.clone());
         self
@@ -209,6 +210,7 @@ mod tests {
         let (mut host, head) =
             (Host::default(), "--- # one\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration");
         host.cluster.proxy.disabled = Some(true);
+        host.cluster.encryption_algorithm = Some("RSA-2048".into());
         let before = host.clone();
         host.overlay_text(
             &format!("{head}\ncontrolPlaneEndpoint:\nnetworking: {{podSubnet: '', dnsDomain: ''}}"),

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::config::{Host, Servers};
-use crate::rest::{Api, SIGNING_REQUESTS, each};
+use crate::rest::{Api, SIGNING_REQUESTS, each, has_condition};
 use crate::{certs, files, node_addresses, paths};
 
 pub const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
@@ -99,11 +99,10 @@ impl Known<'_> {
             }
             KUBELET_SERVING => {
                 let node = user(NODE, NODES).filter(|node| is_for(node) && hosts.len() <= MAX_NAMES)?;
-                // A Service may list a node's own address as an external IP, which must not stop its renewals.
                 let held = self.held_names(request, &subject.common_name).unwrap_or_default();
                 hosts
                     .iter()
-                    .all(|name| self.may_serve(node, name) && (held.contains(name) || !self.is_for_services(name)))
+                    .all(|name| self.may_serve(node, name) && !self.is_claimed(node, name, held.contains(name)))
                     .then_some("Auto approving kubelet serving certificate: no other node or API server uses its SANs.")
             }
             KUBELET_CLIENT => {
@@ -145,7 +144,21 @@ impl Known<'_> {
             || self.services.iter().flat_map(service_names).any(|taken| taken == name)
     }
 
-    /// Whether `name` belongs to no API server, other Node, pod or Service CIDR. Clients trust the same CA for those.
+    /// Whether another Node or a Service lists `name`. Only an older, Ready Node stops a renewal, so that a stale Node, a
+    /// new worker or an external IP cannot let a working node's certificate expire.
+    fn is_claimed(&self, node: &str, name: &str, is_renewal: bool) -> bool {
+        let (own, others): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|one| one["metadata"]["name"] == node);
+        let mut claimants = others
+            .into_iter()
+            .filter(|other| other["metadata"]["name"] == name || node_addresses::includes(other, name));
+        if !is_renewal {
+            return claimants.next().is_some() || self.is_for_services(name);
+        }
+        let created = |node: &Value| node["metadata"]["creationTimestamp"].as_str().map(str::to_owned);
+        claimants.any(|other| has_condition(other, "Ready") && own.iter().all(|own| created(other) <= created(own)))
+    }
+
+    /// Whether `name` belongs to no API server, pod or Service CIDR. Clients trust the same CA for those.
     fn may_serve(&self, node: &str, name: &str) -> bool {
         let networking = &self.host.cluster.networking;
         let fits = match name.parse::<IpAddr>() {
@@ -163,10 +176,7 @@ impl Known<'_> {
                     && name.split('.').all(|label| label != "svc")
             }
         };
-        // Nodes write their own status, so neither age nor readiness shows which of two owns an address.
-        let mut others = self.nodes.iter().filter(|other| other["metadata"]["name"] != node);
-        fits && others.all(|other| other["metadata"]["name"] != name && !node_addresses::includes(other, name))
-            && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
+        fits && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
             && pki::layout::certificates(&self.host.layout())
                 .iter()
                 .flat_map(|own| &own.leaf.names)
@@ -271,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_holder_renews_an_address_that_a_service_lists() -> anyhow::Result<()> {
+    fn only_the_holder_renews_an_address_that_others_list() -> anyhow::Result<()> {
         let (now, lifetime) = (Timestamp::now(), jiff::SignedDuration::from_hours(1));
         let create = || anyhow::Ok(pki::Authority::load(&pki::Authority::create_for("kubernetes", lifetime, now)?)?);
         let (ca, other_ca) = (create()?, create()?);
@@ -281,7 +291,9 @@ mod tests {
             (&ca, "w", "192.0.2.5", "192.0.2.30", false),
             (&ca, "x", "192.0.2.30", "192.0.2.30", false),
             (&other_ca, "w", "192.0.2.30", "192.0.2.30", false),
-            (&ca, "w", "192.0.2.20", "192.0.2.20", false),
+            (&ca, "w", "192.0.2.20", "192.0.2.20", true),
+            (&ca, "w", "fd00::21", "fd00::21", true),
+            (&ca, "w", "192.0.2.6", "192.0.2.6", false),
         ] {
             let current = issuer.issue_for(&leaf(holder, held), lifetime, now)?.cert_pem;
             check_renewal("system:node:w", KUBELET_SERVING, &leaf("w", wanted), (&current, ca.cert_pem()), expected);

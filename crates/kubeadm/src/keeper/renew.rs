@@ -149,7 +149,7 @@ fn ask(api: &Api, leaf: &Leaf, algorithm: pki::key::Algorithm, has_expired: bool
             is_over,
             "CertificateSigningRequest {name} has not been signed: check that no API server, Service or other Node uses this \
              node's name or address, and that kube-certs and kube-controller-manager are running on a control-plane \
-             node"
+             node. If a Service lists this node's address, retry and run `kubectl certificate approve` on the new request"
         );
         Ok(now["status"].take())
     })?;

@@ -41,6 +41,10 @@ pub fn kubespray_settings_create_upgrade_and_reset_a_cluster(h: &Hosts) -> anyho
 
     h.sh("cp-1", "rm /etc/kubernetes/ssl/front-proxy-client.crt")?;
     h.awaits("cp-1", "test -s /etc/kubernetes/ssl/front-proxy-client.crt")?;
+    let invalid = "{apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration, maxPods: lots}";
+    std::fs::write(h.shared().join("invalid.yaml"), invalid)?;
+    let error = h.refused("cp-1", "kubeadm upgrade apply -y --config /mnt/shared/invalid.yaml")?;
+    anyhow::ensure!(error.contains("invalid KubeletConfiguration"), "{error}");
     h.sh("cp-1", &format!("kubeadm upgrade apply -y v1.36.2 {CONFIG}; kubeadm upgrade node --dry-run {CONFIG}"))?;
     for phase in ["upload-config all", "addon kube-proxy", "control-plane all", "upload-certs --upload-certs"] {
         h.sh("cp-1", &format!("kubeadm init phase {CONFIG} {phase}"))?;
