@@ -26,8 +26,8 @@ eventually get 127.0.0.1:2379/health
 
 # Keeps upstream's functions and daemon flags, without its builds, its etcd, and its tests of kubeadm and --version.
 driver=hack/make-rules/test-cmd.sh
-# Coxswain has no AlwaysAllow mode, so RBAC grants the suite's users everything.
-sed -i 's/RBAC,AlwaysAllow/RBAC/; /^WHAT=/,$d' "source/$driver"
+# Coxswain has no AlwaysAllow mode. As in that mode, all users may do everything and anonymous requests get 401.
+sed -i 's/RBAC,AlwaysAllow/RBAC/; s/--authorization-mode=/--anonymous-auth=false &/; /^WHAT=/,$d' "source/$driver"
 cat >>"source/$driver" <<'END'
 make() { :; }
 kube::etcd::start() { :; }
