@@ -16,6 +16,7 @@ echo 'nameserver 127.0.0.53' >resolv.conf && mount --bind resolv.conf /etc/resol
 note() { echo "$*" >>"$shared/notes"; }
 
 # start_cluster [FLAG...]: starts a local cluster that has the image nginx:debian, which includes busybox.
+# shellcheck disable=SC2120 # The flags are optional.
 start_cluster() {
     coxswain up "$@"
     coxswain kubeconfig --merge
