@@ -55,7 +55,9 @@ pub fn persistent(volume: &PersistentVolume) -> Result<Cow<'_, PersistentVolume>
 ///
 /// Fails if the driver cannot serve the volume.
 pub fn inline(volume: &Volume, namespace: &str) -> Result<Option<PersistentVolumeSpec>, Error> {
-    let Some(plugin) = Plugin::of_inline(volume) else { return Ok(None) };
+    if Plugin::of_inline(volume).is_none() {
+        return Ok(None);
+    }
     let mode = match volume {
         Volume { azure_file: Some(_), .. } => "ReadWriteMany",
         Volume { gce_persistent_disk: Some(disk), .. } if disk.read_only == Some(true) => "ReadOnlyMany",
@@ -64,7 +66,7 @@ pub fn inline(volume: &Volume, namespace: &str) -> Result<Option<PersistentVolum
     };
     let spec = PersistentVolumeSpec {
         access_modes: Some(vec![mode.to_owned()]),
-        volume_mode: (plugin == Plugin::GcePd).then(|| "Filesystem".to_owned()),
+        volume_mode: Some("Filesystem".to_owned()),
         aws_elastic_block_store: volume.aws_elastic_block_store.clone(),
         azure_disk: volume.azure_disk.clone(),
         azure_file: volume.azure_file.clone().map(|share| AzureFilePersistentVolumeSource {
