@@ -37,6 +37,14 @@ fn sync_second_node(node: &Node, mode: Mode) {
     podnet_in(mode, &node.outside, Some(plan("node-2", &nodes).expect("a plan")));
 }
 
+/// A VXLAN device keeps sending from its old local address until a route changes.
+fn drop_cached_routes(host: &Host) {
+    for peer in ["172.16.0.1", "fd01::1"] {
+        host.command(&format!("ip route add {peer} dev eth0"));
+        host.command(&format!("ip route del {peer} dev eth0"));
+    }
+}
+
 /// Like EC2 and Azure, drops packets between the nodes that have a pod's address.
 fn check_addresses(node: &Node) {
     node.outside.command("nft add table inet cloud");
@@ -79,12 +87,14 @@ fn a_firewall_reload_does_not_open_the_tunnel_to_other_hosts() {
 
         node.outside.command("ip link set cox-vxlan4 type vxlan local 172.16.0.9");
         node.outside.command("ip link set cox-vxlan6 type vxlan local fd01::9");
+        drop_cached_routes(&node.outside);
         closed(&remote, &web, WEB);
         node.kill();
         command("nft flush ruleset");
         closed(&remote, &web, WEB);
 
         sync_second_node(&node, Mode::Vxlan);
+        drop_cached_routes(&node.outside);
         for flag in ["--network-policy=true", "--network-policy=false"] {
             node.start(&[CLUSTER_CIDR, "--mode=vxlan", flag]);
             open(&remote, &web, WEB);
