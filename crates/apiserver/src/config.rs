@@ -30,7 +30,7 @@ const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "kube-apiserver", version = daemon::VERSION, args_override_self = true, about = "The Kubernetes API server")]
+#[command(name = "kube-apiserver", version = daemon::build_info::version(), args_override_self = true, about = "The Kubernetes API server")]
 #[command(args = endpoint_reconciler::args(), args = upstream_flags::args())]
 pub struct Flags {
     #[command(flatten)]

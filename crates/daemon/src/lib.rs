@@ -4,6 +4,7 @@
 //! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process, its
 //! start-up warnings, and the filter of core dumps.
 
+pub mod build_info;
 mod ca_names;
 pub mod config;
 pub mod core_dump;

@@ -13,6 +13,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
+use crate::build_info;
+
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Shared by everything that registers and by the server that prints.
@@ -26,6 +28,10 @@ impl Default for Metrics {
         let build = Family::<_, Gauge>::default();
         build.get_or_create(&[("major", "1"), ("minor", "36"), ("git_version", crate::VERSION)]).set(1);
         registry.register("kubernetes_build_info", "Always 1, with version information in the labels", build);
+        let build = Family::<_, Gauge>::default();
+        let commit = build_info::commit().unwrap_or("dev");
+        build.get_or_create(&[("release", build_info::RELEASE), ("commit", commit)]).set(1);
+        registry.register("coxswain_build_info", "Always 1, with the Coxswain release and commit in the labels", build);
         Self(Arc::new(Mutex::new(registry)))
     }
 }
@@ -110,10 +116,11 @@ fn times() -> Option<Times> {
     Some(Times { cpu_seconds: (ticks(14)? + ticks(15)?) / hertz, started_seconds: booted + ticks(22)? / hertz })
 }
 
-/// The second field of statm counts pages of 4 KiB on every platform we build for.
+/// The second field of statm counts pages, whose size varies on arm64.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4096
+    let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().and_then(|bytes| u64::try_from(bytes).ok());
+    statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes.unwrap_or(0)
 }
 
 /// For the value of a label that somebody else has chosen: the encoder writes it as it is.

@@ -16,7 +16,7 @@ const DEFAULT_METRICS_PORT: u16 = 10243;
 
 /// Serves the web dashboard. It has no credentials of its own: users sign in with their bearer tokens
 #[derive(Debug, clap::Parser)]
-#[command(name = "kube-dashboard", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-dashboard", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// URL of the API server. Required without --local
     #[arg(long, value_name = "URL")]

@@ -16,7 +16,7 @@ const DNS_PORT: u16 = 53;
 
 /// The cluster DNS server: resolves Service and pod names and forwards other queries
 #[derive(Debug, Clone, clap::Parser)]
-#[command(name = "kube-dns", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-dns", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// Path to the kubeconfig file with authorization information. Without it, the pod's ServiceAccount is used
     #[arg(long, default_value = "", hide_default_value = true, value_parser = OsStringValueParser::new().map(PathBuf::from))]

@@ -20,7 +20,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Simulates many nodes in one process for scale tests, without running containers
 #[derive(Debug, Parser)]
-#[command(name = "hollow", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "hollow", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// Path to a kubeconfig file with authorization information
     #[arg(long)]

@@ -7,7 +7,9 @@ use clap::Parser;
 use crate::overrides::Overrides;
 
 #[derive(Debug, Parser)]
-#[command(name = "kubelet", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kubelet", version = daemon::build_info::version(), args_override_self = true)]
+// Upstream's kubeadm requires `--version` to print "Kubernetes v...".
+#[command(display_name = "Kubernetes")]
 #[command(about = "Node agent that runs the pods scheduled to this node")]
 #[command(args = crate::unsupported::flags())]
 pub struct Flags {

@@ -8,7 +8,7 @@ use daemon::LogArgs;
 
 /// Serves the metrics.k8s.io API: CPU and memory usage of nodes and pods
 #[derive(Debug, Parser)]
-#[command(name = "kube-metrics", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-metrics", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// Kubeconfig file for connecting to the API server. Its credentials are also used to scrape kubelets
     #[arg(long)]

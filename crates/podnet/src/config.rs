@@ -13,7 +13,7 @@ const MAX_INTERFACE_NAME: usize = 15;
 
 /// Sets up pod networking on this node: CNI configuration, routes, masquerading and NetworkPolicy enforcement
 #[derive(Debug, Clone, clap::Parser)]
-#[command(name = "kube-podnet", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-podnet", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// Path to the kubeconfig file with authorization information
     #[arg(long, required_unless_present = "cleanup")]

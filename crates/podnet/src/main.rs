@@ -2,7 +2,7 @@ use podnet::config::{Config, Flags, Mode};
 
 /// Sets up pod networking on this node: CNI configuration, routes, masquerading and NetworkPolicy enforcement
 #[derive(clap::Parser)]
-#[command(name = "kube-podnet", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-podnet", version = daemon::build_info::version(), args_override_self = true)]
 struct Arguments {
     /// How pod traffic reaches other nodes: `vxlan`, or `direct`, which uses VXLAN only between subnets and fails under
     /// a cloud's source/destination check. Must be the same on all nodes

@@ -35,7 +35,7 @@ const IGNORED: [&str; 10] = [
 
 /// The Kubernetes network proxy: maintains the iptables or nftables rules for Services on this node
 #[derive(Debug, clap::Parser)]
-#[command(name = "kube-proxy", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-proxy", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// Path to a KubeProxyConfiguration file. Flags override its values
     #[arg(long)]

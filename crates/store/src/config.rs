@@ -49,7 +49,7 @@ pub const MAX_REQUEST_BYTES: usize = 64 << 20;
 
 /// Raft-replicated key-value store that serves the etcd v3 API
 #[derive(Debug, Clone, Parser)]
-#[command(name = "kube-store", version = daemon::VERSION, args_override_self = true)]
+#[command(name = "kube-store", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
     /// YAML configuration file in etcd's format. If set, flags for settings that the file supports are ignored
     #[arg(long, value_name = "FILE")]

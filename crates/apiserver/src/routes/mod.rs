@@ -95,6 +95,7 @@ fn index(api: &Api, catalog: &Arc<Catalog>) -> Value {
 }
 
 fn version() -> Value {
+    let commit = daemon::build_info::commit().unwrap_or_default();
     json!({
         "major": "1",
         "minor": "36",
@@ -103,8 +104,8 @@ fn version() -> Value {
         "minCompatibilityMajor": "1",
         "minCompatibilityMinor": "35",
         "gitVersion": daemon::VERSION,
-        "gitCommit": "",
-        "gitTreeState": "clean",
+        "gitCommit": commit.trim_end_matches("-dirty"),
+        "gitTreeState": if commit.ends_with("-dirty") { "dirty" } else { "clean" },
         "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "none",
         "compiler": "rustc",

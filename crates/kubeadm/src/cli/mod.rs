@@ -27,7 +27,7 @@ use crate::volumes::VolumeHost;
 use crate::{explain, system};
 
 #[derive(Debug, Parser)]
-#[command(name = "kubeadm", about = "Create, join, upgrade and reset Kubernetes clusters", version = daemon::VERSION)]
+#[command(name = "kubeadm", about = "Create, join, upgrade and reset Kubernetes clusters", version = daemon::build_info::version())]
 #[command(mut_arg("verbosity", |arg| arg.global(true)), mut_arg("logging_format", |arg| arg.global(true).hide(true)))]
 pub struct Cli {
     #[command(flatten)]
