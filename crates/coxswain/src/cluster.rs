@@ -18,63 +18,25 @@ use serde::{Deserialize, Serialize};
 use crate::config::{BuiltIn, Config, Proxy};
 use crate::ports::Ports;
 use crate::switches::Switches;
-use crate::{catalog, host};
+pub use crate::topology::{MAX_NODES, Store};
+use crate::{host, names};
 
 pub const SERVICE_CIDR: &str = "10.96.0.0/12";
 pub const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 pub const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 pub const DOMAIN: &str = "cluster.local";
-pub const APISERVER_PORT: u16 = 6443;
+pub const APISERVER_PORT: u16 = crate::ports::APISERVER_PORT;
 /// The address inside each node at which `hack/up` serves the test images.
 pub const REGISTRY: &str = "127.0.0.1:5000";
 /// The number of clusters with nodes that one host can have.
 pub const MAX_CLUSTERS: u8 = 64;
-/// The highest node number. Node addresses start at .11 in a /24.
-pub const MAX_NODES: u8 = 100;
 /// The file name of the record.
 pub const RECORD: &str = "cluster.json";
 /// The format of the cluster directory. In version 1, nodes shared the host's filesystem.
 pub const FORMAT_VERSION: u32 = 2;
 /// How long a command waits for another command, or the supervisor, to release the cluster.
 const LOCK_DEADLINE: Duration = Duration::from_secs(15);
-
-/// The storage backend of the API server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Store {
-    /// This number of kube-store members.
-    Members(u8),
-    /// The host's etcd program.
-    Etcd,
-}
-
-impl Store {
-    /// The number of store processes.
-    pub fn members(self) -> u16 {
-        match self {
-            Self::Members(count) => count.into(),
-            Self::Etcd => 1,
-        }
-    }
-}
-
-impl Default for Store {
-    fn default() -> Self {
-        Self::Members(1)
-    }
-}
-
-impl std::str::FromStr for Store {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "1" | "3" | "5" => Ok(Self::Members(text.as_bytes()[0] - b'0')),
-            "etcd" => Ok(Self::Etcd),
-            _ => Err("expected the number of kube-store members (1, 3 or 5), or etcd".to_owned()),
-        }
-    }
-}
+const LOCK_POLL: Duration = Duration::from_millis(10);
 
 /// The contents of `cluster.json`. Format version 1 has only the first four fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,7 +142,7 @@ impl Cluster {
         ensure!(cluster.index < MAX_CLUSTERS && cluster.nodes <= MAX_NODES, corrupt());
         cluster.dir = dir.canonicalize().with_context(|| format!("failed to resolve {shown}"))?;
         if cluster.name.is_empty() {
-            cluster.name = catalog::name_for(&cluster.dir);
+            cluster.name = names::name_for(&cluster.dir);
         }
         Ok(Some(cluster))
     }
@@ -197,7 +159,7 @@ impl Cluster {
         while started.elapsed() < LOCK_DEADLINE {
             match Self::try_lock(dir)? {
                 Some(lock) => return Ok(lock),
-                None => std::thread::sleep(crate::unit::POLL),
+                None => std::thread::sleep(LOCK_POLL),
             }
         }
         bail!("another command is changing the cluster in {}; try again when it has finished", dir.display())
@@ -243,8 +205,8 @@ impl Cluster {
     /// A `coxswain` command line for this cluster, for use in messages.
     pub fn command(&self, verb: &str) -> String {
         match self.name.as_str() {
-            catalog::DEFAULT_NAME => format!("coxswain {verb}"),
-            name if name != catalog::name_for(&self.dir) => format!("coxswain {verb} --name {name}"),
+            names::DEFAULT_NAME => format!("coxswain {verb}"),
+            name if name != names::name_for(&self.dir) => format!("coxswain {verb} --name {name}"),
             _ => format!("coxswain {verb} --dir {}", host::shell_quote(&self.dir.to_string_lossy())),
         }
     }

@@ -7,7 +7,7 @@ mod up_flags;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use ipnet::Ipv4Net;
@@ -18,7 +18,8 @@ pub use mount::Mount;
 pub use port::{Port, Protocol};
 pub(crate) use up_flags::UpFlags;
 
-use crate::cluster::{MAX_NODES, Store};
+pub use crate::registries::{Proxy, Registry};
+use crate::topology::{MAX_NODES, Store};
 
 const API_VERSION: &str = "coxswain.io/v1alpha1";
 const KIND: &str = "Cluster";
@@ -71,48 +72,6 @@ pub enum BuiltIn {
     Metrics,
     Podnet,
     LoadBalancer,
-}
-
-/// How nodes reach one image registry or mirror.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct Registry {
-    /// URLs to try, in order, before the registry itself.
-    pub mirrors: Vec<String>,
-    pub username: Option<String>,
-    pub password: Option<String>,
-    pub ca_file: Option<PathBuf>,
-    /// Allows plain HTTP, and HTTPS without certificate verification.
-    pub insecure: bool,
-}
-
-/// The HTTP proxy for image pulls. An empty value means no proxy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct Proxy {
-    pub http: Option<String>,
-    pub https: Option<String>,
-    pub no_proxy: Option<String>,
-}
-
-impl Proxy {
-    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, in upper or lower case.
-    pub fn from_environment() -> Self {
-        let read = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).ok();
-        Self { http: read("HTTP_PROXY"), https: read("HTTPS_PROXY"), no_proxy: read("NO_PROXY") }
-    }
-
-    /// Fills unset values from `other`.
-    #[must_use]
-    pub fn or(self, other: Self) -> Self {
-        let no_proxy = self.no_proxy.or(other.no_proxy);
-        Self { http: self.http.or(other.http), https: self.https.or(other.https), no_proxy }
-    }
-
-    /// The proxy URLs that are set.
-    pub fn urls(&self) -> impl Iterator<Item = &String> {
-        self.http.iter().chain(&self.https).filter(|url| !url.is_empty())
-    }
 }
 
 impl Config {

@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cni_results, data_dir, network, shutdown, supervisor, sweep, unit};
+use crate::{cni_results, data_dir, network, shutdown, sweep, unit};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ pub(crate) fn stop_pods(
 }
 
 fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::Result<Vec<String>> {
-    stop_units(cluster, |name| name == supervisor::UNIT);
+    stop_units(cluster, |name| name == unit::SUPERVISOR);
     // During a long grace period, the controllers would evict the pods of nodes without a kubelet.
     stop_units(cluster, |name| name == "kube-controller-manager");
     stop_pods(steps, cluster, &possible_nodes(cluster), grace)
@@ -114,7 +114,7 @@ fn possible_nodes(cluster: &Cluster) -> Vec<Node> {
 pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     let is_store = |name: &str| name == "etcd" || name.starts_with("kube-store");
     let nodes = possible_nodes(cluster);
-    stop_units(cluster, |name| name == supervisor::UNIT);
+    stop_units(cluster, |name| name == unit::SUPERVISOR);
     // Leaders release their Leases when they stop, which needs the API server and the store.
     stop_units(cluster, |name| !hosts_containers(name) && !is_store(name) && name != "kube-apiserver");
     stop_units(cluster, |name| name == "kube-apiserver");
@@ -158,7 +158,7 @@ pub(crate) fn stop_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
 pub(crate) fn delete(cluster: &Cluster) -> anyhow::Result<()> {
     data_dir::wipe(cluster)?;
     if cluster.has_nodes() {
-        let _lock = crate::reservation::lock_host()?;
+        let _lock = crate::host::lock_host()?;
         Reservations::default().release(cluster);
     }
     if let Ok(catalog) = Catalog::open() {

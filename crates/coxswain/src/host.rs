@@ -1,6 +1,8 @@
 //! Programs and users of the host.
 
 use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -9,6 +11,13 @@ use nix::unistd::{Uid, User};
 
 /// The directories that are searched after `PATH`, which often lacks the `sbin` directories.
 pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const HOST_LOCK: &str = "/run/coxswain.lock";
+
+/// Serializes changes to state that all clusters of the host share, until the returned file is dropped.
+pub(crate) fn lock_host() -> anyhow::Result<fs::File> {
+    let file = fs::File::options().create(true).append(true).mode(0o600).open(HOST_LOCK);
+    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("failed to lock {HOST_LOCK}"))
+}
 
 /// Finds a program on `PATH` or in [`SYSTEM_PATH`].
 pub fn which(program: &str) -> Option<PathBuf> {

@@ -4,6 +4,9 @@
 //! The control plane runs on the host. Each node is a set of Linux namespaces with its own root filesystem
 //! ([`node_root`]). Commands hold the directory's lock while they change the cluster, and a [`supervisor`] restarts
 //! daemons between commands.
+//!
+//! Modules import only downwards: commands, then the steps that start and stop a cluster, units, host resources, the
+//! record, and settings. `tidy` refuses import cycles.
 
 mod addons;
 mod api_commands;
@@ -21,17 +24,21 @@ pub mod images;
 mod interrupt;
 mod kubeconfig;
 mod migrate;
+mod names;
 pub mod namespaces;
 pub mod network;
 mod node_cgroup;
 pub mod node_config;
 mod node_data;
+mod node_layout;
+mod node_programs;
 pub mod node_root;
 mod nodes;
 pub mod oci;
 mod pod_routes;
 pub mod ports;
 mod preflight;
+mod process;
 mod readiness;
 mod registries;
 pub mod reservation;
@@ -43,6 +50,7 @@ mod subnets;
 pub mod supervisor;
 pub mod sweep;
 mod switches;
+mod topology;
 pub mod unit;
 pub mod units;
 pub mod up;

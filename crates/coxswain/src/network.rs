@@ -10,12 +10,11 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::config::BuiltIn;
-use crate::host::run;
-use crate::reservation::lock_host;
+use crate::host::{lock_host, run};
 use crate::subnets::Used;
 
 /// The directory in which iproute2 keeps named network namespaces.
-pub const NAMESPACES: &str = "/run/netns";
+pub const NAMESPACES: &str = crate::namespaces::NAMED;
 /// iproute2 mounts [`NAMESPACES`] on first use and never unmounts it. This file records that a cluster caused that.
 const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -60,7 +59,7 @@ fn bridges() -> anyhow::Result<Vec<(String, String)>> {
 /// The directory of another cluster that is using this cluster's bridge name, if there is one.
 pub(crate) fn other_owner(cluster: &Cluster) -> anyhow::Result<Option<String>> {
     let is_others = |alias: &str| {
-        crate::catalog::resolve(alias.as_ref()) != cluster.dir
+        crate::names::resolve(alias.as_ref()) != cluster.dir
             && (alias.is_empty() || Path::new(alias).join(crate::cluster::RECORD).exists())
     };
     Ok(bridges()?

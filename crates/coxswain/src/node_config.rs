@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
 use kubeadm::files::{self, PRIVATE, PUBLIC};
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, DOMAIN, Node, REGISTRY};
 use crate::config::BuiltIn;
-use crate::registries;
+pub use crate::node_layout::Layout;
+use crate::{node_programs, registries};
 
 /// Named by containerd's and every kubelet's own default; ours is imported under this name.
 pub const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
@@ -25,43 +26,8 @@ evictionHard:
   imagefs.inodesFree: 0%
 ";
 
-/// The paths that a node's daemons use.
-#[derive(Clone, Debug)]
-pub struct Layout {
-    pub kubelet: PathBuf,
-    pub manifests: PathBuf,
-    pub pod_logs: PathBuf,
-    pub container_logs: PathBuf,
-    pub containerd_root: PathBuf,
-    pub containerd_state: PathBuf,
-    pub registries: PathBuf,
-    pub cdi: PathBuf,
-    pub cni_conf: PathBuf,
-    pub cni_state: PathBuf,
-    pub cni_bin: PathBuf,
-    pub socket: PathBuf,
-}
-
 impl Layout {
-    /// The standard paths, as seen inside a node.
-    pub fn standard() -> Self {
-        Self {
-            kubelet: "/var/lib/kubelet".into(),
-            manifests: "/etc/kubernetes/manifests".into(),
-            pod_logs: "/var/log/pods".into(),
-            container_logs: "/var/log/containers".into(),
-            containerd_root: "/var/lib/containerd".into(),
-            containerd_state: "/run/containerd".into(),
-            registries: "/etc/containerd/certs.d".into(),
-            cdi: "/etc/cdi".into(),
-            cni_conf: "/etc/cni/net.d".into(),
-            cni_state: "/var/lib/cni/networks".into(),
-            cni_bin: "/opt/cni/bin".into(),
-            socket: "/run/containerd/containerd.sock".into(),
-        }
-    }
-
-    /// The same files, as seen from the host.
+    /// The files of a node, as seen from the host.
     pub fn on_host(node: &Node) -> Self {
         Self {
             kubelet: node.dir.join("kubelet"),
@@ -77,22 +43,6 @@ impl Layout {
             cni_bin: kubeadm::cni::find().unwrap_or_default(),
             socket: node.socket(),
         }
-    }
-
-    /// The directories that hold the node's state.
-    pub fn dirs(&self) -> [&PathBuf; 10] {
-        [
-            &self.kubelet,
-            &self.manifests,
-            &self.pod_logs,
-            &self.container_logs,
-            &self.containerd_root,
-            &self.containerd_state,
-            &self.registries,
-            &self.cdi,
-            &self.cni_conf,
-            &self.cni_state,
-        ]
     }
 }
 
@@ -172,7 +122,7 @@ fn containerd(node: &Node, layout: &Layout) -> String {
         layout;
     let [root, state, socket, cdi, cni_bin, cni_conf, registries] =
         [root, state, socket, cdi, cni_bin, cni_conf, registries].map(|path| path.display());
-    let shim = crate::units::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
+    let shim = node_programs::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
     let (shim, shares_run) = (shim.display(), !layout.containerd_state.starts_with("/run/containerd"));
     let [status, uid_map] =
         ["/proc/self/status", "/proc/self/uid_map"].map(|path| fs::read_to_string(path).unwrap_or_default());

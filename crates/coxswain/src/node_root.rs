@@ -17,13 +17,12 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
 use crate::node_config::{self, Layout};
-use crate::{data_dir, host, node_cgroup, unit, units};
+pub use crate::node_layout::is_reserved;
+use crate::node_layout::{HOST, READY, SYSTEM};
+use crate::node_programs::program_dirs;
+pub use crate::unit::init_pid;
+use crate::{data_dir, node_cgroup};
 
-/// The mount point of the host's root while the node's root is assembled.
-const HOST: &str = "/.host";
-const READY: &str = "/run/coxswain-node-ready";
-/// The host's directories of programs and libraries. All but `/usr` may be links.
-const SYSTEM: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
 /// The host's configuration that those programs need. The rest of `/etc` is not visible in nodes.
 const SYSTEM_CONFIG: [&str; 17] = [
     "/etc/alternatives",
@@ -44,8 +43,6 @@ const SYSTEM_CONFIG: [&str; 17] = [
     "/etc/ssl/certs",
     "/var/lib/ca-certificates",
 ];
-/// The host's programs that run inside nodes.
-const PROGRAMS: [&str; 6] = ["containerd", "containerd-shim-runc-v2", "ctr", "runc", "iptables", "nft"];
 /// The daemons whose logs appear in the node's `/var/log`, where the kubelet serves them. Nodes have no journal.
 const LOGGED: [&str; 2] = ["containerd", "kubelet"];
 
@@ -59,46 +56,6 @@ enum Entry {
     Filesystem(&'static str, String),
     /// A path of the host. The flags may contain `MS_REC` and `MS_RDONLY`.
     Bind(PathBuf, MsFlags),
-}
-
-/// Whether a host mount at this path would hide the node's own files, or be subject to their garbage collection.
-pub fn is_reserved(path: &Path) -> bool {
-    let layout = Layout::standard();
-    let whole = ["/proc", "/sys", "/dev", "/var/run/containerd", "/var/lib/kubelet/pods", HOST].map(Path::new);
-    let collected = [&layout.containerd_root, &layout.containerd_state, &layout.pod_logs, &layout.container_logs];
-    let mut trees = whole.into_iter().chain(collected.map(PathBuf::as_path));
-    let programs = SYSTEM.into_iter().flat_map(|dir| [PathBuf::from(dir), format!("/usr{dir}").into()]);
-    let state = layout.dirs().into_iter().filter(|dir| **dir != layout.manifests).cloned();
-    trees.any(|tree| path.starts_with(tree) || tree.starts_with(path))
-        || programs.chain(state).any(|dir| dir.starts_with(path))
-}
-
-/// The host PID of a node's init process. Fails if the node is stopped.
-pub fn init_pid(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
-    let pid = unit::running(cluster, &node.unit("init")).filter(|pid| is_ready(*pid));
-    pid.with_context(|| format!("{} is not running; start it with `{}`", node.name, cluster.command("up")))
-}
-
-/// Whether an init process has finished assembling its root.
-pub(crate) fn is_ready(pid: i32) -> bool {
-    Path::new(&format!("/proc/{pid}/root{READY}")).exists()
-}
-
-/// Replaces the environment variables that refer to the host's filesystem.
-pub(crate) fn set_environment(node: &Node, command: &mut Command) {
-    let dirs = program_dirs(node).into_iter().chain(std::env::split_paths(host::SYSTEM_PATH));
-    command.env("PATH", std::env::join_paths(dirs).unwrap_or_else(|_| host::SYSTEM_PATH.into())).env("HOME", "/root");
-    command.env_remove("TMPDIR").env_remove("XDG_RUNTIME_DIR").env_remove("DBUS_SESSION_BUS_ADDRESS");
-}
-
-/// The directories outside the system's that hold programs which the node runs.
-fn program_dirs(node: &Node) -> Vec<PathBuf> {
-    let found = PROGRAMS.into_iter().filter_map(host::which).flat_map(|file| [file.canonicalize().ok(), Some(file)]);
-    let found = found.flatten().filter_map(|file| Some(file.parent()?.to_owned()));
-    let mut dirs = Vec::from_iter(units::runtime_dir(node).into_iter().chain(found));
-    dirs.retain(|dir| !std::env::split_paths(host::SYSTEM_PATH).any(|standard| standard == *dir));
-    dirs.dedup();
-    dirs
 }
 
 /// Assembles the node's root, then replaces this process with `pause`, which reaps orphans.
@@ -302,20 +259,4 @@ fn create_bind(source: &Path, target: &Path, flags: MsFlags) -> anyhow::Result<(
         remount(point, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | kept)?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_reserved;
-
-    #[test]
-    fn host_mounts_cannot_hide_the_nodes_files_or_be_garbage_collected() {
-        for path in ["/", "/etc", "/var/run", "/usr/lib", "/var/log/pods/x", "/var/lib/kubelet/pods/x"] {
-            assert!(is_reserved(path.as_ref()), "{path}");
-        }
-        for path in ["/mnt/src", "/tmp", "/etc/app", "/var/run/docker.sock", "/var/lib/kubelet/seccomp", "/usr/src/app"]
-        {
-            assert!(!is_reserved(path.as_ref()), "{path}");
-        }
-    }
 }

@@ -11,7 +11,7 @@ use crate::catalog::Selector;
 use crate::cluster::{Cluster, Node};
 use crate::down::Grace;
 use crate::steps::Steps;
-use crate::{data_dir, down, namespaces, node_data, node_root, preflight, start, unit, up};
+use crate::{data_dir, down, namespaces, node_data, node_programs, preflight, start, unit, up};
 
 /// Locks the selected cluster, which must be running with real nodes and an API server.
 fn lock_running(selector: &Selector) -> anyhow::Result<(Cluster, File)> {
@@ -125,8 +125,8 @@ fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
 pub fn exec(cluster: &Cluster, name: &str, words: &[OsString]) -> anyhow::Result<ExitCode> {
     let (node, (program, args)) = (cluster.find_node(name)?, words.split_first().context("no command was given")?);
     let mut command = Command::new(program);
-    node_root::set_environment(&node, command.args(args));
-    let child = namespaces::spawn_inside(node_root::init_pid(cluster, &node)?, &mut command);
+    node_programs::set_environment(&node, command.args(args));
+    let child = namespaces::spawn_inside(unit::init_pid(cluster, &node)?, &mut command);
     let status = child.with_context(|| format!("failed to run {} in {name}", program.display()))?.wait()?;
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))

@@ -6,8 +6,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
-use crate::cluster::APISERVER_PORT;
-
+pub(crate) const APISERVER_PORT: u16 = 6443;
 /// The ports of kube-dns and kube-metrics, which run only in clusters with nodes.
 pub const ADDON_PORTS: [u16; 3] = [53, 9153, 4443];
 

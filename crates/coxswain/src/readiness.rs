@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, SERVICE_ADDRESS};
 use crate::config::BuiltIn;
-use crate::{namespaces, network, supervisor, unit};
+use crate::{namespaces, network, unit};
 
 const DNS_TIMEOUT: Duration = Duration::from_millis(200);
 /// A DNS query for the A record of `kubernetes.default.svc.cluster.local`.
@@ -23,7 +23,7 @@ fn until<T>(cluster: &Cluster, mut check: impl FnMut() -> anyhow::Result<T>) -> 
     loop {
         crate::interrupt::check()?;
         let (before, result) = (Instant::now(), check());
-        if let Some(unit) = unit::crashed(cluster).iter().find(|unit| *unit != supervisor::UNIT) {
+        if let Some(unit) = unit::crashed(cluster).iter().find(|unit| *unit != unit::SUPERVISOR) {
             bail!("{unit} exited");
         }
         if result.is_ok() || started.elapsed() > unit::START_DEADLINE {

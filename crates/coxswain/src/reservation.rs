@@ -3,17 +3,17 @@
 //! A reservation is a link from the index to the cluster's directory.
 
 use std::fs;
-use std::os::unix::fs::{OpenOptionsExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 
 use crate::cluster::{Cluster, MAX_CLUSTERS};
+use crate::host::lock_host;
 use crate::network;
 use crate::subnets::{self, Used};
 
 const DIR: &str = "/var/lib/coxswain-clusters";
-const HOST_LOCK: &str = "/run/coxswain.lock";
 
 /// The directory of reservations.
 #[derive(Debug)]
@@ -23,12 +23,6 @@ impl Default for Reservations {
     fn default() -> Self {
         Self(DIR.into())
     }
-}
-
-/// Serializes changes to state that all clusters of the host share, until the returned file is dropped.
-pub(crate) fn lock_host() -> anyhow::Result<fs::File> {
-    let file = fs::File::options().create(true).append(true).mode(0o600).open(HOST_LOCK);
-    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("failed to lock {HOST_LOCK}"))
 }
 
 impl Reservations {

@@ -1,6 +1,7 @@
 //! The steps that start a cluster or some of its nodes. Each step starts only what is not running.
 
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use jiff::Timestamp;
 use kubeadm::certs::{self, Renew};
@@ -10,11 +11,20 @@ use crate::config::BuiltIn;
 use crate::node_config::{self, Layout};
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
-use crate::up::Development;
 use crate::{addons, data_dir, images, migrate, network, preflight, readiness, units};
 
 /// This file exists from the first step until the last, so it remains if `up` is interrupted.
 const UNFINISHED: &str = "run/starting";
+
+/// The additions that `hack/up` makes to a cluster.
+pub struct Development<'a> {
+    /// Builds the test images in the given directory.
+    pub build_images: &'a dyn Fn(&Path) -> anyhow::Result<()>,
+    /// Whether nodes pull those images in place of the real ones.
+    pub serve_images: bool,
+    /// A directory with further add-on manifests.
+    pub addons: &'a Path,
+}
 
 /// Whether the last `up` ran all of its steps.
 pub fn has_finished(cluster: &Cluster) -> bool {

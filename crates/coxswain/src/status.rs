@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::config::Port;
-use crate::{supervisor, unit, units};
+use crate::{unit, units};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum State {
@@ -48,7 +48,7 @@ struct Component {
 }
 
 fn component_names(cluster: &Cluster) -> Vec<String> {
-    units::all(cluster).into_iter().map(|unit| unit.name).chain([supervisor::UNIT.to_owned()]).collect()
+    units::all(cluster).into_iter().map(|unit| unit.name).chain([unit::SUPERVISOR.to_owned()]).collect()
 }
 
 impl Status {

@@ -12,10 +12,10 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
 use crate::cluster::{Cluster, RECORD};
-use crate::{addons, unit, units};
+use crate::{addons, process, unit, units};
 
 /// The supervisor's unit name.
-pub const UNIT: &str = "supervisor";
+pub const UNIT: &str = unit::SUPERVISOR;
 const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
 /// A daemon that crashes this long after its last restart is restarted without delay.
@@ -55,7 +55,7 @@ pub(crate) fn run(cluster: &Cluster) {
         for name in unit::recorded(cluster).into_iter().filter(|name| name != UNIT) {
             rotate_log(cluster, &name)
                 .unwrap_or_else(|error| log(&format!("failed to rotate the {name} log: {error}")));
-            match unit::running(cluster, &name).and_then(|pid| Some((pid, unit::start_time(pid)?))) {
+            match unit::running(cluster, &name).and_then(|pid| Some((pid, process::start_time(pid)?))) {
                 Some(process) => drop(processes.insert(name, process)),
                 None => has_crashed = true,
             }
@@ -67,7 +67,7 @@ pub(crate) fn run(cluster: &Cluster) {
     }
     // Without the directory, no command could stop these processes any more.
     for (pid, start) in processes.into_values() {
-        if unit::start_time(pid) == Some(start) {
+        if process::start_time(pid) == Some(start) {
             unit::signal(pid, Signal::SIGKILL);
         }
     }

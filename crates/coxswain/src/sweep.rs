@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::{Cluster, Node};
-use crate::{node_cgroup, unit};
+use crate::{node_cgroup, process};
 
 /// The time between SIGTERM and SIGKILL for processes that remain after the pods were stopped, or that are wiped.
 const GRACE: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ pub fn daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
 
 fn end(grace: Duration, find: impl Fn() -> BTreeSet<i32>) -> anyhow::Result<bool> {
     for pid in find() {
-        unit::signal(pid, Signal::SIGTERM);
+        process::signal(pid, Signal::SIGTERM);
     }
     let (started, mut killed) = (Instant::now(), false);
     while !find().is_empty() {
@@ -65,7 +65,7 @@ fn end(grace: Duration, find: impl Fn() -> BTreeSet<i32>) -> anyhow::Result<bool
             bail!("processes {:?} did not exit after SIGKILL; check for a hung mount", find());
         }
         if started.elapsed() > grace {
-            find().into_iter().for_each(|pid| unit::signal(pid, Signal::SIGKILL));
+            find().into_iter().for_each(|pid| process::signal(pid, Signal::SIGKILL));
             killed = true;
         }
         std::thread::sleep(POLL);
@@ -96,7 +96,7 @@ pub fn shims(cluster: &Cluster, nodes: &[Node]) {
     let find = || -> Vec<i32> { all_processes().filter(|pid| is_shim_of(*pid, &own)).collect() };
     for pid in find() {
         sockets.extend(shim_sockets(pid));
-        unit::signal(pid, Signal::SIGKILL);
+        process::signal(pid, Signal::SIGKILL);
     }
     let started = Instant::now();
     while !find().is_empty() && started.elapsed() < DEADLINE {

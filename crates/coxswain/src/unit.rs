@@ -12,13 +12,17 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, setsid};
+use nix::sys::signal::Signal;
+use nix::unistd::setsid;
 
 use crate::cluster::{Cluster, Node};
-use crate::{namespaces, node_cgroup, node_root};
+use crate::node_layout::READY;
+pub use crate::process::signal;
+use crate::process::{reap, start_time};
+use crate::{namespaces, node_cgroup, node_programs};
 
+/// The supervisor's unit name.
+pub(crate) const SUPERVISOR: &str = "supervisor";
 /// The interval at which commands check a condition that they wait for.
 pub const POLL: Duration = Duration::from_millis(10);
 /// How long a daemon may take to start.
@@ -90,7 +94,7 @@ impl Unit {
             .inspect_err(|_| signal(pid, Signal::SIGKILL))
             .with_context(|| format!("failed to write {}", file.display()))?;
         if matches!(self.place, Place::NodeInit(_)) {
-            self.wait(cluster, START_DEADLINE, || node_root::is_ready(pid))?;
+            self.wait(cluster, START_DEADLINE, || has_root(pid))?;
         }
         if !node_cgroup::contains(pid) {
             crate::sweep::leave_session(cluster, pid);
@@ -120,8 +124,8 @@ impl Unit {
                 namespaces::spawn_init(&node.netns, &mut command)?
             }
             Place::Node(node) => {
-                node_root::set_environment(node, &mut command);
-                return namespaces::daemonize_inside(node_root::init_pid(cluster, node)?, command);
+                node_programs::set_environment(node, &mut command);
+                return namespaces::daemonize_inside(init_pid(cluster, node)?, command);
             }
         };
         Ok(child.id().try_into()?)
@@ -165,6 +169,17 @@ pub fn running(cluster: &Cluster, unit: &str) -> Option<i32> {
     (is_current && start_time(pid).as_deref() == Some(start)).then_some(pid)
 }
 
+/// The host PID of a node's init process. Fails if the node is stopped.
+pub fn init_pid(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
+    let pid = running(cluster, &node.unit("init")).filter(|pid| has_root(*pid));
+    pid.with_context(|| format!("{} is not running; start it with `{}`", node.name, cluster.command("up")))
+}
+
+/// Whether an init process has finished assembling its root.
+fn has_root(pid: i32) -> bool {
+    Path::new(&format!("/proc/{pid}/root{READY}")).exists()
+}
+
 /// Whether any unit of the cluster is running.
 pub fn any_running(cluster: &Cluster) -> bool {
     recorded(cluster).iter().any(|unit| running(cluster, unit).is_some())
@@ -197,24 +212,6 @@ pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
     })
 }
 
-/// Daemons started by this very process become zombies when they end: collect them.
-fn reap(pid: i32) {
-    let _ = nix::sys::wait::waitpid(Pid::from_raw(pid), Some(nix::sys::wait::WaitPidFlag::WNOHANG));
-}
-
-pub(crate) fn start_time(pid: i32) -> Option<String> {
-    start_of(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-}
-
-/// Field 22 of /proc/PID/stat: with the pid it names a process for good. A zombie is no process, unless only its first
-/// thread has ended: until the last has, its sockets are open.
-fn start_of(stat: &str) -> Option<String> {
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let (state, threads, start) = (fields.first()?, fields.get(17)?, fields.get(19)?);
-    let ended = matches!(*state, "Z" | "X") && threads.parse().is_ok_and(|threads: u32| threads <= 1);
-    (!ended).then(|| (*start).to_owned())
-}
-
 /// SIGTERM to all, SIGKILL to those that are still there after the deadline.
 pub fn stop(cluster: &Cluster, units: &[String], deadline: Duration) {
     let alive = || -> Vec<(&String, i32)> { units.iter().filter_map(|u| Some((u, running(cluster, u)?))).collect() };
@@ -236,14 +233,6 @@ pub fn stop(cluster: &Cluster, units: &[String], deadline: Duration) {
     }
 }
 
-/// A process that is gone has nothing left to be told.
-pub fn signal(pid: i32, signal: Signal) {
-    match kill(Pid::from_raw(pid), signal) {
-        Ok(()) | Err(Errno::ESRCH) => {}
-        Err(error) => eprintln!("warning: failed to signal process {pid}: {error}"),
-    }
-}
-
 /// The units that have a pid file, alive or not.
 pub fn recorded(cluster: &Cluster) -> Vec<String> {
     let Ok(entries) = fs::read_dir(cluster.dir.join("run")) else { return Vec::new() };
@@ -258,23 +247,4 @@ pub fn tail(cluster: &Cluster, unit: &str) -> String {
     let text = fs::read_to_string(cluster.log(unit)).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(LOG_TAIL)..].join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::start_of;
-
-    fn stat(state: &str, threads: u32) -> String {
-        format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0 0")
-    }
-
-    #[test]
-    fn a_process_has_ended_with_its_last_thread() {
-        let began = |state, threads| start_of(&stat(state, threads));
-        assert_eq!(began("S", 3).as_deref(), Some("4711"));
-        assert_eq!(began("Z", 2).as_deref(), Some("4711"), "another thread holds the sockets");
-        assert_eq!(began("Z", 1), None);
-        assert_eq!(began("X", 0), None);
-        assert_eq!(start_of("7 (cut"), None);
-    }
 }

@@ -1,13 +1,12 @@
 //! The daemons' command lines: one function per daemon.
 
-use std::path::PathBuf;
-
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
 use crate::forward;
 use crate::host::which;
 use crate::node_config::Layout;
-use crate::unit::{Place, Unit};
+pub use crate::node_programs::runtime_dir;
+use crate::unit::{Place, SUPERVISOR, Unit};
 
 const PRIVATE_NETWORKS: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7";
 
@@ -46,7 +45,7 @@ pub fn all(cluster: &Cluster) -> Vec<Unit> {
 
 /// The process that restarts the other units.
 pub fn supervisor(cluster: &Cluster) -> Unit {
-    own_unit(cluster, crate::supervisor::UNIT, "internal-supervise")
+    own_unit(cluster, SUPERVISOR, "internal-supervise")
 }
 
 /// The units that run on the host beside the control plane.
@@ -219,13 +218,6 @@ pub fn metrics(cluster: &Cluster) -> Unit {
         .flag("tls-private-key-file", pki.join("metrics.key"))
         .flag("requestheader-client-ca-file", pki.join("front-proxy-ca.crt"))
         .flag("requestheader-allowed-names", "front-proxy-client")
-}
-
-/// `COXSWAIN_RUNTIMES` names folders with a containerd and its shim, one for each node from the first; an empty one is the host's.
-pub fn runtime_dir(node: &Node) -> Option<PathBuf> {
-    let number: usize = node.name.strip_prefix("node-")?.parse().ok()?;
-    let dirs = std::env::var("COXSWAIN_RUNTIMES").ok()?;
-    dirs.split(',').nth(number.checked_sub(1)?).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
 pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {

@@ -4,23 +4,14 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 
-use crate::catalog::{self, Catalog, Selector};
+use crate::catalog::{Catalog, Selector};
 use crate::cluster::{Cluster, FORMAT_VERSION, Store};
 use crate::config::{BuiltIn, Config, Flags, Proxy};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
+pub use crate::start::Development;
 use crate::switches::{Requested, Switches};
-use crate::{data_dir, down, host, interrupt, network, preflight, start, supervisor, unit, units};
-
-/// The additions that `hack/up` makes to a cluster.
-pub struct Development<'a> {
-    /// Builds the test images in the given directory.
-    pub build_images: &'a dyn Fn(&Path) -> anyhow::Result<()>,
-    /// Whether nodes pull those images in place of the real ones.
-    pub serve_images: bool,
-    /// A directory with further add-on manifests.
-    pub addons: &'a Path,
-}
+use crate::{data_dir, down, host, interrupt, names, network, preflight, start, supervisor, unit, units};
 
 /// Creates or resumes the selected cluster, and returns when it is ready.
 ///
@@ -64,8 +55,8 @@ pub(crate) fn run_with(
 fn name(selector: &Selector, dir: &Path) -> String {
     match selector {
         Selector { name: Some(name), .. } => name.clone(),
-        Selector { dir: Some(_), .. } => catalog::name_for(dir),
-        _ => catalog::DEFAULT_NAME.to_owned(),
+        Selector { dir: Some(_), .. } => names::name_for(dir),
+        _ => names::DEFAULT_NAME.to_owned(),
     }
 }
 

@@ -27,7 +27,7 @@ impl FromStr for Mount {
                 "expected HOST_PATH:NODE_PATH[:ro] with an absolute NODE_PATH, such as ./src:/mnt/src".to_owned()
             );
         }
-        if crate::node_root::is_reserved(&target) {
+        if crate::node_layout::is_reserved(&target) {
             return Err(format!("{} is reserved for the node's own files; use a path below /mnt", target.display()));
         }
         Ok(Self { source: source.into(), target, is_read_only })

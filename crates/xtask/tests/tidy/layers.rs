@@ -1,4 +1,4 @@
-//! Checks the size and the module graph of the crates that make up the API server and the kubelet.
+//! Checks the size and the module graph of the crates of the API server, the kubelet, `coxswain` and `why`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -88,7 +88,7 @@ fn check(src: &Path) {
 fn layers_are_small_and_have_no_import_cycles() {
     let is_layer = |path: &PathBuf| {
         let name = path.file_name().expect("a name").to_string_lossy();
-        name.starts_with("apiserver") || name.starts_with("kubelet")
+        name.starts_with("apiserver") || name.starts_with("kubelet") || matches!(&*name, "coxswain" | "diagnosis")
     };
     let layers = Vec::from_iter(entries(&super::root().join("crates")).filter(is_layer));
     assert!(layers.len() > 10, "the layers were found");
