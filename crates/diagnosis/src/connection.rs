@@ -54,7 +54,7 @@ fn of_pod(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<V
     if !has_address(cx, pod) {
         return None;
     }
-    if !crate::pod::is_healthy(pod, cx.now) {
+    if !crate::health::is_healthy(pod, cx.now) {
         cx.follow(pod);
     }
     let wanted = to.port.as_deref()?;

@@ -1,22 +1,18 @@
 //! Image pulls, crashes, OOM kills and probes of one container.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::events::{Event, Events};
+use crate::health::{SLACK_SECONDS, is_unstable};
 use crate::investigation::{Investigation, Lookup};
-use crate::object::{Object as _, containers, elapsed};
+use crate::object::{Object as _, containers};
 use crate::report::{Cause, Finding};
 use crate::source::SECRET;
 use crate::text::{self, kubectl, shell_word};
 
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
-/// The kubelet resets the restart back-off of a container that has run this long.
-const STABLE_SECONDS: i64 = 600;
 /// An init container or startup probe that takes longer is reported.
 const SLOW_START_SECONDS: i64 = 30;
-/// Allows for the delay of status updates.
-const SLACK_SECONDS: i64 = 10;
 
 /// Fragments of lowercase pull errors, their meaning and the fix. The first match applies.
 const PULL_ERRORS: [(&[&str], &str, &str); 7] = [
@@ -48,25 +44,6 @@ const PULL_ERRORS: [(&[&str], &str, &str); 7] = [
         "Correct the name or tag, or push the image.",
     ),
 ];
-
-pub fn has_run(status: &Value) -> bool {
-    status.has("/state/running") || status.has("/state/terminated") || status.has("/lastState/terminated")
-}
-
-/// Whether a running container was recently OOM-killed, or has not yet clearly outlived a short previous run.
-pub fn is_unstable(status: &Value, now: Timestamp) -> bool {
-    let last = status.at("/lastState/terminated");
-    let (Some(started), Some(finished)) = (status.time("/state/running/startedAt"), last.time("/finishedAt")) else {
-        return false;
-    };
-    let (uptime, last_run) = (elapsed(Some(started), now), elapsed(last.time("/startedAt"), finished));
-    match last.text("/reason") {
-        "OOMKilled" => uptime < STABLE_SECONDS,
-        // The node or its runtime restarted.
-        "Unknown" | "ContainerStatusUnknown" => false,
-        _ => last_run < STABLE_SECONDS && uptime < STABLE_SECONDS.min(2 * last_run + SLACK_SECONDS),
-    }
-}
 
 pub fn note_restarts(cx: &mut Investigation<'_>, status: &Value) {
     let last = status.at("/lastState/terminated");

@@ -1,20 +1,13 @@
 //! Objects and namespaces that are being deleted.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::health::is_overdue;
 use crate::investigation::Investigation;
-use crate::object::{Object as _, elapsed};
+use crate::object::Object as _;
 use crate::report::{Cause, Reference};
 use crate::text::{self, kubectl};
 use crate::{conditions, node, volume};
-
-/// Deletion counts as stuck this long after `deletionTimestamp`, which includes a pod's grace period.
-const STUCK_SECONDS: i64 = 10;
-
-pub fn is_overdue(object: &Value, now: Timestamp) -> bool {
-    elapsed(object.time("/metadata/deletionTimestamp"), now) >= STUCK_SECONDS
-}
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     let found = is_overdue(object, cx.now)

@@ -29,12 +29,16 @@ impl Lookup {
     }
 }
 
+/// Examines an object, and records what it finds.
+pub type Check = fn(&mut Investigation<'_>, &Value);
+
 pub struct Investigation<'a> {
     pub source: &'a dyn Source,
     pub now: Timestamp,
     pub findings: Vec<Finding>,
     /// Scheduler snapshots built so far. Each lists all pods.
     pub snapshots: usize,
+    rules: Check,
     path: Vec<Reference>,
     /// Whether each followed object led to a cause.
     visited: BTreeMap<Reference, bool>,
@@ -46,12 +50,13 @@ pub struct Investigation<'a> {
 }
 
 impl<'a> Investigation<'a> {
-    pub fn new(source: &'a dyn Source, now: Timestamp) -> Self {
+    pub fn new(source: &'a dyn Source, now: Timestamp, rules: Check) -> Self {
         Self {
             source,
             now,
             findings: Vec::new(),
             snapshots: 0,
+            rules,
             path: Vec::new(),
             visited: BTreeMap::new(),
             causes: 0,
@@ -73,7 +78,7 @@ impl<'a> Investigation<'a> {
             return false;
         }
         self.visited.insert(reference.clone(), false);
-        let found = self.within(object, &mut |cx| crate::rule(object)(cx, object));
+        let found = self.within(object, &mut |cx| (cx.rules)(cx, object));
         self.visited.insert(reference, found);
         found
     }

@@ -1,9 +1,9 @@
 //! Pods, checked in the order in which they start.
 
-use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::events::Events;
+use crate::health::{has_run, is_healthy};
 use crate::investigation::Investigation;
 use crate::object::{Object as _, statuses};
 use crate::report::Cause;
@@ -19,13 +19,6 @@ const SETUP_FAILURES: [&str; 8] = [
     "FailedAllocateDevices",
     "NetworkNotReady",
 ];
-
-pub fn is_healthy(pod: &Value, now: Timestamp) -> bool {
-    pod.phase() == "Succeeded"
-        || (pod.phase() == "Running"
-            && pod.is_ready()
-            && !statuses(pod).any(|status| container::is_unstable(status, now)))
-}
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     if pod.phase() == "Succeeded" {
@@ -45,7 +38,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
 }
 
 fn check_on_node(cx: &mut Investigation<'_>, pod: &Value) {
-    let is_starting = pod.phase() == "Pending" && !statuses(pod).any(container::has_run);
+    let is_starting = pod.phase() == "Pending" && !statuses(pod).any(has_run);
     let lacks_config = statuses(pod).any(|status| status.text("/state/waiting/reason") == container::CONFIG_ERROR);
     let lacks_reference = (is_starting || lacks_config) && cx.finds(|cx| references::check(cx, pod));
     let lacks_volume = is_starting && cx.finds(|cx| volume::check_pod(cx, pod));

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::health::{is_healthy, is_overdue};
 use crate::investigation::Investigation;
 use crate::object::{Object as _, statuses};
 use crate::report::Reference;
 use crate::source::POD;
-use crate::{deletion, pod};
 
 const MAX_EXAMPLES: usize = 10;
 const MAX_NAMES: usize = 100;
@@ -44,7 +44,7 @@ impl PodSet {
             self.active += 1;
             self.ready += i64::from(pod.is_ready());
         }
-        let is_suspect = if pod.is_deleted() { deletion::is_overdue(&pod, now) } else { !pod::is_healthy(&pod, now) };
+        let is_suspect = if pod.is_deleted() { is_overdue(&pod, now) } else { !is_healthy(&pod, now) };
         if !is_suspect {
             if !pod.is_deleted() && !pod.is_finished() {
                 self.healthy.get_or_insert(pod);

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::investigation::{Investigation, Lookup};
 use crate::object::{Object as _, containers, statuses};
-use crate::report::Cause;
+use crate::report::{Cause, Reference};
 use crate::source::{CONFIG_MAP, SECRET};
 use crate::text::{self, kubectl};
 
@@ -100,14 +100,14 @@ fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
             .fact(format!("Required by {}", usage.user))
             .fact(format!("Available keys: {}", text::list(&present)))
             .fix("Add the key, correct its name, or mark the reference optional.")
-            .next(crate::Reference::to(object).kubectl("describe"));
+            .next(Reference::to(object).kubectl("describe"));
     }
 }
 
 /// Masks the values of the pod's Secrets in the findings from `first` on, since programs and probes may print them.
 pub fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
     let could_have_values = |status: &Value| {
-        crate::container::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError")
+        crate::health::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError")
     };
     if !statuses(pod).any(could_have_values) {
         return;

@@ -16,8 +16,11 @@ use api::selector::{FieldSelector, Selector};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
+use crate::destination::Destination;
+use crate::diagnose::{diagnose, diagnose_connection};
 use crate::object::Object as _;
-use crate::{Destination, Kind, Query, Report, Resource, Source, Verdict};
+use crate::report::{Report, Verdict};
+use crate::source::{Kind, Query, Resource, Source};
 
 const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
@@ -37,8 +40,8 @@ impl Cluster {
 
     fn diagnose(&self, to: Option<&str>) -> Report {
         match to {
-            Some(to) => crate::diagnose_connection(self, &self.objects[0], &to.parse().expect("a destination"), NOW),
-            None => crate::diagnose(self, &self.objects[0], NOW),
+            Some(to) => diagnose_connection(self, &self.objects[0], &to.parse().expect("a destination"), NOW),
+            None => diagnose(self, &self.objects[0], NOW),
         }
     }
 }
@@ -167,7 +170,7 @@ fn a_snapshot_counts_pods_without_keeping_each() {
             json!({"metadata": {"labels": {"app": app}}, "container": {"resources": {"requests": {"cpu": "1m"}}}});
         cluster.objects.extend((0..50).map(|index| object(&templates, &format!("Pod/{app}{index}"), &patch)));
     }
-    let mut cx = crate::Investigation::new(&cluster, NOW);
+    let mut cx = crate::investigation::Investigation::new(&cluster, NOW, crate::rules::apply);
     let (snapshot, _) =
         crate::snapshot::build(&mut cx, &object(&templates, "AntiAffine/p", &json!({}))).expect("readable");
     let node = &snapshot.nodes()[0];

@@ -1,0 +1,41 @@
+//! Judges the status of pods, containers and deletions, without reading anything else.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::object::{Object as _, elapsed, statuses};
+
+/// The kubelet resets the restart back-off of a container that has run this long.
+pub const STABLE_SECONDS: i64 = 600;
+/// Allows for the delay of status updates.
+pub const SLACK_SECONDS: i64 = 10;
+/// Deletion counts as stuck this long after `deletionTimestamp`, which includes a pod's grace period.
+const STUCK_SECONDS: i64 = 10;
+
+pub fn is_overdue(object: &Value, now: Timestamp) -> bool {
+    elapsed(object.time("/metadata/deletionTimestamp"), now) >= STUCK_SECONDS
+}
+
+pub fn is_healthy(pod: &Value, now: Timestamp) -> bool {
+    pod.phase() == "Succeeded"
+        || (pod.phase() == "Running" && pod.is_ready() && !statuses(pod).any(|status| is_unstable(status, now)))
+}
+
+pub fn has_run(status: &Value) -> bool {
+    status.has("/state/running") || status.has("/state/terminated") || status.has("/lastState/terminated")
+}
+
+/// Whether a running container was recently OOM-killed, or has not yet clearly outlived a short previous run.
+pub fn is_unstable(status: &Value, now: Timestamp) -> bool {
+    let last = status.at("/lastState/terminated");
+    let (Some(started), Some(finished)) = (status.time("/state/running/startedAt"), last.time("/finishedAt")) else {
+        return false;
+    };
+    let (uptime, last_run) = (elapsed(Some(started), now), elapsed(last.time("/startedAt"), finished));
+    match last.text("/reason") {
+        "OOMKilled" => uptime < STABLE_SECONDS,
+        // The node or its runtime restarted.
+        "Unknown" | "ContainerStatusUnknown" => false,
+        _ => last_run < STABLE_SECONDS && uptime < STABLE_SECONDS.min(2 * last_run + SLACK_SECONDS),
+    }
+}
