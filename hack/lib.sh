@@ -235,13 +235,13 @@ build_whole() {
     for crate in "$@"; do
         built="$(PROFILE=whole bin)/kube-$crate"
         rm -f "$(bin)/kube-$crate"
-        strip -o "$(bin)/kube-$crate" "$built"
+        "${cross_prefix:-}strip" -o "$(bin)/kube-$crate" "$built"
     done
 }
 
 # can_reorder: whether hack/layout is wanted and can run on this host.
 can_reorder() {
-    [[ ${LAYOUT:-1} != 0 && $(uname -m) == x86_64 ]] || return 1
+    [[ ${LAYOUT:-1} != 0 && $(uname -m) == x86_64 && -z ${cross_prefix:-} ]] || return 1
     (need_bolt) || { say "continuing without BOLT: the control plane will use more memory and CPU" && return 1; }
 }
 
@@ -257,17 +257,23 @@ stop_session() {
     say "processes of session $1 did not exit"
 }
 
-# in_session SECONDS COMMAND...: runs the command with a time limit, then kills the processes that it left.
+# in_session SECONDS COMMAND...: runs the command with a time limit (0 for none), then kills the processes that it left.
 # Unlike a process group or tree, a session also includes orphans that have a group of their own.
-in_session() (
+in_session() {
     packages pkill=procps
-    # Without job control, setsid does not fork, so its PID is the session's ID.
+    local -
     set +m
+    # The supervisor has its own session and gets SIGTERM when this shell exits, so it cleans up even after SIGKILL.
+    setpriv --pdeathsig TERM setsid bash -c '. "$0/hack/lib.sh" && supervise_session "$@"' "$root" "$@" &
+    wait $!
+}
+
+supervise_session() {
+    trap '[ -z "$!" ] || stop_session $!' EXIT
+    # Without job control, setsid does not fork, so its PID is the session's ID.
     setsid timeout --verbose --kill-after 2 "$@" &
-    session=$!
-    trap 'stop_session "$session"' EXIT
-    wait "$session"
-)
+    wait $!
+}
 
 # reorder_daemons: replaces the four daemons with the output of hack/layout, which is kept until its input changes.
 # If that step fails or exceeds LAYOUT_TIMEOUT seconds, the plain daemons stay.
@@ -275,6 +281,8 @@ reorder_daemons() {
     local from to daemon
     from="$(PROFILE=whole bin)" to="$from/reordered"
     mkdir -p "$to"
+    # An interrupted run leaves its work directory.
+    rm -rf "$to"/layout.*
     ln -srf "$(bin)"/{hollow,cluster-bench} "$to"
     for daemon in kube-{store,apiserver,controller-manager,scheduler}; do
         [[ $to/$daemon -nt $from/$daemon && $to/$daemon -nt $root/hack/layout ]] && continue
@@ -286,10 +294,11 @@ reorder_daemons() {
     ln -f "$to"/kube-* "$(bin)"
 }
 
-# bin: where they are.
+# bin: prints the directory of the built programs.
 bin() {
+    local target="${CARGO_TARGET_DIR:-$root/target}${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}"
     case "${PROFILE:-release}" in
-        dev) echo "${CARGO_TARGET_DIR:-$root/target}/debug" ;;
-        *) echo "${CARGO_TARGET_DIR:-$root/target}/${PROFILE:-release}" ;;
+        dev) echo "$target/debug" ;;
+        *) echo "$target/${PROFILE:-release}" ;;
     esac
 }
