@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 
 /// Linux tells processor time in hundredths of a second, whatever the kernel's own tick is.
 const TICK: Duration = Duration::from_millis(10);
+const EXIT_POLL: Duration = Duration::from_millis(20);
 const LOG_TAIL_LINES: usize = 5;
 
 /// What a process has used since it began.
@@ -89,6 +90,16 @@ impl Process {
         Ok(())
     }
 
+    /// Sends SIGTERM and waits until the process has exited.
+    pub async fn stop(mut self) -> Result<()> {
+        self.check_running()?;
+        self.signal(Signal::SIGTERM)?;
+        while self.child.try_wait()?.is_none() {
+            tokio::time::sleep(EXIT_POLL).await;
+        }
+        Ok(())
+    }
+
     pub fn usage(&self) -> Result<Usage> {
         Usage::of(self.child.id())
     }
@@ -142,6 +153,19 @@ mod tests {
         let io = "write_bytes: 4096\ncancelled_write_bytes: 7\n";
         assert_eq!(number(io, "write_bytes:"), Some(4096));
         assert_eq!(number(io, "read_bytes:"), None);
+    }
+
+    #[tokio::test]
+    async fn a_stopped_process_runs_its_exit_handler() {
+        let log = tempfile::NamedTempFile::new().expect("a temporary file");
+        let mut command = Command::new("sh");
+        command.args(["-c", "trap 'echo stopped; exit' TERM; echo ready; while sleep 0.1; do :; done"]);
+        let process = Process::start(command, log.path()).expect("sh exists");
+        while process.last_words().is_empty() {
+            tokio::time::sleep(EXIT_POLL).await;
+        }
+        process.stop().await.expect("it was running");
+        assert_eq!(std::fs::read_to_string(log.path()).expect("readable"), "ready\nstopped\n");
     }
 
     #[test]

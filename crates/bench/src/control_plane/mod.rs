@@ -33,6 +33,7 @@ use crate::process::{Process, Usage};
 
 const POLL: Duration = Duration::from_millis(20);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
+const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_FLAG_VALUE: u64 = 10_000_000;
 /// The capacity of a hollow node.
 pub const MAX_PODS_PER_NODE: usize = 110;
@@ -210,6 +211,18 @@ impl ControlPlane {
 
     pub fn check_hollow(&self) -> Result<()> {
         self.hollow.borrow_mut().as_mut().map_or(Ok(()), Process::check_running).context("hollow")
+    }
+
+    /// Stops the daemons with SIGTERM, clients before their servers.
+    pub async fn stop(self) -> Result<()> {
+        self.stop_kubelets();
+        // A server waits for its open connections.
+        drop((self.api, self.store_connection));
+        for (daemon, process) in self.daemons.into_inner().into_iter().rev() {
+            let stopped = tokio::time::timeout(STOP_TIMEOUT, process.stop()).await;
+            stopped.with_context(|| format!("{} did not exit after SIGTERM", daemon.name()))??;
+        }
+        Ok(())
     }
 
     /// Sends SIGKILL to a daemon and starts it again at once.

@@ -45,6 +45,9 @@ pub struct Flags {
     /// Gateway API's HTTPRoute CRD (default: httproutes.yaml in the peer directory)
     #[arg(long, value_name = "FILE")]
     crd: Option<PathBuf>,
+    /// Stop the daemons with SIGTERM instead of SIGKILL, so that instrumented builds can write their profiles
+    #[arg(long)]
+    graceful_stop: bool,
     #[command(flatten)]
     directories: Directories,
     /// Comma-separated rows to measure (default: all)
@@ -207,7 +210,12 @@ async fn run_rounds(
             eprintln!("running {name}");
             let measuring = async {
                 let plane = ControlPlane::start(&sides[side].1, &flags.directories, &name, SHARED_FLAGS).await?;
-                plane.supervise(Duration::from_secs(flags.timeout_seconds), (scenario.run)(&plane, flags)).await
+                let timeout = Duration::from_secs(flags.timeout_seconds);
+                let figures = plane.supervise(timeout, (scenario.run)(&plane, flags)).await?;
+                if flags.graceful_stop {
+                    plane.stop().await?;
+                }
+                anyhow::Ok(figures)
             };
             results[side].push(Box::pin(measuring).await.map_err(|error| error.context(name))?);
         }
