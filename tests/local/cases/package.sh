@@ -47,6 +47,13 @@ eventually test -e started
 kill -INT -- -$!
 wait $! || true
 flock --wait 60 writer.lock test ! -e interrupted
+
+# SIGKILL does too, even if only the script itself gets it.
+rm started
+LAST_COMMAND='sleep 1000' hack/package --version 1 --out interrupted &
+eventually test -e started
+kill -KILL $!
+flock --wait 60 writer.lock test ! -e interrupted
 rm -r target/whole/reordered
 
 LAST_COMMAND=true package wrote
