@@ -4,35 +4,45 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context as _, anyhow, ensure};
-use inspect::{ConnectArgs, Report, TargetArgs, history};
+use inspect::{ConnectArgs, Diagnosis, history};
 
 use crate::catalog::Selector;
 use crate::host;
 
 #[derive(Debug, clap::Args)]
 pub struct Why {
-    #[command(flatten)]
-    target: TargetArgs,
+    /// Object as kubectl names it, for example deploy/web. Without one, the whole namespace is scanned
+    #[arg(value_name = "KIND[/NAME]")]
+    object: Option<String>,
+    /// Name of the object, if the first argument is only the kind
+    #[arg(value_name = "NAME")]
+    object_name: Option<String>,
+    /// Scan all namespaces, and nodes and other cluster-scoped objects
+    #[arg(long, short = 'A', conflicts_with = "object")]
+    all_namespaces: bool,
     /// Check a connection from the pod to service/[NAMESPACE/]NAME:PORT, pod/[NAMESPACE/]NAME:PORT or IP:PORT. Append
     /// /udp or /sctp for those protocols
-    #[arg(long, value_name = "DESTINATION")]
+    #[arg(long, value_name = "DESTINATION", requires = "object")]
     to: Option<String>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
 
 impl Why {
-    pub fn run(self, selector: &Selector) -> anyhow::Result<Report> {
+    pub fn run(self, selector: &Selector) -> anyhow::Result<Diagnosis> {
         let connect = select_cluster(self.connect, selector)?;
         let mut report = block_on(&connect, async {
-            let (target, client) = (self.target.parse()?, connect.connect().await?);
-            inspect::why(&client, client.default_namespace(), &target, self.to.as_deref()).await
+            let words = Vec::from_iter(self.object.into_iter().chain(self.object_name));
+            let target = (!words.is_empty()).then(|| words.join("/").parse::<inspect::Target>()).transpose()?;
+            let client = connect.connect().await?;
+            let namespace = client.default_namespace();
+            match target {
+                Some(target) => inspect::explain(&client, namespace, &target, self.to.as_deref()).await,
+                None => inspect::scan(&client, (!self.all_namespaces).then_some(namespace)).await,
+            }
         })?;
         // Suggested commands must reach the same cluster.
-        for flag in cluster_flags(&connect) {
-            let word = inspect::shell_word(&flag);
-            report.findings.iter_mut().for_each(|finding| finding.command += &format!(" {word}"));
-        }
+        cluster_flags(&connect).iter().for_each(|flag| report.add_flag(flag));
         Ok(report)
     }
 }

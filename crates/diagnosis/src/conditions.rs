@@ -6,6 +6,7 @@ use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::report::{Cause, Reference};
 use crate::source::{DAEMON_SET, DEPLOYMENT, JOB, POD, PVC, REPLICA_SET, SERVICE, STATEFUL_SET};
+use crate::table::Key;
 use crate::{service, text};
 
 const GOOD_IF_TRUE: [&str; 11] = [
@@ -22,6 +23,13 @@ const GOOD_IF_TRUE: [&str; 11] = [
     "ScalingActive",
 ];
 const BAD_IF_TRUE: [&str; 4] = ["Degraded", "Denied", "Failed", "Stalled"];
+
+pub fn has_failure(object: &Value) -> bool {
+    object.items("/status/conditions").any(|condition| match condition.text("/status") {
+        "False" => GOOD_IF_TRUE.contains(&condition.text("/type")),
+        status => status == "True" && BAD_IF_TRUE.contains(&condition.text("/type")),
+    })
+}
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     let is_built_in = api::resources::all().iter().any(|resource| resource.group == object.group());
@@ -44,9 +52,14 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
             cx.unexplained(&format!("has condition {name}=Unknown {}", text::reason(condition)));
         } else if status == bad && condition["reason"] != "ScalingDisabled" {
             cx.report(Cause::Condition, &format!("{} reports {name}={status}", Reference::to(object)))
-                .fact(text::condition(condition));
+                .fact(text::condition(condition))
+                .trace
+                .is_effect = found;
             if object["kind"] == "APIService" && object.has("/spec/service") {
-                service::follow(cx, object.text("/spec/service/namespace"), object.text("/spec/service/name"));
+                let target = object.at("/spec/service");
+                cx.trace(cx.findings.len() - 1, |cx| {
+                    _ = service::follow(cx, target.text("/namespace"), target.text("/name"))
+                });
             }
         }
     }
@@ -60,6 +73,10 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
 /// The workloads, Services and PVCs that an object owns.
 pub fn dependents(cx: &mut Investigation<'_>, owner: &Value) -> Vec<Value> {
     let kinds = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB, POD, SERVICE, PVC];
-    let lists = kinds.map(|kind| cx.select(kind.within(owner.namespace()), &|object| object.is_owned_by(owner)));
+    let lists = kinds.map(|kind| {
+        cx.select_by(kind.within(owner.namespace()), &[Key::Parent(owner.text("/metadata/uid"))], &|object| {
+            object.is_owned_by(owner)
+        })
+    });
     lists.into_iter().flatten().flatten().collect()
 }

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use netpolicy::plan::Direction;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::destination::{Destination, Host};
 use crate::investigation::{Investigation, Lookup};
 use crate::object::{Object as _, containers, protocol};
-use crate::policy::{Decision, Endpoint, Policies, addresses};
+use crate::policy::{self, Decision, Endpoint, Policies, addresses};
 use crate::report::{Cause, Reference};
 use crate::service;
 use crate::source::{POD, SERVICE};
@@ -40,6 +40,34 @@ pub fn check(cx: &mut Investigation<'_>, client: &Value, to: &Destination) {
     if matches!(to.host, Host::Service(_)) {
         check_dns(cx, &mut policies, client);
     }
+}
+
+/// Checks a connection that a pod's settings or log name, apart from the DNS lookup.
+pub fn check_service(cx: &mut Investigation<'_>, client: &Value, service: &Value, port: Option<u16>) {
+    if service.has("/spec/externalName") || (port.is_none() && service.items("/spec/ports").len() != 1) {
+        cx.follow(service);
+        return;
+    }
+    let host = Host::Service(service.name().to_owned());
+    let to = Destination { host, namespace: None, port: port.map(|port| port.to_string()), protocol: None };
+    let (mut endpoints, client, mut policies) =
+        (of_service(cx, service, &to).unwrap_or_default(), as_running(client), Policies::default());
+    endpoints.retain(|endpoint| addresses(&client).any(|own| own.is_ipv4() == endpoint.address.is_ipv4()));
+    for direction in [Direction::Egress, Direction::Ingress] {
+        check_direction(cx, &mut policies, &client, &endpoints, direction);
+    }
+}
+
+/// Policies apply only to running pods, but can be the reason why a pod has failed.
+pub fn as_running(pod: &Value) -> Value {
+    let mut pod = pod.clone();
+    if pod.is_finished() {
+        pod["status"]["phase"] = "Running".into();
+        // Its address may belong to another pod by now. These are reserved for documentation.
+        pod["status"]["podIPs"] = json!([{"ip": "192.0.2.1"}, {"ip": "2001:db8::1"}]);
+        pod["status"]["podIP"] = "192.0.2.1".into();
+    }
+    pod
 }
 
 fn has_address(cx: &mut Investigation<'_>, pod: &Value) -> bool {
@@ -142,6 +170,9 @@ fn endpoints(
         listed.pop();
         cx.unchecked(&format!("all endpoints of Service {}", service.name()), &format!("the limit is {MAX_ENDPOINTS}"));
     }
+    if cx.is_scan() {
+        listed.truncate(1);
+    }
     let with_pod = |(mut endpoint, target): (Endpoint, Value)| {
         if target["kind"] == "Pod" {
             let namespace = target["namespace"].as_str().unwrap_or(service.namespace());
@@ -182,6 +213,8 @@ fn check_direction(
     )
     .fact(format!("Blocked endpoints ({} of {}): {blocked}", denied.len(), endpoints.len()))
     .facts(denial.evidence.clone())
+    .shared(&format!("{} {} {side} {port}", denial.namespace, text::list(&denial.policies)))
+    .blame(denial.blamed())
     .fix(&format!("In namespace {}, allow {side} on port {port} {route} {peer}.", denial.namespace))
     .next(denial.command());
 }
@@ -197,24 +230,42 @@ fn describe_peer(pod: &Value) -> String {
 }
 
 /// Egress policies often allow a Service but not the lookup of its name.
-fn check_dns(cx: &mut Investigation<'_>, policies: &mut Policies, client: &Value) -> Option<()> {
-    if matches!(client.text("/spec/dnsPolicy"), "Default" | "None") || !policies.isolate_egress(cx, client)? {
+pub fn check_dns(cx: &mut Investigation<'_>, policies: &mut Policies, client: &Value) -> Option<()> {
+    if matches!(client.text("/spec/dnsPolicy"), "Default" | "None") {
         return None;
     }
-    let service = cx.get(SERVICE, netpolicy::dns::NAMESPACE, "kube-dns").found()?;
-    let port = service.items("/spec/ports").find(|port| port["port"] == 53 && protocol(port) == "UDP")?;
-    for server in endpoints(cx, &service, "UDP", &|slice| target_port(slice, port))? {
-        if let Decision::Denied(denial) = policies.decide(cx, client, &server, Direction::Egress)? {
-            let names = text::list(&denial.policies);
-            cx.report(
-                Cause::DNSBlocked,
-                &format!("NetworkPolicy {names} blocks DNS, so the pod cannot resolve the Service"),
-            )
-            .fix(&format!("Allow UDP and TCP egress on port {} to k8s-app=kube-dns in kube-system.", server.port))
-            .next(denial.command())
-            .facts(denial.evidence);
-            break;
+    let isolating = policy::selecting(cx, client, Direction::Egress).filter(|policies| !policies.is_empty())?;
+    let (port, evidence) = match cx.get(SERVICE, netpolicy::dns::NAMESPACE, "kube-dns").found() {
+        Some(service) => {
+            let port = service.items("/spec/ports").find(|port| port["port"] == 53 && protocol(port) == "UDP")?;
+            let servers = endpoints(cx, &service, "UDP", &|slice| target_port(slice, port))?;
+            servers.iter().find_map(|server| match policies.decide(cx, client, server, Direction::Egress)? {
+                Decision::Denied(denial) => Some((server.port, denial.evidence)),
+                Decision::Allowed(_) => None,
+            })?
         }
-    }
+        // The servers are unknown, but they are in kube-system.
+        None => {
+            let leaves =
+                |rule: &Value| client.namespace() == netpolicy::dns::NAMESPACE || !policy::is_local(rule, "/to");
+            let has_udp =
+                |rule: &Value| !rule.has("/ports/0") || rule.items("/ports").any(|port| protocol(port) == "UDP");
+            if isolating
+                .iter()
+                .flat_map(|policy| policy.items("/spec/egress"))
+                .any(|rule| leaves(rule) && has_udp(rule))
+            {
+                return None;
+            }
+            (53, vec!["No egress rule allows UDP to another namespace".to_owned()])
+        }
+    };
+    let names = text::list(isolating.iter().map(|policy| policy.name()));
+    cx.report(Cause::DNSBlocked, &format!("NetworkPolicy {names} blocks DNS, so the pod cannot resolve names"))
+        .shared(&format!("{} {names}", client.namespace()))
+        .blame(policy::blamed(&isolating))
+        .fix(&format!("Allow UDP and TCP egress on port {port} to k8s-app=kube-dns in kube-system."))
+        .next(kubectl("describe networkpolicy", isolating[0].name(), client.namespace()))
+        .facts(evidence);
     Some(())
 }

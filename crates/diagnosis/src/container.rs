@@ -6,13 +6,18 @@ use crate::events::{Event, Events};
 use crate::health::{SLACK_SECONDS, is_unstable};
 use crate::investigation::{Investigation, Lookup};
 use crate::object::{Object as _, containers};
-use crate::report::{Cause, Finding};
+use crate::problem::{Certainty, Problem};
+use crate::report::{Cause, Reference};
 use crate::source::SECRET;
-use crate::text::{self, kubectl, shell_word};
+use crate::text;
+use crate::{missing, output};
 
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
 /// An init container or startup probe that takes longer is reported.
 const SLOW_START_SECONDS: i64 = 30;
+
+/// The runtime itself needs about this much.
+pub const MIN_MEMORY_BYTES: f64 = 6e6;
 
 /// Fragments of lowercase pull errors, their meaning and the fix. The first match applies.
 const PULL_ERRORS: [(&[&str], &str, &str); 7] = [
@@ -72,7 +77,20 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &E
         _ if !current.is_null() && container.is_failure(current) => container.report_exit(cx, current),
         _ if keeps_failing && is_unstable(status, cx.now) => container.report_exit(cx, last),
         _ if status.has("/state/running") && !status.flag("/ready") => container.check_running(cx),
+        _ if is_unstable(status, cx.now) => suspect_restart(cx, pod, status, events, Certainty::Symptom),
         _ => {}
+    }
+}
+
+/// Describes the last exit of a container that runs again.
+pub fn suspect_restart(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &Events, certainty: Certainty) {
+    let name = status.text("/name");
+    let spec = containers(pod).find(|spec| spec["name"] == name).unwrap_or(&Value::Null);
+    let container = Container { pod, name, spec, status, events };
+    cx.doubt(certainty, &mut |cx| container.report_exit(cx, status.at("/lastState/terminated")));
+    if let Some(problem) = cx.findings.last_mut().filter(|problem| problem.cause == Cause::CrashLoop) {
+        problem.cause = Cause::Restarting;
+        problem.summary = format!("{} is running again after an exit", container.title());
     }
 }
 
@@ -116,21 +134,41 @@ impl Container<'_> {
         let error = event.map_or_else(|| text::reason(self.status.at("/state/waiting")), Event::describe);
         let lowercase = error.replace(&format!("{image:?}"), "").to_lowercase();
         let known = PULL_ERRORS.iter().find(|(fragments, ..)| fragments.iter().any(|part| lowercase.contains(part)));
-        let mut evidence = vec![error];
+        let (mut evidence, mut secrets, namespace) = (vec![error], Vec::new(), self.pod.namespace());
         for secret in self.pod.items("/spec/imagePullSecrets").filter_map(|secret| secret["name"].as_str()) {
-            if let Lookup::Missing = cx.get(SECRET, self.pod.namespace(), secret) {
-                evidence.push(format!("Image pull Secret {secret} does not exist"));
+            secrets.push(Reference::named(SECRET, namespace, secret));
+            match cx.get(SECRET, namespace, secret) {
+                Lookup::Missing => {
+                    evidence.push(format!("Image pull Secret {secret} does not exist"));
+                    evidence.extend(missing::hint(cx, SECRET, namespace, secret));
+                }
+                Lookup::Found(found) if !found.text("/type").starts_with("kubernetes.io/docker") => {
+                    evidence.push(format!(
+                        "Image pull Secret {secret} is ignored: its type is not kubernetes.io/dockerconfigjson"
+                    ));
+                }
+                _ => {}
             }
         }
         let meaning = known.map(|(_, meaning, _)| format!(": {meaning}")).unwrap_or_default();
         cx.report(Cause::ImagePull, &format!("{} cannot pull image {image}{meaning}", self.title()))
+            .shared(&format!("{namespace} {image}"))
+            .blame(secrets)
             .facts(evidence)
             .fix(known.map_or("Check the image name and the node's access to the registry.", |(.., fix)| fix));
     }
 
     fn report_start(&self, cx: &mut Investigation<'_>, state: &Value) {
+        let hook = self.events.latest(|event| event.container == self.name && event.reason == "FailedPostStartHook");
+        let limits = self.spec.at("/resources/limits");
+        let is_starved = limits.quantity("/memory").is_some_and(|bytes| bytes < MIN_MEMORY_BYTES);
         cx.report(Cause::ContainerStart, &format!("{} cannot start", self.title()))
             .fact(text::reason(state))
+            .facts(hook.map(Event::describe))
+            .facts(
+                is_starved
+                    .then(|| format!("Its memory limit of {} is too low to start a container", limits.text("/memory"))),
+            )
             .fix("Correct the command, mount or setting that the error names.");
     }
 
@@ -140,25 +178,20 @@ impl Container<'_> {
         }
         let (code, restarts) = (exit.int("/exitCode"), self.status.int("/restartCount"));
         let ago = text::duration(cx.age(exit, "/finishedAt"));
+        let in_memory =
+            self.pod.items("/spec/volumes").filter(|it| it.text("/emptyDir/medium") == "Memory" && code == 137);
+        let in_memory =
+            in_memory.map(|it| format!("Files in emptyDir {} (medium: Memory) count as memory", it.text("/name")));
+        let defaults =
+            self.pod.at("/metadata/annotations/kubernetes.io~1limit-ranger").as_str().filter(|_| code == 137);
         self.classify_exit(cx, exit)
+            .facts(in_memory)
+            .facts(defaults.map(|text| format!("Defaults of a LimitRange: {text}")))
             .fact(format!("Exited {ago} ago with code {code} ({}); restart count {restarts}", text::reason(exit)));
-        self.attach_log(cx, !self.status.has("/state/terminated"));
+        output::attach(cx, self.pod, self.name, !self.status.has("/state/terminated"));
     }
 
-    /// Adds the log, and the command that shows all of it, to the latest finding.
-    fn attach_log(&self, cx: &mut Investigation<'_>, previous: bool) {
-        let (namespace, pod) = (self.pod.namespace(), self.pod.name());
-        let logs = cx.source.logs(namespace, pod, self.name, previous);
-        let logs = cx.checked(&format!("the log of container {} in pod {pod}", self.name), logs);
-        let flag = if previous { " --previous" } else { "" };
-        let Some(finding) = cx.findings.last_mut() else { return };
-        finding
-            .facts(logs.as_ref().filter(|logs| logs.is_empty()).map(|_| "The log is empty".to_owned()))
-            .next(format!("{} -c {}{flag}", kubectl("logs", pod, namespace), shell_word(self.name)));
-        finding.logs = logs.unwrap_or_default().lines().map(str::to_owned).collect();
-    }
-
-    fn classify_exit<'c>(&self, cx: &'c mut Investigation<'_>, exit: &Value) -> &'c mut Finding {
+    fn classify_exit<'c>(&self, cx: &'c mut Investigation<'_>, exit: &Value) -> &'c mut Problem {
         let (title, code) = (self.title(), exit.int("/exitCode"));
         if exit["reason"] == "OOMKilled" {
             let limits = [self.spec, &self.pod["spec"]].map(|of| of.at("/resources/limits/memory").as_str());
@@ -236,13 +269,14 @@ impl Container<'_> {
                 .fix("Correct the probe, or find out why the program does not pass it.")
         };
         finding.fact(format!("The container started {} ago", text::duration(uptime)));
-        self.attach_log(cx, false);
+        output::attach(cx, self.pod, self.name, false);
     }
 }
 
-fn describe_probe(probe: &Value) -> String {
+pub fn describe_probe(probe: &Value) -> String {
     let action = if probe.has("/httpGet") {
-        format!("GET {} on port {}", probe.text("/httpGet/path"), probe.scalar("/httpGet/port"))
+        let scheme = if probe.text("/httpGet/scheme") == "HTTPS" { " with scheme HTTPS" } else { "" };
+        format!("GET {} on port {}{scheme}", probe.text("/httpGet/path"), probe.scalar("/httpGet/port"))
     } else if probe.has("/tcpSocket") {
         format!("TCP port {}", probe.scalar("/tcpSocket/port"))
     } else if probe.has("/grpc") {
@@ -250,7 +284,9 @@ fn describe_probe(probe: &Value) -> String {
     } else {
         format!("exec {}", probe.at("/exec/command"))
     };
-    let [period, timeout, failures] =
-        ["/periodSeconds", "/timeoutSeconds", "/failureThreshold"].map(|at| probe.int(at));
-    format!("Probe: {action} every {period}s, timeout {timeout}s, failureThreshold {failures}")
+    let [period, timeout, failures, delay] =
+        ["/periodSeconds", "/timeoutSeconds", "/failureThreshold", "/initialDelaySeconds"].map(|at| probe.int(at));
+    format!(
+        "Probe: {action} every {period}s, timeout {timeout}s, failureThreshold {failures}, initialDelaySeconds {delay}"
+    )
 }

@@ -2,9 +2,10 @@
 
 use serde_json::Value;
 
-use crate::health::is_overdue;
+use crate::health::{LONG_GRACE_SECONDS, is_overdue};
 use crate::investigation::Investigation;
-use crate::object::Object as _;
+use crate::object::{Object as _, containers};
+use crate::problem::Certainty;
 use crate::report::{Cause, Reference};
 use crate::text::{self, kubectl};
 use crate::{conditions, node, volume};
@@ -20,7 +21,20 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
             }
             object.items("/metadata/finalizers").for_each(|finalizer| check_finalizer(cx, object, finalizer.text("")));
         });
-    if !found {
+    if !found && (!cx.is_scan() || is_overdue(object, cx.now)) {
+        let (grace, left) =
+            (object.int("/metadata/deletionGracePeriodSeconds"), -cx.age(object, "/metadata/deletionTimestamp"));
+        if left > LONG_GRACE_SECONDS {
+            let hooks = containers(object).filter(|it| it.has("/lifecycle/preStop"));
+            cx.suspect(
+                Certainty::Symptom,
+                Cause::StuckTerminating,
+                &format!("The pod may take another {} to stop", text::duration(left)),
+            )
+            .fact(format!("Its grace period (terminationGracePeriodSeconds) is {grace}"))
+            .facts(hooks.map(|it| format!("Container {} has a preStop hook", it.text("/name"))))
+            .fix("Make the program and its hooks exit on SIGTERM, or shorten the grace period.");
+        }
         cx.unexplained("is being deleted");
     }
 }

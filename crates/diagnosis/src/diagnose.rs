@@ -5,20 +5,34 @@ use serde_json::Value;
 
 use crate::destination::Destination;
 use crate::investigation::Investigation;
+use crate::object::Object as _;
+use crate::outcome::Diagnosis;
 use crate::report::{Reference, Report};
 use crate::source::Source;
-use crate::{connection, rules};
+use crate::{change, connection, field_conflict, rules};
 
-/// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`.
-pub fn diagnose(source: &dyn Source, object: &Value, now: Timestamp) -> Report {
-    let mut cx = Investigation::new(source, now, rules::apply);
-    cx.follow(object);
-    cx.finish(object, &Reference::to(object).to_string())
+/// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`. With a destination, explains why
+/// that pod cannot connect to it.
+pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, now: Timestamp) -> Diagnosis {
+    let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::to(object));
+    let subject = if let Some(to) = to {
+        cx.within(object, &mut |cx| connection::check(cx, object, to));
+        format!("the connection from {reference} to {to}")
+    } else {
+        cx.follow(object);
+        cx.within(object, &mut |cx| field_conflict::check_history(cx, object.namespace()));
+        reference.to_string()
+    };
+    change::attach(&mut cx, object.namespace());
+    cx.finish(Some(reference), &subject)
 }
 
-/// Explains why `pod` cannot connect to a destination. No traffic is sent.
+/// Like [`explain`] for an object, with only the fields of a [`Report`].
+pub fn diagnose(source: &dyn Source, object: &Value, now: Timestamp) -> Report {
+    explain(source, object, None, now).into()
+}
+
+/// Like [`explain`] for a connection, with only the fields of a [`Report`].
 pub fn diagnose_connection(source: &dyn Source, pod: &Value, to: &Destination, now: Timestamp) -> Report {
-    let mut cx = Investigation::new(source, now, rules::apply);
-    cx.within(pod, &mut |cx| connection::check(cx, pod, to));
-    cx.finish(pod, &format!("the connection from {} to {to}", Reference::to(pod)))
+    explain(source, pod, Some(to), now).into()
 }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::pod_set::PodSet;
+use crate::problem::Certainty;
 use crate::report::Cause;
 use crate::source::{PDB, POD};
 use crate::text;
@@ -14,7 +15,13 @@ pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
     if budget.int("/status/expectedPods") == 0 && budget.int("/status/currentHealthy") == 0 && !has_failed {
         cx.note("covers no pods");
     } else if budget.int("/status/disruptionsAllowed") == 0 {
-        report(cx, budget, "allows no evictions, so it blocks drains");
+        // Until a node is drained, such a budget breaks nothing.
+        let effect = "allows no evictions, so it blocks drains";
+        if cx.is_scan() {
+            cx.doubt(Certainty::Latent, &mut |cx| report(cx, budget, effect))
+        } else {
+            report(cx, budget, effect)
+        }
     }
 }
 
@@ -86,6 +93,7 @@ fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
     let error = budget.condition("DisruptionAllowed", "False").filter(|condition| condition["reason"] == "SyncFailed");
     cx.report(Cause::DisruptionBudget, &format!("PodDisruptionBudget {} {effect}", budget.name()))
         .fact(format!("{healthy} of {expected} pods are healthy, and {field}: {value} requires {desired}"))
+        .shared(budget.text("/metadata/uid"))
         .facts(error.map(text::condition))
         .fix(match field {
             _ if desired < expected => "Fix the unhealthy pods, or relax the budget.",
@@ -95,6 +103,6 @@ fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
     if healthy < expected
         && let Some(pods) = PodSet::of(cx, budget, &mut |pod| !pod.is_finished())
     {
-        pods.follow(cx);
+        cx.trace(cx.findings.len() - 1, |cx| _ = pods.follow(cx));
     }
 }

@@ -32,6 +32,7 @@ pub struct Closest {
     pub node: String,
     pub advice: String,
     pub is_down: bool,
+    pub obstacles: usize,
 }
 
 struct Obstacle {
@@ -61,7 +62,12 @@ pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<Analysis, String> {
     let closest = nodes.first().filter(|(_, obstacles)| !obstacles.is_empty()).map(|(node, obstacles)| {
         let changes = Vec::from_iter(obstacles.iter().map(|obstacle| &*obstacle.change)).join("; and ");
         let advice = format!("Smallest change, to fit on {}: {changes}.", node.name);
-        Closest { node: node.name.to_string(), advice, is_down: node.taints.iter().any(marks_down) }
+        Closest {
+            node: node.name.to_string(),
+            advice,
+            obstacles: obstacles.len(),
+            is_down: node.taints.iter().any(marks_down),
+        }
     });
     Ok(Analysis { reasons: group(&nodes), closest })
 }
@@ -158,13 +164,19 @@ fn taints(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     all
 }
 
+/// The reasons why a node's labels, and its taints, exclude a pod.
+pub fn placement(pod: &PodInfo, node: &NodeInfo) -> (Vec<String>, Vec<String>) {
+    [node_affinity(pod, node), taints(pod, node)].map(|all| all.into_iter().map(|it| it.reason).collect()).into()
+}
+
 fn node_affinity(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let Some(affinity) = &pod.node_affinity else { return Vec::new() };
     let lacking = affinity.selector.equalities().filter(|(key, value)| node.labels.get(key) != Some(value));
     let mut all = Vec::from_iter(lacking.map(|(key, value)| {
         let alternative = if node.labels.contains(key) { "" } else { ", or add that label to the node" };
         let change = format!("remove {key}={value} from the nodeSelector{alternative}");
-        obstacle(&format!("lacks label {key}={value}"), &change, OVERRIDE_PLACEMENT)
+        let actual = node.labels.get(key).map(|actual| format!(" (it has {key}={actual})")).unwrap_or_default();
+        obstacle(&format!("lacks label {key}={value}{actual}"), &change, OVERRIDE_PLACEMENT)
     }));
     if let Some(terms) = &affinity.required
         && !terms.iter().any(|term| term.matches(&node.name, &node.labels))

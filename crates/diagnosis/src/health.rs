@@ -9,6 +9,8 @@ use crate::object::{Object as _, elapsed, statuses};
 pub const STABLE_SECONDS: i64 = 600;
 /// Allows for the delay of status updates.
 pub const SLACK_SECONDS: i64 = 10;
+/// A pod with more of its grace period left can hold up a rollout or drain.
+pub const LONG_GRACE_SECONDS: i64 = 120;
 /// Deletion counts as stuck this long after `deletionTimestamp`, which includes a pod's grace period.
 const STUCK_SECONDS: i64 = 10;
 

@@ -5,15 +5,21 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::inventory::Inventory;
 use crate::object::{Object as _, elapsed};
-use crate::report::{Cause, Finding, Reference, Report, Unchecked, Verdict};
+use crate::outcome::{Diagnosis, Remarks};
+use crate::problem::{Certainty, Problem, Trace};
+use crate::report::{Cause, Finding, Reference, Unchecked};
 use crate::source::{Kind, Query, Source};
+use crate::table::Key;
 use crate::text;
 
 /// Objects that one diagnosis follows.
 const MAX_OBJECTS: usize = 100;
 /// Objects that [`Investigation::select`] keeps from one list.
 const MAX_SELECTED: usize = 20;
+/// Notes, and failed reads of either kind.
+const MAX_REMARKS: usize = 50;
 
 /// The result of reading one object.
 pub enum Lookup {
@@ -32,44 +38,119 @@ impl Lookup {
 /// Examines an object, and records what it finds.
 pub type Check = fn(&mut Investigation<'_>, &Value);
 
+/// An object on the path from the first to the current one.
+struct Step {
+    object: Reference,
+    trace: Trace,
+}
+
 pub struct Investigation<'a> {
     pub source: &'a dyn Source,
+    /// In a scan, the same as `source`.
+    pub inventory: Option<&'a Inventory<'a>>,
     pub now: Timestamp,
-    pub findings: Vec<Finding>,
+    /// Causes and suspicions.
+    pub findings: Vec<Problem>,
     /// Scheduler snapshots built so far. Each lists all pods.
     pub snapshots: usize,
     rules: Check,
-    path: Vec<Reference>,
-    /// Whether each followed object led to a cause.
-    visited: BTreeMap<Reference, bool>,
-    /// Counts findings, and repeated visits to objects that led to one.
+    path: Vec<Step>,
+    /// Whether each followed object led to a cause, and the `ceiling` at that time.
+    visited: BTreeMap<Reference, (bool, Certainty)>,
+    /// Objects that were read by name. Several checks need the same ones.
+    objects: BTreeMap<Reference, Result<Option<Value>, String>>,
+    /// Counts causes, and repeated visits to objects that led to one.
     causes: usize,
-    notes: Vec<String>,
-    unchecked: Vec<Unchecked>,
-    has_unexplained: bool,
+    remarks: Remarks,
+    /// See [`Self::optional`].
+    is_optional: bool,
+    /// See [`Self::doubt`].
+    ceiling: Certainty,
 }
 
 impl<'a> Investigation<'a> {
     pub fn new(source: &'a dyn Source, now: Timestamp, rules: Check) -> Self {
         Self {
             source,
+            inventory: None,
             now,
             findings: Vec::new(),
             snapshots: 0,
             rules,
             path: Vec::new(),
             visited: BTreeMap::new(),
+            objects: BTreeMap::new(),
             causes: 0,
-            notes: Vec::new(),
-            unchecked: Vec::new(),
-            has_unexplained: false,
+            remarks: Remarks::default(),
+            is_optional: false,
+            ceiling: Certainty::Certain,
         }
+    }
+
+    /// Prepares for the next top-level object of a scan.
+    pub fn restart(&mut self) {
+        self.visited.clear();
+        self.objects.clear();
+        self.snapshots = 0;
+    }
+
+    pub fn is_scan(&self) -> bool {
+        self.inventory.is_some()
+    }
+
+    /// Whether no other object led to the current one.
+    pub fn is_first(&self) -> bool {
+        self.path.len() == 1
+    }
+
+    /// Whether the path to the current object includes this kind.
+    pub fn is_within(&self, kind: &str) -> bool {
+        self.path.iter().any(|step| step.object.kind == kind)
+    }
+
+    pub fn has_read(&self, object: &Reference) -> bool {
+        self.visited.contains_key(object) || self.objects.contains_key(object)
+    }
+
+    pub fn is_doubting(&self) -> bool {
+        self.ceiling < Certainty::Certain
+    }
+
+    /// Whether an expensive check of a healthy object may run. A scan limits their number.
+    pub fn sample(&mut self, what: &'static str) -> bool {
+        let permit = self.inventory.map_or(Ok(()), |inventory| inventory.sample(what));
+        self.available(what, permit).is_some()
+    }
+
+    /// Runs a check whose failed reads do not prevent the verdict `Healthy`, and drops its notes. Returns whether it
+    /// found a cause.
+    pub fn optional(&mut self, check: &mut dyn FnMut(&mut Self)) -> bool {
+        let outer = std::mem::replace(&mut self.is_optional, true);
+        let found = self.finds(check);
+        self.is_optional = outer;
+        found
+    }
+
+    /// Runs an optional check whose results are no more certain than `ceiling`.
+    pub fn doubt(&mut self, ceiling: Certainty, check: &mut dyn FnMut(&mut Self)) {
+        let (outer, causes) = (self.ceiling, self.causes);
+        self.ceiling = outer.min(ceiling);
+        self.optional(check);
+        self.ceiling = outer;
+        if ceiling < Certainty::Certain {
+            self.causes = causes;
+        }
+    }
+
+    /// Marks the finding at `index` as the effect of any cause that `check` finds.
+    pub fn trace(&mut self, index: usize, check: impl FnOnce(&mut Self)) {
+        self.findings[index].trace.is_effect = self.finds(check);
     }
 
     /// Applies an object's rule once. Returns whether it found a cause.
     pub fn follow(&mut self, object: &Value) -> bool {
         let reference = Reference::to(object);
-        if let Some(&found) = self.visited.get(&reference) {
+        if let Some(&(found, _)) = self.visited.get(&reference).filter(|(_, ceiling)| *ceiling >= self.ceiling) {
             self.causes += usize::from(found);
             return found;
         }
@@ -77,9 +158,9 @@ impl<'a> Investigation<'a> {
             self.unchecked("all related objects", &format!("the limit is {MAX_OBJECTS}"));
             return false;
         }
-        self.visited.insert(reference.clone(), false);
+        self.visited.insert(reference.clone(), (false, self.ceiling));
         let found = self.within(object, &mut |cx| (cx.rules)(cx, object));
-        self.visited.insert(reference, found);
+        self.visited.insert(reference, (found, self.ceiling));
         found
     }
 
@@ -90,7 +171,16 @@ impl<'a> Investigation<'a> {
 
     /// Runs `check` with `object` as the current object. Returns whether it found a cause.
     pub fn within(&mut self, object: &Value, check: &mut dyn FnMut(&mut Self)) -> bool {
-        self.path.push(Reference::to(object));
+        let (reference, metadata) = (Reference::to(object), &object["metadata"]);
+        let mut trace = Trace { created: metadata.time("/creationTimestamp"), ..Trace::default() };
+        trace.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
+            Some(owner) => {
+                trace.inputs.extend(Reference::workload(object));
+                owner.to_owned()
+            }
+            None => format!("{} {} {}", reference.kind, reference.namespace, reference.name),
+        };
+        self.path.push(Step { object: reference, trace });
         let found = self.finds(check);
         self.path.pop();
         found
@@ -104,15 +194,21 @@ impl<'a> Investigation<'a> {
     }
 
     fn current(&self) -> Reference {
-        self.path.last().cloned().unwrap_or_default()
+        self.path.last().map(|step| step.object.clone()).unwrap_or_default()
     }
 
     /// Records a cause at the current object.
-    pub fn report(&mut self, cause: Cause, summary: &str) -> &mut Finding {
-        let (object, mut path, index) = (self.current(), self.path.clone(), self.findings.len());
+    pub fn report(&mut self, cause: Cause, summary: &str) -> &mut Problem {
+        self.suspect(Certainty::Certain, cause, summary)
+    }
+
+    /// Records a problem of any certainty at the current object.
+    pub fn suspect(&mut self, certainty: Certainty, cause: Cause, summary: &str) -> &mut Problem {
+        let (object, index) = (self.current(), self.findings.len());
+        let mut path = Vec::from_iter(self.path.iter().map(|step| step.object.clone()));
         path.dedup();
-        self.causes += 1;
-        self.findings.push(Finding {
+        self.causes += usize::from(certainty == Certainty::Certain);
+        let finding = Finding {
             cause,
             command: object.kubectl("describe"),
             object,
@@ -122,29 +218,62 @@ impl<'a> Investigation<'a> {
             logs: Vec::new(),
             fix: String::new(),
             also_affects: Vec::new(),
+        };
+        let trace = self.path.last().map(|step| step.trace.clone()).unwrap_or_default();
+        let certainty = certainty.min(self.ceiling);
+        self.findings.push(Problem {
+            finding,
+            affects: Vec::new(),
+            change: None,
+            undo: String::new(),
+            certainty,
+            trace,
         });
         &mut self.findings[index]
     }
 
-    /// Records a sentence whose subject is the current object.
+    /// Records a sentence whose subject is the current object. A scan leaves it out.
     pub fn note(&mut self, predicate: &str) {
-        let mut note = format!("{} {}.", self.current(), predicate.trim_end().trim_end_matches('.'));
-        text::shorten(&mut note);
-        if !self.notes.contains(&note) {
-            self.notes.push(note);
+        if !self.is_scan() {
+            self.add_note(predicate);
         }
     }
 
-    /// Like [`Self::note`], for a state that is not healthy and has no known cause.
+    /// Records a sentence about a state that is not healthy and has no known cause.
     pub fn unexplained(&mut self, predicate: &str) {
-        self.has_unexplained = true;
-        self.note(predicate);
+        self.remarks.has_unexplained |= !self.is_optional;
+        self.add_note(predicate);
+    }
+
+    fn add_note(&mut self, predicate: &str) {
+        let object = self.current();
+        let place = if self.is_scan() && !object.namespace.is_empty() {
+            format!(" in {}", object.namespace)
+        } else {
+            String::new()
+        };
+        let mut note = format!("{object}{place} {}.", predicate.trim_end().trim_end_matches('.'));
+        text::shorten(&mut note);
+        let notes = &mut self.remarks.notes;
+        if !self.is_optional && notes.len() < MAX_REMARKS && !notes.contains(&note) {
+            notes.push(note);
+        }
     }
 
     pub fn unchecked(&mut self, what: &str, reason: &str) {
-        if !self.unchecked.iter().any(|known| known.what == what) {
-            self.unchecked.push(Unchecked { what: what.to_owned(), reason: reason.to_owned() });
+        let list = if self.is_optional { &mut self.remarks.not_examined } else { &mut self.remarks.unchecked };
+        if list.len() < MAX_REMARKS && !list.iter().any(|known| known.what == what) {
+            list.push(Unchecked { what: what.to_owned(), reason: reason.to_owned() });
         }
+    }
+
+    pub fn not_examined(&mut self, what: &str, reason: &str) {
+        self.optional(&mut |cx| cx.unchecked(what, reason));
+    }
+
+    /// Like [`Self::checked`], for optional evidence.
+    pub fn available<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|reason| self.not_examined(what, &reason)).ok()
     }
 
     /// Records a failure as unchecked.
@@ -152,8 +281,20 @@ impl<'a> Investigation<'a> {
         result.map_err(|reason| self.unchecked(what, &reason)).ok()
     }
 
+    /// Like [`Self::get`], but leaves it to the caller to report a failure.
+    pub fn read(&mut self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
+        if self.objects.len() >= MAX_OBJECTS {
+            self.objects.clear();
+        }
+        self.objects
+            .entry(Reference::named(kind, namespace, name))
+            .or_insert_with(|| self.source.get(kind, namespace, name))
+            .clone()
+    }
+
     pub fn get(&mut self, kind: Kind<'_>, namespace: &str, name: &str) -> Lookup {
-        match self.checked(&format!("{} {name}", kind.kind), self.source.get(kind, namespace, name)) {
+        let result = self.read(kind, namespace, name);
+        match self.checked(&format!("{} {name}", kind.kind), result) {
             Some(Some(object)) => Lookup::Found(object),
             Some(None) => Lookup::Missing,
             None => Lookup::Unchecked,
@@ -162,14 +303,32 @@ impl<'a> Investigation<'a> {
 
     /// Visits a list. Returns `None` if it could not be read completely.
     pub fn list(&mut self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Option<()> {
+        self.list_by(query, &[], visit)
+    }
+
+    /// Like [`Self::list`]. A scan may skip objects that lack one of `keys`, but `visit` must still filter.
+    pub fn list_by(&mut self, query: Query<'_>, keys: &[Key<'_>], visit: &mut dyn FnMut(Value)) -> Option<()> {
+        let result = match self.inventory {
+            Some(inventory) => inventory.list_by(query, keys, visit),
+            None => self.source.list(query, visit),
+        };
         let scope = if query.namespace.is_empty() { "" } else { " in namespace " };
-        self.checked(&format!("{}{scope}{}", query.kind.plural, query.namespace), self.source.list(query, visit))
+        self.checked(&format!("{}{scope}{}", query.kind.plural, query.namespace), result)
     }
 
     /// The first objects of a list that pass `keep`.
     pub fn select(&mut self, query: Query<'_>, keep: &dyn Fn(&Value) -> bool) -> Option<Vec<Value>> {
+        self.select_by(query, &[], keep)
+    }
+
+    pub fn select_by(
+        &mut self,
+        query: Query<'_>,
+        keys: &[Key<'_>],
+        keep: &dyn Fn(&Value) -> bool,
+    ) -> Option<Vec<Value>> {
         let mut kept = Vec::new();
-        self.list(query, &mut |object| {
+        self.list_by(query, keys, &mut |object| {
             if kept.len() <= MAX_SELECTED && keep(&object) {
                 kept.push(object);
             }
@@ -186,46 +345,7 @@ impl<'a> Investigation<'a> {
         elapsed(object.time(pointer), self.now)
     }
 
-    pub fn finish(self, object: &Value, subject: &str) -> Report {
-        let findings = merge(self.findings);
-        let (verdict, summary) = match findings.len() {
-            0 if !self.unchecked.is_empty() => {
-                (Verdict::Unknown, format!("Found no cause for {subject}, but some checks could not run."))
-            }
-            0 if self.has_unexplained => {
-                (Verdict::Unknown, format!("Found no cause for {subject}, but cannot confirm that it is healthy."))
-            }
-            0 => (Verdict::Healthy, format!("Found nothing wrong with {subject}.")),
-            1 => (Verdict::Problem, format!("Found 1 problem with {subject}.")),
-            count => (Verdict::Problem, format!("Found {count} problems with {subject}.")),
-        };
-        Report {
-            object: Reference::to(object),
-            verdict,
-            summary,
-            findings,
-            notes: self.notes,
-            unchecked: self.unchecked,
-        }
+    pub fn finish(self, object: Option<Reference>, subject: &str) -> Diagnosis {
+        Diagnosis::new(object, subject, self.findings, self.remarks)
     }
-}
-
-/// Combines equal findings about one object or about sibling pods, and bounds their lines.
-fn merge(findings: Vec<Finding>) -> Vec<Finding> {
-    let parent = |finding: &Finding| finding.path.iter().nth_back(1).filter(|_| finding.object.kind == "Pod").cloned();
-    let mut merged: Vec<Finding> = Vec::new();
-    for mut new in findings {
-        new.evidence.iter_mut().chain(&mut new.logs).chain([&mut new.summary]).for_each(text::shorten);
-        let mut equal = merged.iter_mut().filter(|old| old.cause == new.cause && old.summary == new.summary);
-        match equal.find(|old| old.object == new.object || (parent(old).is_some() && parent(old) == parent(&new))) {
-            Some(old) => {
-                let pod = new.path.into_iter().rfind(|step| step.kind == "Pod" && !old.path.contains(step));
-                old.also_affects.extend(new.also_affects.into_iter().chain(pod));
-                old.also_affects.sort();
-                old.also_affects.dedup();
-            }
-            None => merged.push(new),
-        }
-    }
-    merged
 }

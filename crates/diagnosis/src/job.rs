@@ -5,36 +5,81 @@ use serde_json::Value;
 use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::pod_set::PodSet;
+use crate::problem::Certainty;
 use crate::report::Cause;
-use crate::source::JOB;
+use crate::source::{JOB, POD};
+use crate::table::Key;
 use crate::{admission, text};
 
 pub fn check(cx: &mut Investigation<'_>, job: &Value) {
     if job.condition("Complete", "True").or(job.condition("SuccessCriteriaMet", "True")).is_some() {
+        if !cx.is_scan() {
+            cx.optional(&mut |cx| follow_finished(cx, job, "Succeeded"));
+        }
         return cx.note("completed successfully");
     }
     if let Some(condition) = job.condition("Failed", "True").or(job.condition("FailureTarget", "True")) {
         return report_failure(cx, job, condition);
     }
     if job.flag("/spec/suspend") || job.at("/spec/parallelism") == 0 {
+        if !cx.is_scan() {
+            let (certainty, setting) = if job.flag("/spec/suspend") {
+                (Certainty::Advice, "suspend: true")
+            } else {
+                (Certainty::Latent, "parallelism: 0")
+            };
+            cx.suspect(certainty, Cause::NeverRuns, &format!("The Job starts no pods, because it sets {setting}"));
+        }
         return cx.note("is suspended");
     }
-    // Failed attempts matter only while no later attempt is running.
+    // Failed attempts are a certain cause only while no later attempt is running.
     let is_idle = job.int("/status/active") == 0;
-    let Some(pods) = PodSet::of(cx, job, &mut |pod| pod.is_owned_by(job) && (is_idle || !pod.is_finished())) else {
-        return;
+    let mut half_done = None;
+    let mut keep = |pod: &Value| {
+        let has_exit = pod.items("/status/containerStatuses").any(|it| it.at("/state/terminated/exitCode") == 0);
+        if has_exit && pod.phase() == "Running" {
+            half_done = Some(pod.clone());
+        }
+        pod.is_owned_by(job) && (is_idle || !pod.is_finished())
     };
+    let Some(pods) = PodSet::of(cx, job, &mut keep) else { return };
     let remaining = job.at("/spec/completions").as_i64().map_or(i64::MAX, |all| all - job.int("/status/succeeded"));
     let is_rejected =
         pods.active < remaining.min(job.int("/spec/parallelism")) && cx.finds(|cx| admission::check(cx, job));
     if pods.follow(cx) || is_rejected {
         return;
     }
+    half_done.iter().for_each(|pod| suspect_sidecar(cx, pod));
+    cx.optional(&mut |cx| _ = pods.follow_healthy(cx));
+    if job.int("/status/failed") > job.int("/status/succeeded") {
+        let certainty = if job.int("/status/failed") > 1 { Certainty::Symptom } else { Certainty::Advice };
+        cx.doubt(certainty, &mut |cx| follow_finished(cx, job, "Failed"));
+    }
     if pods.active == 0 {
         cx.unexplained("has not finished and has no active pod")
     } else {
         cx.note("is still running")
     }
+}
+
+/// Examines one of the Job's pods in that phase.
+fn follow_finished(cx: &mut Investigation<'_>, job: &Value, phase: &str) {
+    let mut example = None;
+    cx.list(POD.within(job.namespace()).labels(&job.selector().to_string()), &mut |pod| {
+        if pod.phase() == phase && pod.is_owned_by(job) {
+            example = Some(pod);
+        }
+    });
+    cx.follow_all(example.as_slice());
+}
+
+fn suspect_sidecar(cx: &mut Investigation<'_>, pod: &Value) {
+    let [done, running] = ["/state/terminated", "/state/running"].map(|state| {
+        text::list(pod.items("/status/containerStatuses").filter(|it| it.has(state)).map(|it| it.text("/name")))
+    });
+    let summary = format!("Container {done} has finished, but {running} keeps running, so the Job cannot complete");
+    cx.suspect(Certainty::Symptom, Cause::NeverFinishes, &summary)
+        .fix("Declare a sidecar in initContainers with restartPolicy: Always.");
 }
 
 fn report_failure(cx: &mut Investigation<'_>, job: &Value, condition: &Value) {
@@ -44,8 +89,15 @@ fn report_failure(cx: &mut Investigation<'_>, job: &Value, condition: &Value) {
     {
         return cx.note(&format!("failed and will not retry ({})", text::reason(condition)));
     }
+    let limit = if condition["reason"] == "DeadlineExceeded" { "activeDeadlineSeconds" } else { "backoffLimit" };
+    let loses_logs = job.text("/spec/template/spec/restartPolicy") == "OnFailure";
     cx.report(Cause::JobFailed, &format!("The Job failed with reason {}", condition.text("/reason")))
         .fact(text::condition(condition))
+        .facts(job["spec"].get(limit).map(|value| format!("{limit} is {value}")))
+        .facts(
+            loses_logs
+                .then(|| "Its pods and their logs were deleted. With restartPolicy: Never, they are kept".to_owned()),
+        )
         .fix("A failed Job does not retry. Remove the cause or raise the limit, then recreate the Job.");
 }
 
@@ -55,17 +107,30 @@ pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
     }
     admission::check(cx, cron_job);
     let created = |job: &Value| job.time("/metadata/creationTimestamp");
-    let mut latest: Option<Value> = None;
-    let listed = cx.list(JOB.within(cron_job.namespace()), &mut |job| {
-        if job.is_owned_by(cron_job) && latest.as_ref().is_none_or(|latest| created(latest) < created(&job)) {
-            latest = Some(job);
-        }
-    });
+    let (mut latest, mut failed): (Option<Value>, Option<Value>) = (None, None);
+    let listed =
+        cx.list_by(JOB.within(cron_job.namespace()), &[Key::Parent(cron_job.text("/metadata/uid"))], &mut |job| {
+            if job.is_owned_by(cron_job)
+                && job.condition("Failed", "True").is_some()
+                && failed.as_ref().and_then(created) < created(&job)
+            {
+                failed = Some(job.clone());
+            }
+            if job.is_owned_by(cron_job) && latest.as_ref().is_none_or(|latest| created(latest) < created(&job)) {
+                latest = Some(job);
+            }
+        });
     // The history limits may have removed a later, successful Job.
     let success = cron_job.time("/status/lastSuccessfulTime");
     match latest.filter(|job| job.condition("Failed", "True").is_none() || created(job) >= success) {
         _ if listed.is_none() => {}
-        Some(job) => _ = cx.follow(&job),
+        Some(job) => {
+            // A run that has only started says nothing about the failure before it.
+            if !cx.follow(&job) && job.condition("Complete", "True").is_none() {
+                failed.take_if(|failed| created(failed) < success);
+                cx.doubt(Certainty::Symptom, &mut |cx| _ = cx.follow_all(failed.as_slice()));
+            }
+        }
         None if cron_job.time("/status/lastScheduleTime") > success => {
             cx.unexplained("has no record that its last Job succeeded, and that Job was deleted");
         }

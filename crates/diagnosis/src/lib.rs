@@ -1,46 +1,87 @@
 //! Finds the root cause of a broken Kubernetes object.
 //!
-//! [`diagnose()`] starts at one object and follows owners, selectors and references. This crate is pure: it reads through
-//! a [`Source`], and the time is an argument. Every rule observes three invariants:
+//! [`explain`] starts at one object and follows owners, selectors and references. [`scan()`] does so for every object.
+//! This crate is pure: it reads through a [`Source`], and the time is an argument. A check is one file and a row in
+//! `rules.rs`, or in `running.rs` if it examines a container's program. Every check observes three invariants:
 //!
-//! - Current state decides whether something is wrong. Events only explain that state.
-//! - A failed read is reported as unchecked. It never counts as a missing or healthy object.
+//! - A finding needs evidence that something fails, or will fail. Anything less is a suspicion.
+//! - A failed read is reported. It never counts as a missing object.
 //! - Lists are visited item by item, and only what the diagnosis needs is kept.
 
+mod address;
 mod admission;
+mod autoscaler;
+mod backend;
+mod certificate;
+mod change;
 mod conditions;
 mod connection;
 mod container;
+mod cron;
 mod deletion;
+mod dependency;
 mod destination;
 mod diagnose;
 mod disruption;
+mod dns;
+mod environment;
 mod events;
+mod exposure;
+mod field_conflict;
 mod fit;
+mod flapping;
+mod gateway;
 mod health;
 mod ingress;
+mod inventory;
 mod investigation;
+mod isolation;
 mod job;
+mod log;
+mod log_cause;
+mod missing;
+mod near;
+mod neighbors;
 mod node;
 mod object;
+mod outcome;
+mod output;
 mod pending;
 mod pod;
 mod pod_set;
 mod policy;
+mod port;
+mod problem;
+mod program;
+mod quota;
+mod rbac;
 mod references;
+mod replaced;
 mod report;
+mod rollout;
 mod rules;
+mod running;
+mod scan;
+mod selection;
 mod service;
 mod snapshot;
 mod source;
+mod starvation;
+mod table;
 #[cfg(test)]
 mod tests;
 mod text;
 mod volume;
+mod volume_node;
+mod webhook;
 mod workload;
 
 pub use destination::Destination;
-pub use diagnose::{diagnose, diagnose_connection};
+pub use diagnose::{diagnose, diagnose_connection, explain};
+pub use missing::suggest_name;
+pub use outcome::Diagnosis;
+pub use problem::{Change, Problem};
 pub use report::{Cause, Finding, Reference, Report, Unchecked, Verdict};
-pub use source::{Kind, Query, Resource, Source};
+pub use scan::scan;
+pub use source::{Connection, Kind, Query, Resource, Source};
 pub use text::{escape, json_text, shell_word};

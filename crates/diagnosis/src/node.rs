@@ -26,7 +26,9 @@ pub fn check(cx: &mut Investigation<'_>, node: &Value) {
     }
     if node.flag("/spec/unschedulable") {
         cx.note("is cordoned");
-        disruption::check_drain(cx, node);
+        if !cx.is_scan() || node.is_ready() {
+            disruption::check_drain(cx, node);
+        }
     }
 }
 
@@ -36,6 +38,7 @@ pub fn follow_readiness(cx: &mut Investigation<'_>, name: &str) -> bool {
         Lookup::Found(node) => cx.within(&node, &mut |cx| check_readiness(cx, &node)),
         Lookup::Missing => {
             cx.report(Cause::NodeNotReady, &format!("The pod is assigned to node {name}, which does not exist"))
+                .shared(name)
                 .fix("Correct spec.nodeName, or register the node again.")
                 .next(text::kubectl("get", "nodes", ""));
             true
@@ -46,7 +49,9 @@ pub fn follow_readiness(cx: &mut Investigation<'_>, name: &str) -> bool {
 
 fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
     let name = node.name();
-    if let Some(condition) = node.condition("Ready", "False") {
+    if let Some(condition) = node.condition("Ready", "False").filter(|it| lacks_network(it.text("/message"))) {
+        report_no_network(cx, name, text::condition(condition));
+    } else if let Some(condition) = node.condition("Ready", "False") {
         cx.report(Cause::NodeNotReady, &format!("The kubelet reports that node {name} is not Ready"))
             .fact(text::condition(condition))
             .fix("Fix the component that the condition names. The kubelet's log has details.");
@@ -58,4 +63,18 @@ fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
             .facts(heartbeat.map(|age| format!("The last heartbeat was {age} ago")))
             .fix("Check that the machine and its kubelet are running, and can reach the API server.");
     }
+}
+
+/// Whether a message of the kubelet says that the container runtime has no CNI configuration.
+pub fn lacks_network(message: &str) -> bool {
+    message.contains("NetworkPluginNotReady") || message.contains("cni plugin not initialized")
+}
+
+pub fn report_no_network(cx: &mut Investigation<'_>, node: &str, evidence: String) {
+    let cause = if cx.is_within("Node") { Cause::NodeNotReady } else { Cause::PodSetup };
+    cx.report(cause, &format!("Node {node} is not Ready, because it has no CNI network plugin"))
+        .shared("no CNI plugin")
+        .fact(evidence)
+        .fix("Start kube-podnet or install a CNI plugin. If one is installed, check its pod on the node.")
+        .next(text::kubectl("get -A", "daemonsets", ""));
 }

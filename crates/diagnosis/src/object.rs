@@ -1,8 +1,12 @@
 //! Field access that works for every kind and server version. Absent fields read as empty or zero.
 
 use api::selector::Selector;
+use base64::Engine as _;
 use jiff::Timestamp;
 use serde_json::Value;
+
+/// In a scan, this field of a healthy pod counts the equal pods that it stands for.
+pub const COPIES: &str = "scanCopies";
 
 pub trait Object {
     /// The value at a JSON pointer, or null.
@@ -26,6 +30,10 @@ pub trait Object {
 
     fn time(&self, pointer: &str) -> Option<Timestamp> {
         self.text(pointer).parse().ok()
+    }
+
+    fn quantity(&self, pointer: &str) -> Option<f64> {
+        self.scalar(pointer).parse::<api::quantity::Quantity>().ok().map(|quantity| quantity.as_f64())
     }
 
     fn items(&self, pointer: &str) -> std::slice::Iter<'_, Value> {
@@ -108,6 +116,12 @@ pub fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
 /// The statuses of [`containers`].
 pub fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
     pod.items("/status/initContainerStatuses").chain(pod.items("/status/containerStatuses"))
+}
+
+/// The decoded value of a Secret's key.
+pub fn secret_value(secret: &Value, key: &str) -> String {
+    let decoded = base64::engine::general_purpose::STANDARD.decode(secret["data"][key].text(""));
+    String::from_utf8_lossy(&decoded.unwrap_or_default()).into_owned()
 }
 
 /// The protocol of a container, Service or endpoint port.

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::report::{Cause, Reference};
+use crate::source::NODE;
 use crate::text::{self, kubectl};
 use crate::{fit, node, snapshot, volume};
 
@@ -33,6 +34,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     } else {
         cx.report(Cause::NoScheduler, &format!("Scheduler {scheduler} has not processed the pod"))
             .fact(format!("The pod is {} old and has no PodScheduled condition", text::duration(age)))
+            .shared(scheduler)
             .fix("Check spec.schedulerName, and that this scheduler is running and keeping up.")
             .next(kubectl("get", "leases", "kube-system"));
     }
@@ -48,13 +50,31 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
     };
     let analysis = cx.checked(&format!("each node for {}", Reference::to(pod)), analysis);
     let finding = cx.report(Cause::Unschedulable, "No node can run the pod").fact(message);
+    let required = ["nodeAffinity", "podAffinity", "podAntiAffinity"].into_iter().filter_map(|field| {
+        let terms = pod.at("/spec/affinity")[field].get("requiredDuringSchedulingIgnoredDuringExecution")?;
+        condition.text("/message").contains("affinity").then(|| format!("Required {field}: {terms}"))
+    });
+    let spread = pod["spec"].get("topologySpreadConstraints").filter(|_| condition.text("/message").contains("spread"));
+    finding.facts(required).facts(spread.map(|constraints| format!("topologySpreadConstraints: {constraints}")));
     finding.fix("Change the pod or the nodes to resolve what the scheduler reports.");
-    let Some(analysis) = analysis else { return };
+    let Some(analysis) = analysis else {
+        // The scheduler's filters did not run, but a pod that can use only one node still leads to it.
+        let terms = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
+        let pinned = pod.at(terms).at("/0/matchFields/0/values/0").as_str();
+        if let Some(name) = pinned.or(pod.at("/spec/nodeSelector/kubernetes.io~1hostname").as_str())
+            && matches!(cx.read(NODE, "", name), Ok(Some(_)))
+        {
+            cx.trace(cx.findings.len() - 1, |cx| _ = node::follow_readiness(cx, name));
+        }
+        return;
+    };
     finding.facts(analysis.reasons);
     if let Some(closest) = analysis.closest {
         finding.fix(&closest.advice).next(kubectl("describe node", &closest.node, ""));
+        finding.trace.inputs.push(Reference::named(NODE, "", &closest.node));
         if closest.is_down {
-            node::follow_readiness(cx, &closest.node);
+            let index = cx.findings.len() - 1;
+            cx.findings[index].trace.is_effect = node::follow_readiness(cx, &closest.node) && closest.obstacles == 1;
         }
     }
 }

@@ -7,11 +7,12 @@ use serde_json::Value;
 
 use crate::health::{is_healthy, is_overdue};
 use crate::investigation::Investigation;
-use crate::object::{Object as _, statuses};
+use crate::object::{COPIES, Object as _, statuses};
 use crate::report::Reference;
 use crate::source::POD;
 
 const MAX_EXAMPLES: usize = 10;
+const MAX_HEALTHY: usize = 3;
 const MAX_NAMES: usize = 100;
 
 #[derive(Default)]
@@ -19,8 +20,8 @@ pub struct PodSet {
     /// Pods that are neither finished nor being deleted.
     pub active: i64,
     pub ready: i64,
-    /// One of the pods that are ready and stable.
-    pub healthy: Option<Value>,
+    /// Some of the pods that are ready and stable. Those with more restarts come first.
+    pub healthy: Vec<Value>,
     examples: BTreeMap<String, (Value, Vec<Reference>)>,
     is_truncated: bool,
 }
@@ -41,13 +42,14 @@ impl PodSet {
 
     pub fn add(&mut self, pod: Value, now: Timestamp) {
         if !pod.is_deleted() && !pod.is_finished() {
-            self.active += 1;
-            self.ready += i64::from(pod.is_ready());
+            let count = 1 + pod[COPIES].as_i64().unwrap_or(0);
+            self.active += count;
+            self.ready += count * i64::from(pod.is_ready());
         }
         let is_suspect = if pod.is_deleted() { is_overdue(&pod, now) } else { !is_healthy(&pod, now) };
         if !is_suspect {
             if !pod.is_deleted() && !pod.is_finished() {
-                self.healthy.get_or_insert(pod);
+                self.add_healthy(pod);
             }
             return;
         }
@@ -60,6 +62,31 @@ impl PodSet {
         } else {
             self.is_truncated = true;
         }
+    }
+
+    fn add_healthy(&mut self, pod: Value) {
+        self.healthy.push(pod);
+        self.healthy.sort_by_cached_key(|pod| -statuses(pod).map(|status| status.int("/restartCount")).sum::<i64>());
+        if self.healthy.len() > MAX_HEALTHY {
+            // Keep pods of different controllers.
+            let owner = |index: usize| self.healthy[index].at("/metadata/ownerReferences/0/uid");
+            let repeated = (1..=MAX_HEALTHY).rfind(|index| (0..*index).any(|earlier| owner(earlier) == owner(*index)));
+            self.healthy.remove(repeated.unwrap_or(MAX_HEALTHY));
+        }
+    }
+
+    /// Examines some of the healthy pods. Returns whether any led to a cause.
+    pub fn follow_healthy(&self, cx: &mut Investigation<'_>) -> bool {
+        if cx.is_scan() {
+            return self.healthy.first().is_some_and(|pod| cx.follow(pod));
+        }
+        if self.ready > MAX_HEALTHY as i64 {
+            cx.not_examined(
+                "the logs and ports of all ready pods",
+                &format!("the limit is {MAX_HEALTHY} of each workload"),
+            );
+        }
+        cx.follow_all(&self.healthy)
     }
 
     /// Diagnoses the examples. Returns whether any led to a cause.

@@ -14,7 +14,8 @@ use netpolicy::rule::{Protocol, Rule};
 use serde_json::{Value, json};
 
 use crate::investigation::Investigation;
-use crate::object::{Object as _, decode};
+use crate::object::{Object as _, decode, protocol};
+use crate::report::Reference;
 use crate::source::{NAMESPACE, NETWORK_POLICY};
 use crate::text;
 
@@ -59,6 +60,15 @@ pub struct Denial {
 }
 
 impl Denial {
+    /// See [`blamed`].
+    pub fn blamed(&self) -> impl Iterator<Item = Reference> {
+        self.policies
+            .iter()
+            .map(String::as_str)
+            .chain([""])
+            .map(|name| Reference::named(NETWORK_POLICY, &self.namespace, name))
+    }
+
     pub fn command(&self) -> String {
         text::kubectl("describe networkpolicy", &self.policies[0], &self.namespace)
     }
@@ -83,10 +93,6 @@ pub struct Policies {
 }
 
 impl Policies {
-    pub fn isolate_egress(&mut self, cx: &mut Investigation<'_>, pod: &Value) -> Option<bool> {
-        Some(!self.selection(cx, pod, Direction::Egress)?.policies.is_empty())
-    }
-
     /// Returns `None` if something could not be checked.
     pub fn decide(
         &mut self,
@@ -140,16 +146,59 @@ impl Policies {
     }
 }
 
+fn selects(policy: &Value, pod: &Value, direction: Direction) -> bool {
+    let selector = Selector::from_value(policy.at("/spec/podSelector"));
+    let is_unrelated = selector.is_ok_and(|selector| !selector.is_nothing() && !pod.is_selected_by(&selector));
+    !is_unrelated && policy.items("/spec/policyTypes").any(|listed| *listed == format!("{direction:?}"))
+}
+
+/// The policies that isolate a pod, for checks in which the peer is unknown.
+pub fn selecting(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Vec<Value>> {
+    let mut policies = Vec::new();
+    cx.list(NETWORK_POLICY.within(pod.namespace()), &mut |policy| {
+        if policies.len() <= MAX_POLICIES && !pod.flag("/spec/hostNetwork") && selects(&policy, pod, direction) {
+            policies.push(policy);
+        }
+    })?;
+    let policies = Some(policies).filter(|policies| policies.len() <= MAX_POLICIES);
+    cx.checked(
+        "NetworkPolicy",
+        policies.ok_or_else(|| format!("the limit is {MAX_POLICIES} policies that select one pod")),
+    )
+}
+
+/// The policies, and any deleted policy of their namespace, which may have allowed the traffic.
+pub fn blamed(policies: &[Value]) -> impl Iterator<Item = Reference> {
+    policies
+        .iter()
+        .map(Reference::to)
+        .chain(policies.first().map(|it| Reference::named(NETWORK_POLICY, it.namespace(), "")))
+}
+
+/// Whether a rule includes a port. Without the destination pod, a named port can be any.
+pub fn opens(rule: &Value, port: u16, over: &str, pod: Option<&Value>) -> bool {
+    let includes = |listed: &Value| match &listed["port"] {
+        Value::Null => true,
+        name @ Value::String(_) => pod.is_none_or(|pod| crate::port::number(pod, name) == Some(port)),
+        first => (first.int("")..=first.int("").max(listed.int("/endPort"))).contains(&port.into()),
+    };
+    !rule.has("/ports/0") || rule.items("/ports").any(|listed| protocol(listed) == over && includes(listed))
+}
+
+/// Whether all of a rule's peers are pods of the policy's own namespace.
+pub fn is_local(rule: &Value, peers: &str) -> bool {
+    rule.items(peers).len() > 0
+        && rule.items(peers).all(|peer| !peer.has("/namespaceSelector") && !peer.has("/ipBlock"))
+}
+
 fn select(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Selection> {
-    let (policy_type, rules, peers) = match direction {
-        Direction::Egress => ("Egress", "/spec/egress", "/to"),
-        Direction::Ingress => ("Ingress", "/spec/ingress", "/from"),
+    let (rules, peers) = match direction {
+        Direction::Egress => ("/spec/egress", "/to"),
+        Direction::Ingress => ("/spec/ingress", "/from"),
     };
     let (mut selection, mut result) = (Selection::default(), Ok(()));
     cx.list(NETWORK_POLICY.within(pod.namespace()), &mut |policy| {
-        let selector = Selector::from_value(policy.at("/spec/podSelector"));
-        let is_unrelated = selector.is_ok_and(|selector| !selector.is_nothing() && !pod.is_selected_by(&selector));
-        if is_unrelated || !policy.items("/spec/policyTypes").any(|listed| listed == policy_type) {
+        if !selects(&policy, pod, direction) {
             return;
         }
         let peers = policy.items(rules).flat_map(|rule| rule.items(peers));

@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
+use crate::inventory::LIMIT_REACHED;
 use crate::investigation::{Investigation, Lookup};
-use crate::object::{Object as _, containers, statuses};
+use crate::object::{Object as _, containers, secret_value, statuses};
 use crate::report::{Cause, Reference};
 use crate::source::{CONFIG_MAP, SECRET};
-use crate::text::{self, kubectl};
+use crate::text;
+use crate::{missing, near};
 
 /// Shorter values occur in ordinary text, where masking them would reveal them.
 const MIN_MASKED_BYTES: usize = 4;
@@ -57,8 +57,19 @@ fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
     all
 }
 
+/// The ConfigMaps and Secrets that a pod uses.
+pub fn objects(pod: &Value) -> impl Iterator<Item = Reference> {
+    uses(pod)
+        .into_keys()
+        .map(|(is_secret, name)| Reference::named(if is_secret { SECRET } else { CONFIG_MAP }, pod.namespace(), name))
+}
+
 /// Reports required objects and keys that do not exist.
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
+    check_objects(cx, pod, true);
+}
+
+fn check_objects(cx: &mut Investigation<'_>, pod: &Value, with_keys: bool) {
     let namespace = pod.namespace();
     for ((is_secret, name), mut uses) in uses(pod) {
         uses.retain(|usage| !usage.is_optional);
@@ -67,13 +78,17 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
         }
         let (kind, cause) =
             if is_secret { (SECRET, Cause::MissingSecret) } else { (CONFIG_MAP, Cause::MissingConfigMap) };
+        let needs_content = with_keys && name != ROOT_CA && uses.iter().any(|usage| !usage.keys.is_empty());
+        if !needs_content && cx.inventory.is_some_and(|inventory| inventory.exists(kind, namespace, name) == Some(true))
+        {
+            continue;
+        }
         match cx.get(kind, namespace, name) {
             Lookup::Found(object) => uses.iter().for_each(|usage| check_keys(cx, &object, usage)),
             Lookup::Missing => {
-                cx.report(cause, &format!("{} {name} does not exist in namespace {namespace}", kind.kind))
+                missing::report(cx, cause, kind, namespace, name)
                     .fact(format!("Required by {}", text::list(uses.iter().map(|usage| &usage.user))))
-                    .fix("Create it, correct the name, or mark the reference optional.")
-                    .next(kubectl("get", kind.plural, namespace));
+                    .fix("Create it, correct the name, or mark the reference optional.");
             }
             Lookup::Unchecked => {}
         }
@@ -81,12 +96,12 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
 }
 
 /// Reports what was deleted after a healthy pod started.
-pub fn check_running(cx: &mut Investigation<'_>, pod: &Value) {
+pub fn check_running(cx: &mut Investigation<'_>, pod: &Value, with_keys: bool) {
     if pod.text("/spec/restartPolicy") == "Never" {
         return;
     }
     let first = cx.findings.len();
-    check(cx, pod);
+    check_objects(cx, pod, with_keys);
     for finding in &mut cx.findings[first..] {
         finding.fact("The pod is ready now, but it cannot start again without this".to_owned());
     }
@@ -99,6 +114,9 @@ fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
         cx.report(Cause::MissingKey, &format!("{} {} has no key {key}", object.text("/kind"), object.name()))
             .fact(format!("Required by {}", usage.user))
             .fact(format!("Available keys: {}", text::list(&present)))
+            .facts(near::suggest(key, present.iter().copied()))
+            .shared(&format!("{} {key}", object.text("/metadata/uid")))
+            .blame([Reference::to(object)])
             .fix("Add the key, correct its name, or mark the reference optional.")
             .next(Reference::to(object).kubectl("describe"));
     }
@@ -109,25 +127,37 @@ pub fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
     let could_have_values = |status: &Value| {
         crate::health::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError")
     };
-    if !statuses(pod).any(could_have_values) {
-        return;
+    if first < cx.findings.len() && statuses(pod).any(could_have_values) {
+        let mut problems = cx.findings.split_off(first);
+        let lines = problems.iter_mut().flat_map(|it| it.finding.evidence.iter_mut().chain(&mut it.finding.logs));
+        mask(cx, pod, lines.collect());
+        cx.findings.extend(problems);
     }
+}
+
+/// Masks the values of the pod's Secrets in `lines`.
+pub fn mask(cx: &mut Investigation<'_>, pod: &Value, lines: Vec<&mut String>) {
     let mut values = Vec::new();
-    for (_, name) in uses(pod).into_keys().filter(|(is_secret, _)| *is_secret) {
-        let secret = cx.source.get(SECRET, pod.namespace(), name);
-        let secret = cx.checked(&format!("the container output for values of Secret {name}"), secret).flatten();
-        for (_, encoded) in secret.iter().flat_map(|secret| secret.pairs("/data")) {
-            let decoded = STANDARD.decode(encoded).unwrap_or_default();
-            let decoded = String::from_utf8_lossy(&decoded);
-            let lines = || cx.findings[first..].iter().flat_map(|finding| finding.evidence.iter().chain(&finding.logs));
+    for (_, name) in uses(pod).into_keys().filter(|(is_secret, _)| *is_secret && !lines.is_empty()) {
+        let secret = cx.read(SECRET, pod.namespace(), name);
+        // A limit of the scan must not reveal what a diagnosis of the pod would mask.
+        if secret.as_ref().is_err_and(|reason| reason == LIMIT_REACHED) {
+            cx.unchecked("the output of all containers", LIMIT_REACHED);
+            return lines.into_iter().for_each(|line| "***".clone_into(line));
+        }
+        let secret = cx
+            .checked(&format!("the container output for values of Secret {name}"), secret)
+            .flatten()
+            .unwrap_or_default();
+        for (key, encoded) in secret.pairs("/data") {
+            let decoded = secret_value(&secret, key);
             let parts = decoded.lines().map(str::trim).chain([encoded]).filter(|part| part.len() >= MIN_MASKED_BYTES);
-            values.extend(parts.filter(|part| lines().any(|line| line.contains(part))).map(str::to_owned));
+            values.extend(parts.filter(|part| lines.iter().any(|line| line.contains(part))).map(str::to_owned));
         }
     }
     // One value may contain another.
     values.sort_by_key(|value| Reverse(value.len()));
-    for line in cx.findings[first..].iter_mut().flat_map(|finding| finding.evidence.iter_mut().chain(&mut finding.logs))
-    {
+    for line in lines {
         values.iter().for_each(|value| *line = line.replace(value, "***"));
     }
 }

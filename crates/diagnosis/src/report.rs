@@ -1,4 +1,4 @@
-//! The result of a diagnosis. Its JSON form is the output of `coxswain why -o json`.
+//! The result of a diagnosis.
 
 use std::fmt;
 
@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::object::Object as _;
+use crate::source::Kind;
 use crate::text::{self, escape};
 
 /// The result of a diagnosis. `Display` renders it for a terminal, with control characters escaped.
@@ -83,6 +84,23 @@ pub enum Cause {
     NodeNotReady,
     NodePressure,
     Condition,
+    Certificate,
+    DNSFailure,
+    FieldConflict,
+    Forbidden,
+    HTTPError,
+    LogErrors,
+    Misconfigured,
+    MissingReference,
+    NeverFinishes,
+    NeverRuns,
+    NoController,
+    NoEffect,
+    PortClosed,
+    ResourceStarvation,
+    Restarting,
+    StaleConfiguration,
+    VolumeNodeLost,
 }
 
 /// One root cause.
@@ -106,27 +124,6 @@ pub struct Finding {
     pub also_affects: Vec<Reference>,
 }
 
-impl Finding {
-    pub(crate) fn fact(&mut self, line: String) -> &mut Self {
-        self.facts([line])
-    }
-
-    pub(crate) fn facts(&mut self, lines: impl IntoIterator<Item = String>) -> &mut Self {
-        self.evidence.extend(lines.into_iter().filter(|line| !line.is_empty()));
-        self
-    }
-
-    pub(crate) fn fix(&mut self, advice: &str) -> &mut Self {
-        advice.clone_into(&mut self.fix);
-        self
-    }
-
-    pub(crate) fn next(&mut self, command: String) -> &mut Self {
-        self.command = command;
-        self
-    }
-}
-
 /// Identifies an object. `Display` gives the `KIND/NAME` that kubectl accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -143,6 +140,24 @@ impl Reference {
         let [api_version, kind, namespace, name] =
             [object.text("/apiVersion"), object.text("/kind"), object.namespace(), object.name()].map(str::to_owned);
         Self { api_version, kind, namespace, name }
+    }
+
+    pub(crate) fn named(kind: Kind<'_>, namespace: &str, name: &str) -> Self {
+        Self { api_version: kind.api_version(), kind: kind.kind.into(), namespace: namespace.into(), name: name.into() }
+    }
+
+    /// The workload whose template a pod comes from.
+    pub(crate) fn workload(pod: &Value) -> Option<Self> {
+        let owner = pod.items("/metadata/ownerReferences").next()?;
+        let (name, hash) = (owner.text("/name"), pod.text("/metadata/labels/pod-template-hash"));
+        let (kind, name) =
+            name.strip_suffix(&format!("-{hash}")).map_or((owner.text("/kind"), name), |name| ("Deployment", name));
+        Some(Self {
+            api_version: owner.scalar("/apiVersion"),
+            kind: kind.into(),
+            namespace: pod.namespace().into(),
+            name: name.into(),
+        })
     }
 
     pub(crate) fn kubectl(&self, verb: &str) -> String {
@@ -166,26 +181,34 @@ impl fmt::Display for Report {
         for finding in &self.findings {
             write!(f, "\n{finding}")?;
         }
-        if !self.notes.is_empty() || !self.unchecked.is_empty() {
-            writeln!(f)?;
-        }
-        for note in &self.notes {
-            writeln!(f, "Note: {}", escape(note))?;
-        }
-        for Unchecked { what, reason } in &self.unchecked {
-            writeln!(f, "Could not check {}: {}", escape(what), escape(reason))?;
-        }
-        Ok(())
+        footer(f, &self.notes, &self.unchecked, &[])
     }
+}
+
+pub fn footer(
+    f: &mut fmt::Formatter<'_>,
+    notes: &[String],
+    unchecked: &[Unchecked],
+    not_examined: &[String],
+) -> fmt::Result {
+    let mut lines = Vec::from_iter(notes.iter().map(|note| format!("Note: {note}")));
+    lines.extend(unchecked.iter().map(|Unchecked { what, reason }| format!("Could not check {what}: {reason}")));
+    lines.extend(not_examined.iter().map(|what| format!("Did not examine {what}")));
+    if !lines.is_empty() {
+        writeln!(f)?;
+    }
+    lines.iter().try_for_each(|line| writeln!(f, "{}", escape(line)))
+}
+
+pub fn section(f: &mut fmt::Formatter<'_>, mut label: &str, lines: &[String]) -> fmt::Result {
+    let mut lines = lines.iter().filter(|line| !line.is_empty());
+    lines.try_for_each(|line| writeln!(f, "  {:10}{}", std::mem::take(&mut label), escape(line)))
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:?}: {}", self.cause, escape(&self.summary))?;
-        let mut section = |mut label: &str, lines: &[String]| {
-            let mut lines = lines.iter().filter(|line| !line.is_empty());
-            lines.try_for_each(|line| writeln!(f, "  {:10}{}", std::mem::take(&mut label), escape(line)))
-        };
+        let mut section = |label: &str, lines: &[String]| section(f, label, lines);
         if self.path.len() > 1 {
             section("Where:", &[Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;
         }

@@ -4,27 +4,62 @@ use serde_json::Value;
 
 use crate::investigation::{Check, Investigation};
 use crate::object::Object as _;
-use crate::{conditions, deletion, disruption, ingress, job, node, pod, service, volume, workload};
+use crate::{
+    autoscaler, certificate, conditions, cron, deletion, disruption, field_conflict, gateway, ingress, isolation, job,
+    neighbors, node, pod, quota, rbac, replaced, rollout, selection, service, volume, volume_node, webhook, workload,
+};
+use Stage::{Fallback, Main, Optional};
 
-/// The main check of each API group and kind.
-const RULES: &[(&str, &str, Check)] = &[
-    ("", "Pod", pod::check),
-    ("", "Node", node::check),
-    ("", "Service", service::check),
-    ("", "Endpoints", service::check_endpoints),
-    ("", "PersistentVolumeClaim", volume::check_claim),
-    ("", "PersistentVolume", volume::check_volume),
-    ("", "Namespace", |cx, _| cx.note("is active. The objects in it were not examined")),
-    ("", "ReplicationController", workload::check),
-    ("apps", "Deployment", workload::check_deployment),
-    ("apps", "ReplicaSet", workload::check),
-    ("apps", "StatefulSet", workload::check),
-    ("apps", "DaemonSet", workload::check),
-    ("batch", "Job", job::check),
-    ("batch", "CronJob", job::check_cron_job),
-    ("discovery.k8s.io", "EndpointSlice", service::check_endpoints),
-    ("networking.k8s.io", "Ingress", ingress::check),
-    ("policy", "PodDisruptionBudget", disruption::check_budget),
+#[derive(PartialEq)]
+enum Stage {
+    /// Decides whether the object is healthy. A kind without such a check is judged by its conditions.
+    Main,
+    /// Looks for more evidence, as far as the user's permissions allow.
+    Optional,
+    /// Like `Optional`, but only for the object that the user named, and only if no cause was found.
+    Fallback,
+}
+
+/// The stage, API group and kinds of each check.
+const RULES: &[(Stage, &str, &[&str], Check)] = &[
+    (Main, "", &["Pod"], pod::check),
+    (Main, "", &["Node"], node::check),
+    (Main, "", &["Service"], service::check),
+    (Main, "", &["Endpoints"], service::check_endpoints),
+    (Main, "", &["PersistentVolumeClaim"], volume::check_claim),
+    (Main, "", &["PersistentVolume"], volume::check_volume),
+    (Main, "", &["Namespace"], |cx, _| cx.note("is active. To examine its objects, run why with -n and no object")),
+    (Main, "", &["ReplicationController"], workload::check),
+    (Main, "apps", &["Deployment"], workload::check_deployment),
+    (Main, "apps", &["ReplicaSet", "StatefulSet", "DaemonSet"], workload::check),
+    (Main, "autoscaling", &["HorizontalPodAutoscaler"], autoscaler::check),
+    (Main, "batch", &["Job"], job::check),
+    (Main, "batch", &["CronJob"], job::check_cron_job),
+    (Main, "discovery.k8s.io", &["EndpointSlice"], service::check_endpoints),
+    (Main, "gateway.networking.k8s.io", &["Gateway"], gateway::check),
+    (Main, "gateway.networking.k8s.io", &["HTTPRoute", "GRPCRoute"], gateway::check_route),
+    (Main, "networking.k8s.io", &["Ingress"], ingress::check),
+    (Main, "policy", &["PodDisruptionBudget"], disruption::check_budget),
+    (Optional, "", &["PersistentVolume"], volume_node::check),
+    (Optional, "", &["ReplicationController"], replaced::check),
+    (Optional, "", &["ResourceQuota"], quota::check),
+    (Optional, "", &["Secret"], certificate::check_validity),
+    (Optional, "admissionregistration.k8s.io", &["MutatingWebhookConfiguration"], webhook::check),
+    (Optional, "admissionregistration.k8s.io", &["ValidatingWebhookConfiguration"], webhook::check),
+    (Optional, "apps", &["Deployment"], field_conflict::check_scaling),
+    (Optional, "apps", &["ReplicaSet", "StatefulSet", "DaemonSet"], replaced::check),
+    (Optional, "apps", &["StatefulSet", "DaemonSet"], rollout::check_update),
+    (Optional, "apps", &["StatefulSet"], rollout::check_service),
+    (Optional, "apps", &["DaemonSet"], rollout::check_nodes),
+    (Optional, "batch", &["CronJob"], cron::check),
+    (Optional, "networking.k8s.io", &["Ingress"], ingress::check_overlap),
+    (Optional, "networking.k8s.io", &["NetworkPolicy"], selection::check),
+    (Optional, "networking.k8s.io", &["NetworkPolicy"], isolation::check_policy),
+    (Optional, "policy", &["PodDisruptionBudget"], selection::check),
+    (Optional, "rbac.authorization.k8s.io", &["RoleBinding", "ClusterRoleBinding"], rbac::check_binding),
+    (Fallback, "", &["Pod"], neighbors::check_workload),
+    (Fallback, "", &["Service"], neighbors::check_service),
+    (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], neighbors::check_workload),
 ];
 
 pub fn apply(cx: &mut Investigation<'_>, object: &Value) {
@@ -32,8 +67,11 @@ pub fn apply(cx: &mut Investigation<'_>, object: &Value) {
         return deletion::check(cx, object);
     }
     let (group, kind) = (object.group(), object.text("/kind"));
-    match RULES.iter().find(|rule| (rule.0, rule.1) == (group, kind)) {
-        Some((.., check)) => check(cx, object),
-        None => conditions::check(cx, object),
+    let checks =
+        |stage| RULES.iter().filter(move |it| it.0 == stage && it.1 == group && it.2.contains(&kind)).map(|it| it.3);
+    let mut found = cx.finds(|cx| checks(Main).next().unwrap_or(conditions::check)(cx, object));
+    found |= cx.optional(&mut |cx| checks(Optional).for_each(|check| check(cx, object)));
+    if !found && cx.is_first() && !cx.is_scan() {
+        cx.optional(&mut |cx| checks(Fallback).for_each(|check| check(cx, object)));
     }
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::events::{Event, Events};
-use crate::investigation::{Investigation, Lookup};
+use crate::address::Address;
+use crate::investigation::Investigation;
 use crate::object::{Object as _, containers, protocol};
 use crate::pod_set::PodSet;
+use crate::problem::Certainty;
 use crate::report::{Cause, Reference};
 use crate::source::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, POD, SERVICE, STATEFUL_SET};
+use crate::table::Key;
 use crate::text::{self, kubectl};
-
-/// Cloud load balancers take minutes to create.
-const LOAD_BALANCER_SECONDS: i64 = 300;
+use crate::{exposure, isolation, missing, near, port};
 
 /// Reads and diagnoses a Service that the current object refers to.
 pub fn follow(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> Option<Value> {
@@ -22,13 +22,7 @@ pub fn follow(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> Option
 
 /// Reads a Service, and reports it if it is missing.
 pub fn require(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> Option<Value> {
-    let lookup = cx.get(SERVICE, namespace, name);
-    if let Lookup::Missing = lookup {
-        cx.report(Cause::MissingService, &format!("Service {name} does not exist in namespace {namespace}"))
-            .fix("Create the Service, or correct the reference to it.")
-            .next(kubectl("get", "services", namespace));
-    }
-    lookup.found()
+    missing::require(cx, Cause::MissingService, SERVICE, namespace, name)
 }
 
 /// Finds a Service's port by name or number, and reports it if there is none.
@@ -47,6 +41,8 @@ pub fn require_port<'s>(
         let suffix = over.map(|over| format!("/{over}")).unwrap_or_default();
         cx.report(Cause::WrongPort, &format!("Service {} has no port {port}{suffix}", service.name()))
             .fact(format!("Its ports: {}", text::list(all)))
+            .facts(near::suggest(port, ports().map(|it| it.text("/name"))))
+            .blame([Reference::to(service)])
             .fix("Use one of the Service's ports, or add this one.")
             .next(Reference::to(service).kubectl("describe"));
     }
@@ -68,17 +64,33 @@ pub fn ready_endpoints(
 
 pub fn check(cx: &mut Investigation<'_>, service: &Value) {
     if service.text("/spec/type") == "ExternalName" {
+        cx.optional(&mut |cx| check_alias(cx, service.text("/spec/externalName")));
         return cx.note(&format!("is a DNS alias for {} and needs no endpoints", service.text("/spec/externalName")));
     }
     check_backends(cx, service, service.items("/spec/ports").as_slice());
-    if service.text("/spec/type") == "LoadBalancer" && !service.has("/status/loadBalancer/ingress/0") {
-        let warning = Events::of(cx, service).latest(|event| event.is_warning).map(Event::describe);
-        if warning.is_none() && cx.age(service, "/metadata/creationTimestamp") < LOAD_BALANCER_SECONDS {
-            return cx.unexplained("has no load balancer address yet");
-        }
-        cx.report(Cause::NoLoadBalancer, &format!("Service {} has no load balancer address", service.name()))
-            .facts(warning)
-            .fix("Check that a load balancer controller is running and has a free address.");
+    exposure::check_load_balancer(cx, service);
+}
+
+fn check_alias(cx: &mut Investigation<'_>, target: &str) {
+    if target.parse::<std::net::IpAddr>().is_ok() {
+        cx.report(
+            Cause::Misconfigured,
+            &format!("externalName {target} is an IP address, but is looked up as a DNS name"),
+        )
+        .fix("Use a Service without a selector, and an EndpointSlice with that address.");
+    } else if let Some((namespace, name)) =
+        Address::parse(target).filter(|it| it.is_certain).as_ref().and_then(|it| it.service(""))
+    {
+        follow(cx, namespace, name);
+    } else if !target.contains('.') || cx.is_within("Pod") && !cx.is_doubting() {
+        cx.suspect(
+            Certainty::Latent,
+            Cause::DNSFailure,
+            &format!("The Service's externalName, {target}, may not resolve"),
+        )
+        .fix("Use a fully qualified name that exists. Search domains do not apply to it.");
+    } else if !cx.is_scan() {
+        cx.not_examined(&format!("whether {target} resolves"), "it is outside the cluster");
     }
 }
 
@@ -93,6 +105,8 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
                 &format!("Service {} has no selector and no ready endpoints", service.name()),
             )
             .fix("Add a selector, or create an EndpointSlice for the Service.");
+        } else {
+            exposure::check_manual_ports(cx, service, ports);
         }
         return;
     }
@@ -112,39 +126,80 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
         }
         return;
     }
-    let has_wrong_port = cx.finds(|cx| ports.iter().for_each(|port| declared.check(cx, service, port)));
+    let has_wrong_port =
+        cx.finds(|cx| ports.iter().for_each(|port| declared.check(cx, service, port, pods.healthy.first())));
     if pods.ready < pods.active {
         cx.note(&format!("has {} of {} selected pods ready", pods.ready, pods.active));
     }
-    if !pods.follow(cx) && !has_wrong_port && lacks_endpoints {
+    if pods.follow(cx) || has_wrong_port {
+        return;
+    }
+    if lacks_endpoints {
         cx.unexplained("has no ready endpoints");
     }
+    cx.optional(&mut |cx| {
+        for pod in &pods.healthy {
+            // A policy may drop the connection, and a scan cannot wait for each timeout.
+            if !isolation::check_backend(cx, service, ports, pod) || !cx.is_scan() {
+                port::check_backend(cx, service, ports, pod);
+            }
+        }
+        // A scan examines the pods through their workloads.
+        if !cx.is_scan() && !cx.is_doubting() {
+            exposure::check_spread(cx, service, &pods);
+            pods.follow_healthy(cx);
+        }
+    });
 }
 
 fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
     let (selector, namespace) = (service.selector(), service.namespace());
     let is_backend = |workload: &Value| workload.at("/spec/template").is_selected_by(&selector);
-    let lists = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| cx.select(kind.within(namespace), &is_backend));
+    let keys =
+        Vec::from_iter(service.pairs("/spec/selector").into_iter().map(|(key, value)| Key::Template(key, value)));
+    let lists =
+        [DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| cx.select_by(kind.within(namespace), &keys, &is_backend));
     let workloads = Vec::from_iter(lists.into_iter().flatten().flatten());
     if cx.follow_all(&workloads) {
         return cx.note("has no endpoints, because its pods do not exist");
     }
     let summary = format!("Service {} has no endpoints: no pod matches its selector {selector}", service.name());
     if let Some(workload) = workloads.first().map(Reference::to) {
-        cx.report(Cause::NoEndpoints, &summary)
-            .fact(format!("The template of {workload} matches, but it has no pods"))
+        let is_off = workloads[0].at("/spec/replicas") == 0;
+        let is_needed = !cx.is_scan() || !cx.is_first();
+        cx.suspect(if is_needed { Certainty::Certain } else { Certainty::Latent }, Cause::NoEndpoints, &summary)
+            .blame([workload.clone()])
+            .fact(format!(
+                "The template of {workload} matches, but it {}",
+                if is_off { "is scaled to zero (0 replicas)" } else { "has no pods" }
+            ))
             .fix("Scale the workload up.")
             .next(workload.kubectl("get"));
         return;
     }
-    let mut closest = (0, String::new());
+    let mut closest = (0, String::new(), None);
     cx.list(POD.within(namespace), &mut |pod| {
-        let score = similarity(service, &pod);
+        let score = similarity(service, &pod) + usize::from(crate::selection::nearly_matches(&selector, &pod));
         if score > closest.0 && !pod.is_finished() && !pod.is_deleted() {
-            closest = (score, format!("The closest pod, {}, has labels {}", pod.name(), text::labels(&pod)));
+            closest = (
+                score,
+                format!("The closest pod, {}, has labels {}", pod.name(), text::labels(&pod)),
+                Reference::workload(&pod).or_else(|| Some(Reference::to(&pod))),
+            );
         }
     });
+    if closest.0 == 0
+        && !cx.is_scan()
+        && let Ok(elsewhere) = cx.source.names(POD.within("").labels(&selector.to_string()))
+        && let Some((other, name)) = elsewhere.iter().find(|(other, _)| other != namespace)
+    {
+        closest.1 = format!("Pod {name} in namespace {other} matches, but a Service selects only in its own namespace");
+    }
+    let namesakes =
+        [SERVICE, DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| Reference::named(kind, namespace, service.name()));
     cx.report(Cause::NoEndpoints, &summary)
+        .blame(namesakes)
+        .blame(closest.2)
         .fact(closest.1)
         .fix("Correct the selector or the pods' labels.")
         .next(kubectl("get", "pods", namespace) + " --show-labels");
@@ -185,7 +240,7 @@ impl PodPorts {
         }
     }
 
-    fn check(&self, cx: &mut Investigation<'_>, service: &Value, port: &Value) {
+    fn check(&self, cx: &mut Investigation<'_>, service: &Value, port: &Value, pod: Option<&Value>) {
         let targets = |port: &Value, (number, over, name): &(i64, String, String)| {
             protocol(port) == over && (port["targetPort"] == *number || port["targetPort"] == *name)
         };
@@ -209,6 +264,7 @@ impl PodPorts {
                     "targets port {target}, which its pods do not declare. Check that they listen on it"
                 ));
             }
+            Some(_) if pod.is_some_and(|pod| port::is_open(cx, pod, port)) => return,
             Some(_) => {
                 "Correct targetPort. If the pods do listen on it, traffic works and only the declaration is missing."
             }

@@ -25,6 +25,8 @@ const MAX_VOLUMES: usize = 500;
 pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodInfo), String> {
     cx.snapshots += 1;
     within_limit(cx.snapshots, MAX_SNAPSHOTS, "differently unschedulable pods")?;
+    let running = POD.within("").fields("status.phase!=Succeeded,status.phase!=Failed");
+    cx.inventory.map_or(Ok(()), |inventory| inventory.permit_snapshot(running))?;
     let (source, pod) = (cx.source, pod_info(pod)?);
     let mut nodes = BTreeMap::new();
     try_list(source, NODE.within(""), &mut |node| {
@@ -33,7 +35,7 @@ pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodIn
     })?;
 
     let (mut snapshot, mut distinct) = (Snapshot::default(), Vec::new());
-    try_list(source, POD.within("").fields("status.phase!=Succeeded,status.phase!=Failed"), &mut |other| {
+    try_list(source, running, &mut |other| {
         let Some(node) = nodes.get_mut(other.text("/spec/nodeName")) else { return Ok(()) };
         let other = pod_info(other)?;
         node.requested.add(&other.requests.exact);

@@ -2,16 +2,66 @@
 
 use serde_json::Value;
 
+use crate::object::Object as _;
+
+const UNSUPPORTED: &str = "this source does not provide it";
+/// A field selector that leaves out the events of an ordinary pod start.
+pub const NOTABLE_EVENTS: &str =
+    "reason!=Scheduled,reason!=Pulling,reason!=Pulled,reason!=Created,reason!=Started,reason!=SuccessfulCreate";
+
 /// Read access to a cluster. Objects have their `apiVersion` and `kind`. An error is the reason to show to the user.
 pub trait Source {
     /// Reads an object, or `None` if it does not exist or `name` is empty. Cluster-scoped kinds have an empty namespace.
     fn get(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String>;
     /// Passes each matching object to `visit`. After an error, some objects may have been visited.
     fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String>;
-    /// Reads the last log lines of a container's current or previous instance.
+    /// Reads the last log lines of a container's current or previous instance. Each may start with a timestamp.
     fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String>;
     /// Looks up `PLURAL.GROUP` in discovery.
     fn resolve(&self, name: &str) -> Result<Resource, String>;
+
+    /// Like [`Self::list`], with each object as JSON text. Fails with the first error of `visit`.
+    fn list_json(&self, query: Query<'_>, visit: &mut dyn FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
+        let mut result = Ok(());
+        self.list(query, &mut |object| {
+            if result.is_ok() {
+                result = visit(object.to_string().as_bytes());
+            }
+        })?;
+        result
+    }
+
+    /// Lists the namespaces and names of objects.
+    fn names(&self, query: Query<'_>) -> Result<Vec<(String, String)>, String> {
+        let mut names = Vec::new();
+        self.list(query, &mut |object| names.push((object.namespace().to_owned(), object.name().to_owned())))?;
+        Ok(names)
+    }
+
+    /// Connects to a TCP port of a pod. Sends a plain HTTP request only if the port is expected to serve HTTP.
+    fn connect(&self, _namespace: &str, _pod: &str, _port: u16, _is_http: bool) -> Result<Connection, String> {
+        Err(UNSUPPORTED.to_owned())
+    }
+
+    /// Reads a document of a node's kubelet, such as `stats/summary`.
+    fn kubelet(&self, _node: &str, _path: &str) -> Result<String, String> {
+        Err(UNSUPPORTED.to_owned())
+    }
+
+    /// Reads the `changes` of the history timeline, oldest first. With controllers' writes, a few minutes are enough.
+    fn changes(&self, _namespace: &str, _with_controllers: bool) -> Result<Vec<Value>, String> {
+        Err(UNSUPPORTED.to_owned())
+    }
+}
+
+/// The result of [`Source::connect`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Connection {
+    Refused,
+    Accepted,
+    /// The status code of the response to `GET /`.
+    Http(u16),
 }
 
 /// A resource type from discovery.
@@ -91,14 +141,28 @@ const fn v1(group: &'static str, kind: &'static str, plural: &'static str) -> Ki
     Kind { group, version: "v1", kind, plural }
 }
 
+pub const API_SERVICE: Kind<'static> = v1("apiregistration.k8s.io", "APIService", "apiservices");
+pub const CLUSTER_ROLE: Kind<'static> = v1("rbac.authorization.k8s.io", "ClusterRole", "clusterroles");
+pub const CLUSTER_ROLE_BINDING: Kind<'static> =
+    v1("rbac.authorization.k8s.io", "ClusterRoleBinding", "clusterrolebindings");
 pub const CONFIG_MAP: Kind<'static> = v1("", "ConfigMap", "configmaps");
+pub const CRD: Kind<'static> = v1("apiextensions.k8s.io", "CustomResourceDefinition", "customresourcedefinitions");
+pub const CRON_JOB: Kind<'static> = v1("batch", "CronJob", "cronjobs");
 pub const DAEMON_SET: Kind<'static> = v1("apps", "DaemonSet", "daemonsets");
 pub const DEPLOYMENT: Kind<'static> = v1("apps", "Deployment", "deployments");
 pub const ENDPOINT_SLICE: Kind<'static> = v1("discovery.k8s.io", "EndpointSlice", "endpointslices");
 pub const EVENT: Kind<'static> = v1("", "Event", "events");
+pub const GATEWAY: Kind<'static> = v1("gateway.networking.k8s.io", "Gateway", "gateways");
+pub const GATEWAY_CLASS: Kind<'static> = v1("gateway.networking.k8s.io", "GatewayClass", "gatewayclasses");
+pub const GRPC_ROUTE: Kind<'static> = v1("gateway.networking.k8s.io", "GRPCRoute", "grpcroutes");
+pub const HPA: Kind<'static> =
+    Kind { version: "v2", ..v1("autoscaling", "HorizontalPodAutoscaler", "horizontalpodautoscalers") };
+pub const HTTP_ROUTE: Kind<'static> = v1("gateway.networking.k8s.io", "HTTPRoute", "httproutes");
+pub const INGRESS: Kind<'static> = v1("networking.k8s.io", "Ingress", "ingresses");
 pub const INGRESS_CLASS: Kind<'static> = v1("networking.k8s.io", "IngressClass", "ingressclasses");
 pub const JOB: Kind<'static> = v1("batch", "Job", "jobs");
 pub const LEASE: Kind<'static> = v1("coordination.k8s.io", "Lease", "leases");
+pub const LIMIT_RANGE: Kind<'static> = v1("", "LimitRange", "limitranges");
 pub const MUTATING_WEBHOOKS: Kind<'static> =
     v1("admissionregistration.k8s.io", "MutatingWebhookConfiguration", "mutatingwebhookconfigurations");
 pub const NAMESPACE: Kind<'static> = v1("", "Namespace", "namespaces");
@@ -106,11 +170,21 @@ pub const NETWORK_POLICY: Kind<'static> = v1("networking.k8s.io", "NetworkPolicy
 pub const NODE: Kind<'static> = v1("", "Node", "nodes");
 pub const PDB: Kind<'static> = v1("policy", "PodDisruptionBudget", "poddisruptionbudgets");
 pub const POD: Kind<'static> = v1("", "Pod", "pods");
+pub const POD_METRICS: Kind<'static> = Kind { version: "v1beta1", ..v1("metrics.k8s.io", "PodMetrics", "pods") };
+pub const PRIORITY_CLASS: Kind<'static> = v1("scheduling.k8s.io", "PriorityClass", "priorityclasses");
 pub const PV: Kind<'static> = v1("", "PersistentVolume", "persistentvolumes");
 pub const PVC: Kind<'static> = v1("", "PersistentVolumeClaim", "persistentvolumeclaims");
+pub const REFERENCE_GRANT: Kind<'static> =
+    Kind { version: "v1beta1", ..v1("gateway.networking.k8s.io", "ReferenceGrant", "referencegrants") };
+pub const REPLICATION_CONTROLLER: Kind<'static> = v1("", "ReplicationController", "replicationcontrollers");
 pub const REPLICA_SET: Kind<'static> = v1("apps", "ReplicaSet", "replicasets");
+pub const RESOURCE_QUOTA: Kind<'static> = v1("", "ResourceQuota", "resourcequotas");
+pub const ROLE: Kind<'static> = v1("rbac.authorization.k8s.io", "Role", "roles");
+pub const ROLE_BINDING: Kind<'static> = v1("rbac.authorization.k8s.io", "RoleBinding", "rolebindings");
+pub const RUNTIME_CLASS: Kind<'static> = v1("node.k8s.io", "RuntimeClass", "runtimeclasses");
 pub const SECRET: Kind<'static> = v1("", "Secret", "secrets");
 pub const SERVICE: Kind<'static> = v1("", "Service", "services");
+pub const SERVICE_ACCOUNT: Kind<'static> = v1("", "ServiceAccount", "serviceaccounts");
 pub const STATEFUL_SET: Kind<'static> = v1("apps", "StatefulSet", "statefulsets");
 pub const STORAGE_CLASS: Kind<'static> = v1("storage.k8s.io", "StorageClass", "storageclasses");
 pub const VALIDATING_WEBHOOKS: Kind<'static> =

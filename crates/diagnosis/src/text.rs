@@ -48,8 +48,13 @@ pub fn shell_word(text: &str) -> String {
 
 /// A kubectl command line. `verb` is trusted, and the other arguments are quoted.
 pub fn kubectl(verb: &str, argument: &str, namespace: &str) -> String {
+    command(&format!("kubectl {verb}"), argument, namespace)
+}
+
+/// Like [`kubectl`], for any program.
+pub fn command(start: &str, argument: &str, namespace: &str) -> String {
     let scope = if namespace.is_empty() { String::new() } else { format!(" -n {}", shell_word(namespace)) };
-    format!("kubectl {verb} {}{scope}", shell_word(argument))
+    format!("{start} {}{scope}", shell_word(argument))
 }
 
 pub fn shorten(line: &mut String) {
@@ -68,6 +73,10 @@ pub fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
+}
+
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 pub fn labels(object: &Value) -> String {

@@ -5,9 +5,12 @@ use serde_json::Value;
 use crate::events::{Event, Events};
 use crate::investigation::{Investigation, Lookup};
 use crate::object::{Object as _, decode};
-use crate::report::Cause;
+use crate::problem::Certainty;
+use crate::report::{Cause, Reference};
 use crate::source::{POD, PV, PVC, STORAGE_CLASS};
+use crate::table::Key;
 use crate::text::{self, kubectl};
+use crate::{missing, volume_node};
 
 /// A provisioner that reports no error has this long to create a volume.
 const PROVISION_SECONDS: i64 = 30;
@@ -26,7 +29,10 @@ fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
 
 /// The pods that refer to a PVC.
 pub fn users(cx: &mut Investigation<'_>, claim: &Value) -> Option<Vec<Value>> {
-    cx.select(POD.within(claim.namespace()), &|pod| {
+    let is_ephemeral = claim.text("/metadata/ownerReferences/0/kind") == "Pod";
+    let key =
+        if is_ephemeral { Key::Name(claim.text("/metadata/ownerReferences/0/name")) } else { Key::Uses(claim.name()) };
+    cx.select_by(POD.within(claim.namespace()), &[key], &|pod| {
         pod.items("/spec/volumes").filter_map(|volume| claim_name(pod, volume)).any(|name| name == claim.name())
     })
 }
@@ -40,7 +46,7 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
             Lookup::Found(claim) => _ = cx.within(&claim, &mut |cx| check_for_pod(cx, &claim, pod)),
             Lookup::Missing => {
                 let events = Events::of(cx, pod);
-                cx.report(Cause::MissingPVC, &format!("PVC {name} does not exist in namespace {namespace}"))
+                missing::report(cx, Cause::MissingPVC, PVC, namespace, &name)
                     .fact(format!("Required by volume {}", volume.text("/name")))
                     .facts(events.unresolved(&["FailedBinding"], &[]).map(Event::describe))
                     .fix("Create the PVC, or correct the volume.")
@@ -62,6 +68,19 @@ fn check_for_pod(cx: &mut Investigation<'_>, claim: &Value, pod: &Value) {
 }
 
 pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
+    let [wanted, size] = ["/spec/resources/requests/storage", "/status/capacity/storage"];
+    if claim.has(size) && claim.quantity(wanted) > claim.quantity(size) {
+        let event = Events::of(cx, claim).latest(|_| true).map(Event::describe);
+        let summary = format!(
+            "The resize of PVC {} from {} to {} has not finished",
+            claim.name(),
+            claim.text(size),
+            claim.text(wanted)
+        );
+        cx.suspect(Certainty::Latent, Cause::VolumeFailed, &summary)
+            .facts(claim.items("/status/conditions").map(text::condition))
+            .facts(event);
+    }
     if check_binding(cx, claim) != Binding::WaitsForPod {
         return;
     }
@@ -83,7 +102,7 @@ enum Binding {
 fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
     let (name, class, volume) = (claim.name(), class_name(claim), claim.text("/spec/volumeName"));
     match claim.phase() {
-        "Bound" => {}
+        "Bound" => _ = cx.optional(&mut |cx| volume_node::check_claim(cx, claim)),
         "Lost" => {
             cx.report(Cause::UnboundPVC, &format!("PVC {name} lost its PersistentVolume {volume}"))
                 .fix("Restore the PersistentVolume, or recreate the PVC.");
@@ -92,7 +111,14 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
         _ => match cx.get(STORAGE_CLASS, "", class) {
             Lookup::Found(class) => return check_class(cx, claim, &class),
             Lookup::Missing => {
-                cx.report(Cause::UnboundPVC, &format!("PVC {name} needs StorageClass {class}, which does not exist"))
+                let hint = missing::hint(cx, STORAGE_CLASS, "", class);
+                // Static volumes need no StorageClass object.
+                let has_class = |volume: &Value| class_name(volume) == class;
+                if cx.select(PV.within(""), &has_class).is_some_and(|volumes| !volumes.is_empty()) {
+                    check_static(cx, claim);
+                    return Binding::Checked;
+                }
+                cx.report(Cause::UnboundPVC, &format!("PVC {name} needs StorageClass {class}, which does not exist")).shared(class).blame([Reference::named(STORAGE_CLASS, "", class)]).facts(hint)
                     .fix("Create the StorageClass or a matching PersistentVolume, or recreate the PVC with another class.")
                     .next(kubectl("get", "storageclasses", ""));
             }
@@ -105,6 +131,7 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
 fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> Binding {
     let has_node = claim.has("/metadata/annotations/volume.kubernetes.io~1selected-node");
     match class.text("/provisioner") {
+        "kubernetes.io/no-provisioner" if cx.is_within("Pod") && cx.optional(&mut |cx| check_static(cx, claim)) => {}
         _ if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node => return Binding::WaitsForPod,
         "kubernetes.io/no-provisioner" => check_static(cx, claim),
         provisioner => check_provisioning(cx, claim, Some(provisioner)),
@@ -132,12 +159,14 @@ fn check_provisioning(cx: &mut Investigation<'_>, claim: &Value, provisioner: Op
 
 /// Checks a PVC that can only bind to an existing PersistentVolume.
 fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
-    let (wanted, mut mismatches, mut has_match) = (claim.text("/spec/volumeName"), Vec::new(), false);
+    let (wanted, mut mismatches, mut matching) = (claim.text("/spec/volumeName"), Vec::new(), Vec::new());
     let listed = cx.list(PV.within(""), &mut |volume| {
-        if volume.name() == wanted || (wanted.is_empty() && volume.phase() != "Bound") {
+        if volume.name() == wanted
+            || (wanted.is_empty() && (volume.phase() != "Bound" || class_name(&volume) == class_name(claim)))
+        {
             match mismatch(&volume, claim) {
                 Some(reason) => mismatches.push(format!("PersistentVolume {}: {reason}", volume.name())),
-                None => has_match = true,
+                None => matching.extend((matching.len() < MAX_MISMATCHES).then_some(volume)),
             }
             mismatches.truncate(MAX_MISMATCHES);
         }
@@ -145,7 +174,12 @@ fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
     if listed.is_none() {
         return check_provisioning(cx, claim, None);
     }
-    if has_match {
+    if let [only] = &matching[..]
+        && cx.within(only, &mut |cx| volume_node::check(cx, only))
+    {
+        return;
+    }
+    if !matching.is_empty() {
         return cx.unexplained("is not bound yet, although a PersistentVolume matches");
     }
     let problem = match wanted {

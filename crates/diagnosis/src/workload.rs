@@ -2,12 +2,15 @@
 
 use serde_json::Value;
 
-use crate::investigation::{Investigation, Lookup};
+use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::pod_set::PodSet;
+use crate::problem::Certainty;
 use crate::report::{Cause, Reference};
-use crate::source::{REPLICA_SET, SERVICE};
-use crate::{admission, references, text};
+use crate::source::{LEASE, POD, REPLICA_SET};
+use crate::{admission, text};
+
+const LEADERLESS_SECONDS: i64 = 30;
 
 pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
     let [wanted, updated, available] =
@@ -30,8 +33,18 @@ pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
         return;
     }
     if updated < wanted || available < wanted {
+        let delay = deployment.int("/spec/minReadySeconds");
+        if delay > 0 && deployment.int("/status/readyReplicas") > available {
+            cx.suspect(
+                Certainty::Advice,
+                Cause::RolloutPaused,
+                &format!("Ready pods wait for minReadySeconds: {delay}"),
+            );
+        }
         // The Recreate strategy waits for the pods of ReplicaSets that are already scaled to zero.
-        if !PodSet::of(cx, deployment, &mut |pod| pod.is_deleted()).is_some_and(|pods| pods.follow(cx)) {
+        let selector = deployment.selector().to_string();
+        let leaving = cx.select(POD.within(deployment.namespace()).labels(&selector), &|pod| pod.is_deleted());
+        if !cx.follow_all(&leaving.unwrap_or_default()) {
             cx.unexplained(&format!("has {progress}. {}", stalled.map(text::condition).unwrap_or_default()));
         }
     } else if wanted == 0 {
@@ -62,10 +75,6 @@ fn follow_replica_sets(cx: &mut Investigation<'_>, deployment: &Value) {
 
 /// Checks a controller that owns pods directly.
 pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
-    let service = workload.text("/spec/serviceName");
-    if !service.is_empty() && matches!(cx.get(SERVICE, workload.namespace(), service), Lookup::Missing) {
-        cx.note(&format!("names Service {service}, which does not exist, so its pods have no DNS names"));
-    }
     let is_daemon_set = workload["kind"] == "DaemonSet";
     let wanted = workload.int(if is_daemon_set { "/status/desiredNumberScheduled" } else { "/spec/replicas" });
     // Failed pods, such as evicted ones, stay around after they have been replaced.
@@ -80,9 +89,7 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     if pods.follow(cx) || is_rejected {
         return;
     }
-    if let Some(pod) = &pods.healthy {
-        cx.within(pod, &mut |cx| references::check_running(cx, pod));
-    }
+    pods.follow_healthy(cx);
     if pods.ready < wanted {
         cx.unexplained(&format!("has {} of {wanted} pods ready", pods.ready));
     } else if wanted == 0 && is_daemon_set {
@@ -96,5 +103,16 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
 fn check_observed(cx: &mut Investigation<'_>, workload: &Value) {
     if workload.int("/status/observedGeneration") < workload.int("/metadata/generation") {
         cx.unexplained("has a change that kube-controller-manager has not processed yet");
+        cx.optional(&mut |cx| {
+            let Some(lease) = cx.get(LEASE, "kube-system", "kube-controller-manager").found() else { return };
+            let age = cx.age(&lease, "/spec/renewTime");
+            if age > LEADERLESS_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
+                cx.report(Cause::NoController, "kube-controller-manager is not running")
+                    .shared("cluster")
+                    .fact(format!("Its leader Lease was last renewed {} ago", text::duration(age)))
+                    .fix("Start it, or read its log.")
+                    .next(Reference::to(&lease).kubectl("describe"));
+            }
+        });
     }
 }

@@ -6,6 +6,7 @@ mod connect;
 mod discovery;
 pub mod history;
 mod page;
+mod remote;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -14,9 +15,9 @@ mod why;
 mod yaml;
 
 pub use connect::ConnectArgs;
-pub use diagnosis::{Report, Resource, Verdict, escape, json_text, shell_word};
+pub use diagnosis::{Diagnosis, Report, Resource, Verdict, escape, json_text, shell_word};
 pub use discovery::resolve;
 pub use target::{Target, TargetArgs};
 pub use transport::{BoxError, Error, Transport, credentials_error, get_bytes, get_json};
-pub use why::why;
+pub use why::{explain, scan, why};
 pub use yaml::yaml_text;

@@ -1,62 +1,27 @@
-//! Decodes a list response one item at a time, because parsed JSON is many times larger than its text.
+//! Splits a list response into its items, because parsed JSON is many times larger than its text.
 
-use std::fmt;
-
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
+use skim::{Skim, Token};
 
-/// Passes each item to `visit`, and returns the continue token, which is empty on the last page.
-pub fn read(body: &[u8], visit: &mut dyn FnMut(Value)) -> serde_json::Result<String> {
-    serde_json::Deserializer::from_slice(body).deserialize_map(Page(visit))
+/// Returns the text of each item, and the continue token, which is empty on the last page.
+pub fn split(body: &[u8]) -> Result<(Vec<&[u8]>, String), String> {
+    let (mut items, mut metadata) = (Vec::new(), &b"null"[..]);
+    let result = Skim::<skim::Error>::new(body).members(|json, name| match name {
+        b"items" if json.clone().token()? != Token::Null => json.items(|json| json.skip().map(|item| items.push(item))),
+        b"metadata" => json.skip().map(|text| metadata = text),
+        _ => json.skip().map(drop),
+    });
+    result.map_err(|_| "invalid list response".to_owned())?;
+    Ok((items, parse(metadata)?["continue"].as_str().unwrap_or_default().to_owned()))
 }
 
-struct Page<'a>(&'a mut dyn FnMut(Value));
-
-impl<'de> Visitor<'de> for Page<'_> {
-    type Value = String;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list response")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<String, A::Error> {
-        let mut metadata = Value::Null;
-        while let Some(key) = map.next_key::<String>()? {
-            match key.as_str() {
-                "items" => map.next_value_seed(Items(&mut *self.0))?,
-                "metadata" => metadata = map.next_value()?,
-                _ => drop(map.next_value::<Value>()?),
-            }
-        }
-        Ok(metadata["continue"].as_str().unwrap_or_default().to_owned())
-    }
+pub fn parse(item: &[u8]) -> Result<Value, String> {
+    String::from_utf8_lossy(item).parse().map_err(|error| format!("invalid list response: {error}"))
 }
 
-struct Items<'a>(&'a mut dyn FnMut(Value));
-
-impl<'de> DeserializeSeed<'de> for Items<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Items<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array or null")
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        while let Some(item) = items.next_element()? {
-            (self.0)(item);
-        }
-        Ok(())
-    }
+/// Parses some fields of an item.
+pub fn select(item: &[u8], fields: skim::Fields) -> Result<Value, String> {
+    let mut kept = Vec::new();
+    skim::prune(&mut Skim::new(item), fields, &mut kept).map_err(|_| "invalid list response".to_owned())?;
+    parse(&kept)
 }

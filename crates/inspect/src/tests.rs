@@ -114,3 +114,19 @@ fn random_arguments_round_trip_or_fail_and_print_safely() {
     }
     assert!(accepted > 20);
 }
+
+#[test]
+fn only_the_pods_own_answer_says_whether_a_port_is_open() {
+    use diagnosis::Connection::{Accepted, Http, Refused};
+    for (message, expected) in [
+        ("error trying to reach service: dial tcp 10.0.0.1:80: connect: connection refused", Some(Refused)),
+        ("error trying to reach service: dial tcp 10.0.0.1:80: Connection refused (os error 111)", Some(Refused)),
+        ("error trying to reach service: dial unix /run/egress.sock: connect: connection refused", None),
+        ("error trying to reach service: dial tcp 10.0.0.1:80: i/o timeout", None),
+        ("error trying to reach service: tls: first record does not look like a TLS handshake", Some(Accepted)),
+        ("the API server responded with 503 Service Unavailable", Some(Http(503))),
+        ("pods \"tls\" is forbidden", None),
+    ] {
+        assert_eq!(crate::remote::proxy_result(503, message, 80), expected, "{message}");
+    }
+}

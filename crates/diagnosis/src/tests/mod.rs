@@ -3,13 +3,15 @@
 //! | Field | Meaning |
 //! |---|---|
 //! | `objects` | `TEMPLATE/NAME: PATCH` entries. The merge patch applies to a template in `templates.yaml`. |
-//! | `expect` | The causes, or the verdict if there are none |
+//! | `expect` | The causes, or the verdict if there are none, and then each suspicion as `?CAUSE` |
 //! | `prints`, `omits` | Text that the report has or lacks |
 //! | `to`, `log`, `forbid` | A destination, every container's log, and a resource that cannot be read |
+//! | `scan` | Scans this namespace instead, or the cluster if it is empty |
+//! | `closed`, `kubelet`, `changes` | The ports that refuse connections, the kubelet's statistics, and the timeline |
 //!
 //! `T-5` is the time five seconds ago. The UID of an object is its name.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use api::selector::{FieldSelector, Selector};
@@ -17,32 +19,37 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::destination::Destination;
-use crate::diagnose::{diagnose, diagnose_connection};
+use crate::diagnose::explain;
 use crate::object::Object as _;
-use crate::report::{Report, Verdict};
-use crate::source::{Kind, Query, Resource, Source};
+use crate::outcome::Diagnosis;
+use crate::report::Verdict;
+use crate::source::{Connection, Kind, Query, Resource, Source};
 
 const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
 #[derive(Default)]
 struct Cluster {
     objects: Vec<Value>,
-    log: String,
+    case: Value,
+    changes: Vec<Value>,
+    requests: Cell<usize>,
     forbidden: String,
     read: RefCell<BTreeSet<String>>,
 }
 
 impl Cluster {
     fn authorize(&self, resource: &str) -> Result<(), String> {
+        self.requests.update(|count| count + 1);
         self.read.borrow_mut().insert(resource.to_owned());
         if resource == self.forbidden { Err("forbidden".to_owned()) } else { Ok(()) }
     }
 
-    fn diagnose(&self, to: Option<&str>) -> Report {
-        match to {
-            Some(to) => diagnose_connection(self, &self.objects[0], &to.parse().expect("a destination"), NOW),
-            None => diagnose(self, &self.objects[0], NOW),
+    fn diagnose(&self) -> Diagnosis {
+        if let Some(namespace) = self.case["scan"].as_str() {
+            return crate::scan::scan(self, Some(namespace).filter(|it| !it.is_empty()), NOW).expect("readable pods");
         }
+        let to = self.case["to"].as_str().map(|to| to.parse().expect("a destination"));
+        explain(self, &self.objects[0], to.as_ref(), NOW)
     }
 }
 
@@ -70,7 +77,25 @@ impl Source for Cluster {
     }
 
     fn logs(&self, _: &str, _: &str, _: &str, _: bool) -> Result<String, String> {
-        self.authorize("pods/log").map(|()| self.log.clone())
+        self.authorize("pods/log").map(|()| self.case.scalar("/log"))
+    }
+
+    fn connect(&self, _: &str, _: &str, port: u16, _: bool) -> Result<Connection, String> {
+        self.case.get("closed").ok_or("no route")?;
+        self.authorize("pods/proxy")?;
+        Ok(if self.case.items("/closed").any(|closed| closed == port) {
+            Connection::Refused
+        } else {
+            Connection::Accepted
+        })
+    }
+
+    fn kubelet(&self, _: &str, _: &str) -> Result<String, String> {
+        self.authorize("nodes/proxy").map(|()| self.case.scalar("/kubelet"))
+    }
+
+    fn changes(&self, _: &str, _: bool) -> Result<Vec<Value>, String> {
+        self.authorize("timeline").map(|()| self.changes.clone())
     }
 
     fn resolve(&self, name: &str) -> Result<Resource, String> {
@@ -103,12 +128,12 @@ fn object(templates: &Value, key: &str, patch: &Value) -> Value {
         object["status"]["containerStatuses"] = Value::from_iter(object.get("state").cloned());
     }
     if let Some(owner) = object.get("owner") {
-        object["metadata"]["ownerReferences"] = json!([{"uid": owner}]);
+        object["metadata"]["ownerReferences"] = json!([{"uid": owner, "apiVersion": "apps/v1"}]);
     }
     object
 }
 
-fn run(table: &str) {
+fn run(table: &str, has_optional_evidence: bool) {
     let (templates, mut failures) = (yaml(include_str!("templates.yaml")), String::new());
     for (name, case) in yaml(table).as_object().expect("cases") {
         let entries = case.items("/objects").flat_map(|entry| entry.as_object().expect("TEMPLATE/NAME: PATCH"));
@@ -116,24 +141,32 @@ fn run(table: &str) {
         if !objects.iter().any(|object| object["kind"] == "Node") {
             objects.push(object(&templates, "Node/n1", &json!({})));
         }
+        let changes = Vec::from_iter(case.items("/changes").map(|patch| {
+            let mut change = templates["Change"].clone();
+            json_patch::merge(&mut change, patch);
+            change
+        }));
         let mut cluster =
-            Cluster { objects, log: case.scalar("/log"), forbidden: case.scalar("/forbid"), ..Cluster::default() };
-        let report = cluster.diagnose(case["to"].as_str());
+            Cluster { objects, changes, case: case.clone(), forbidden: case.scalar("/forbid"), ..Cluster::default() };
+        let report = cluster.diagnose();
         let causes = Vec::from_iter(report.findings.iter().map(|finding| format!("{:?}", finding.cause))).join(" ");
         let outcome = if causes.is_empty() { format!("{:?}", report.verdict) } else { causes };
+        let outcome = outcome + &String::from_iter(report.suspicions.iter().map(|it| format!(" ?{:?}", it.cause)));
         let has = |text: &Value| report.to_string().contains(text.text(""));
         if case["expect"] != outcome || !case.items("/prints").all(has) || case.items("/omits").any(has) {
             failures += &format!("--- {name}\n{report}");
         }
-        if !cluster.forbidden.is_empty() {
+        if !cluster.forbidden.is_empty() || case.has("/scan") {
             continue;
         }
-        // Losing any one permission is reported, and never invents a cause or a healthy verdict.
+        // Losing any one permission is reported, and never invents a cause. It leads to a healthy verdict only if
+        // the evidence is optional.
         for resource in cluster.read.take() {
             cluster.forbidden = resource;
-            let partial = cluster.diagnose(case["to"].as_str());
+            let partial = cluster.diagnose();
             let invents = report.verdict == Verdict::Healthy && partial.verdict == Verdict::Problem;
-            if partial.verdict == Verdict::Healthy || partial.unchecked.is_empty() || invents {
+            let hides = report.verdict != Verdict::Healthy && partial.verdict == Verdict::Healthy;
+            if (hides && !has_optional_evidence) || !partial.to_string().contains(": forbidden") || invents {
                 failures += &format!("--- {name}, without {}\n{partial}", cluster.forbidden);
             }
         }
@@ -143,22 +176,22 @@ fn run(table: &str) {
 
 #[test]
 fn pods() {
-    run(include_str!("pods.yaml"));
+    run(include_str!("pods.yaml"), false);
 }
 
 #[test]
 fn scheduling_and_volumes() {
-    run(include_str!("scheduling.yaml"));
+    run(include_str!("scheduling.yaml"), false);
 }
 
 #[test]
 fn workloads_nodes_and_deletion() {
-    run(include_str!("workloads.yaml"));
+    run(include_str!("workloads.yaml"), false);
 }
 
 #[test]
 fn services_and_network_policy() {
-    run(include_str!("network.yaml"));
+    run(include_str!("network.yaml"), false);
 }
 
 #[test]
@@ -184,5 +217,64 @@ fn invalid_destinations_are_rejected() {
         ["", "web:80", "deploy/a:80", "pod/a", "svc/a:", "svc/a:0", "svc/a:65536", "svc/a:1/icmp", "svc/../a", "::1:80"]
     {
         assert!(text.parse::<Destination>().is_err(), "{text}");
+    }
+}
+
+#[test]
+fn logs_settings_and_dependencies() {
+    run(include_str!("programs.yaml"), true);
+}
+
+#[test]
+fn configuration_and_changes() {
+    run(include_str!("configuration.yaml"), true);
+}
+
+#[test]
+fn scans_group_by_root_cause() {
+    run(include_str!("scans.yaml"), true);
+}
+
+#[test]
+fn a_large_scan_bounds_its_requests_and_still_finds_every_crash() {
+    let templates = yaml(include_str!("templates.yaml"));
+    let mut cluster = Cluster { case: json!({"scan": "", "log": "ERROR sesame"}), ..Cluster::default() };
+    cluster.objects.push(object(&templates, "Node/n1", &json!({})));
+    cluster.objects.extend((0..900).map(|index| object(&templates, &format!("Pod/p{index}"), &json!({}))));
+    for name in (0..200).map(|index| format!("c{index}")) {
+        let patch = json!({"container": {"envFrom": [{"secretRef": {"name": name}}]}});
+        cluster.objects.push(object(&templates, &format!("Crashing/{name}"), &patch));
+        cluster.objects.push(object(&templates, &format!("Secret/{name}"), &json!({"data": {"a": "c2VzYW1l"}})));
+    }
+    let report = cluster.diagnose();
+    assert_eq!(report.findings.len(), 200);
+    assert!(cluster.requests.get() < 140 && !report.unchecked.is_empty(), "{:?}", cluster.requests);
+    assert!(!json!(report).to_string().contains("sesame"));
+}
+
+#[test]
+fn addresses_are_told_from_other_words() {
+    for (text, expected) in [
+        ("postgres://user:pw@db.shop:5432/orders", "db.shop:5432"),
+        ("until nc -z -w 2 db 5432; do wget -qO- web; done", "db:5432 web"),
+        ("dial tcp: lookup db on 10.96.0.10:53: no such host", "db 10.96.0.10:53"),
+        ("while true; do nc -l -p 8080; done; apk add curl jq; wget -O out $URL", ""),
+        ("main.go:12 12:30:01 0.0.0.0:80 unix:///run/a\n# http://comment", ""),
+    ] {
+        assert_eq!(Vec::from_iter(crate::address::find(text).iter().map(ToString::to_string)).join(" "), expected);
+    }
+}
+
+#[test]
+fn random_logs_yield_only_their_own_text() {
+    use rand::{Rng as _, SeedableRng as _};
+    let long = "é".repeat(299);
+    let parts =
+        ["ERROR ", "nc ", "http://", "db", ":80", ":", ".svc", "@", " ", "\n", "\r\n", "\x1b[1m", "\x1b", "İ", &long];
+    let mut rng = rand::rngs::StdRng::seed_from_u64(1);
+    for _ in 0..1000 {
+        let text = String::from_iter((0..rng.random_range(0..10)).map(|_| parts[rng.random_range(0..parts.len())]));
+        assert!(crate::log::messages(&text).iter().all(|it| text.contains(&it.text) && it.count > 0), "{text:?}");
+        assert!(crate::address::find(&text).iter().all(|it| text.contains(&it.host) && it.host.is_ascii()), "{text:?}");
     }
 }

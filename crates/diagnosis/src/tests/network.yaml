@@ -53,7 +53,7 @@ no address:
     - Pod/p: {}
     - EndpointSlice/s: {}
 Ingress port:
-  expect: WrongPort
+  expect: WrongPort ?MissingIngressClass
   objects: [Ingress/i: {}, Service/web: {}, Pod/p: {}, EndpointSlice/s: {}]
 no policy:
   expect: Healthy

@@ -13,7 +13,7 @@ ready between crashes:
   objects:
     - Pod/p: {state: {restartCount: 3, state: {running: {startedAt: T-2}}, lastState: {terminated: {reason: Error, exitCode: 1, startedAt: T-9, finishedAt: T-5}}}}
 first restart:
-  expect: Unknown
+  expect: Unknown ?Restarting
   objects:
     - Pod/p: {state: {restartCount: 1, state: {running: {startedAt: T-2}}, lastState: {terminated: {reason: Error, exitCode: 1, startedAt: T-9, finishedAt: T-5}}}}
 node reboot:
@@ -159,7 +159,7 @@ stale status on a lost node:
   objects: [Crashing/p: {}, DownNode/n1: {}]
 waiting init container:
   expect: InitContainer
-  prints: ["2m ago", "| waiting for db", "-c i"]
+  prints: ["2m ago", "Logged: waiting for db", "-c i"]
   log: "waiting for db"
   objects:
     - Creating/p: {spec: {initContainers: [{name: i}]}, status: {initContainerStatuses: [{name: i, state: {running: {startedAt: T-120}}}]}}

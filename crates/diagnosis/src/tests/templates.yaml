@@ -76,3 +76,10 @@ Ingress: {apiVersion: networking.k8s.io/v1, spec: {defaultBackend: {service: {na
 Inbound: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {}, policyTypes: [Ingress]}}
 Outbound: {base: Inbound, spec: {policyTypes: [Egress]}}
 Widget: {apiVersion: example.test/v1}
+Caller: {base: Client, container: {env: [{name: API, value: 'http://web/v1'}]}}
+RoleBinding: {apiVersion: rbac.authorization.k8s.io/v1, roleRef: {kind: Role, name: raeder}, subjects: [{kind: ServiceAccount, name: default}]}
+HPA: {apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: d}}}
+GatewayClass: {metadata: {namespace: null}}
+Gateway: {apiVersion: gateway.networking.k8s.io/v1, spec: {gatewayClassName: c, listeners: [{name: l, hostname: '*.a.test'}]}}
+HTTPRoute: {apiVersion: gateway.networking.k8s.io/v1, spec: {parentRefs: [{name: g}], hostnames: [www.a.test]}, status: {parents: [{}]}}
+Change: {apiVersion: v1, namespace: ns, operation: Updated, resourceVersion: '7', user: ann, time: T-9}

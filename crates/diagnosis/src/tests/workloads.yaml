@@ -169,6 +169,6 @@ ConfigMap deleted while in use:
     - ReplicaSet/rs: {}
     - Pod/p: {owner: rs, container: {envFrom: [{configMapRef: {name: m}}]}}
 StatefulSet without its Service:
-  expect: Healthy
+  expect: Healthy ?Misconfigured
   prints: ["no DNS names"]
   objects: [StatefulSet/rs: {spec: {serviceName: s}}, Pod/p: {owner: rs}]

@@ -1,0 +1,82 @@
+//! HorizontalPodAutoscalers.
+
+use serde_json::Value;
+
+use crate::investigation::Investigation;
+use crate::object::Object as _;
+use crate::problem::Certainty;
+use crate::report::{Cause, Reference};
+use crate::source::{DEPLOYMENT, HPA, REPLICA_SET, STATEFUL_SET};
+use crate::table::Key;
+use crate::{conditions, missing, text};
+
+/// The autoscalers of a workload.
+pub fn of(cx: &mut Investigation<'_>, workload: &Value) -> Vec<Value> {
+    let scales = |it: &Value| {
+        it.at("/spec/scaleTargetRef/kind") == &workload["kind"]
+            && it.text("/spec/scaleTargetRef/name") == workload.name()
+    };
+    cx.select_by(HPA.within(workload.namespace()), &[Key::Uses(workload.name())], &scales).unwrap_or_default()
+}
+
+pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
+    if cx.optional(&mut |cx| _ = check_target(cx, autoscaler)) {
+        return;
+    }
+    conditions::check(cx, autoscaler);
+    let (name, most) = (autoscaler.name(), autoscaler.int("/spec/maxReplicas"));
+    if let Some(condition) =
+        autoscaler.condition("ScalingLimited", "True").filter(|it| it["reason"] == "TooManyReplicas")
+    {
+        cx.suspect(
+            Certainty::Latent,
+            Cause::ResourceStarvation,
+            &format!("Autoscaler {name} needs more than its maxReplicas of {most}"),
+        )
+        .fact(text::condition(condition))
+        .fix("Raise maxReplicas or the pods' requests.");
+    } else if autoscaler.at("/spec/minReplicas") == most {
+        cx.suspect(
+            Certainty::Advice,
+            Cause::Misconfigured,
+            &format!("Autoscaler {name} cannot scale: minReplicas equals maxReplicas"),
+        );
+    }
+}
+
+fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
+    let wanted = autoscaler.at("/spec/scaleTargetRef");
+    let kind = [DEPLOYMENT, STATEFUL_SET, REPLICA_SET]
+        .into_iter()
+        .find(|it| wanted["kind"] == it.kind && wanted.group() == it.group)?;
+    let target = missing::require(cx, Cause::MissingReference, kind, autoscaler.namespace(), wanted.text("/name"))?;
+    let (reference, all) = (Reference::to(&target), of(cx, &target));
+    if all.len() > 1 {
+        let names = text::list(all.iter().map(|it| it.name()));
+        cx.report(
+            Cause::FieldConflict,
+            &format!("HorizontalPodAutoscalers {names} all set the replicas of {reference}"),
+        )
+        .shared(target.text("/metadata/uid"))
+        .fix("Keep one autoscaler, and give it all the metrics.");
+    }
+    let pod = target.at("/spec/template/spec");
+    // A LimitRange can add the requests that the template lacks.
+    if autoscaler.condition("ScalingActive", "True").is_some() {
+        return None;
+    }
+    let certainty = autoscaler.condition("ScalingActive", "False").map_or(Certainty::Latent, |_| Certainty::Certain);
+    for metric in autoscaler.items("/spec/metrics").filter(|it| it.text("/resource/target/type") == "Utilization") {
+        let resource = metric.text("/resource/name");
+        let lacks = |of: &&Value| ["requests", "limits"].iter().all(|field| of["resources"][field][resource].is_null());
+        if let Some(container) = pod.items("/containers").find(lacks).filter(|_| lacks(&pod)) {
+            let summary =
+                format!("Autoscaler {} cannot compute utilization: missing request for {resource}", autoscaler.name());
+            cx.suspect(certainty, Cause::Condition, &summary)
+                .fact(format!("Container {} of {reference} has no {resource} request", container.text("/name")))
+                .blame([reference.clone()])
+                .fix(&format!("Set resources.requests.{resource} in every container."));
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,126 @@
+//! Turns what was found into a verdict.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::problem::{Certainty, Problem};
+use crate::report::{Reference, Report, Unchecked, Verdict};
+use crate::text::{self, escape};
+
+const MAX_AFFECTED: usize = 100;
+
+/// The result of `coxswain why`. Its JSON form is that of [`Report`], with more fields. `Display` renders it for a
+/// terminal, with control characters escaped.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// `None` for a scan.
+    pub object: Option<Reference>,
+    pub verdict: Verdict,
+    /// The verdict as a sentence.
+    pub summary: String,
+    pub findings: Vec<Problem>,
+    /// Possible causes, most likely first. They never make the verdict `Problem`.
+    pub suspicions: Vec<Problem>,
+    pub notes: Vec<String>,
+    /// Failed reads that prevent the verdict `Healthy`.
+    pub unchecked: Vec<Unchecked>,
+    /// Optional evidence that was not available, with the reason.
+    pub not_examined: Vec<String>,
+}
+
+/// Everything that an investigation records besides problems.
+#[derive(Default)]
+pub struct Remarks {
+    pub notes: Vec<String>,
+    pub unchecked: Vec<Unchecked>,
+    pub not_examined: Vec<Unchecked>,
+    pub has_unexplained: bool,
+}
+
+impl Diagnosis {
+    pub(crate) fn new(object: Option<Reference>, subject: &str, problems: Vec<Problem>, remarks: Remarks) -> Self {
+        let (findings, suspicions): (Vec<_>, Vec<_>) =
+            merge(problems).into_iter().partition(|problem| problem.certainty == Certainty::Certain);
+        let (doubtful, about) = if object.is_some() { (Certainty::Latent, "with") } else { (Certainty::Symptom, "in") };
+        let (problems, suspected) =
+            (text::count(findings.len(), "problem"), text::count(suspicions.len(), "suspicion"));
+        let no_cause = if object.is_some() { "cause for" } else { "problem in" };
+        let (verdict, summary) = if !findings.is_empty() {
+            (Verdict::Problem, format!("Found {problems} {about} {subject}."))
+        } else if suspicions.iter().any(|suspicion| suspicion.certainty >= doubtful) {
+            (Verdict::Unknown, format!("Found no certain {no_cause} {subject}, but {suspected}."))
+        } else if !remarks.unchecked.is_empty() {
+            (Verdict::Unknown, format!("Found no {no_cause} {subject}, but some checks could not run."))
+        } else if remarks.has_unexplained {
+            (Verdict::Unknown, format!("Found no {no_cause} {subject}, but cannot confirm that it is healthy."))
+        } else if !suspicions.is_empty() {
+            (Verdict::Healthy, format!("Found no failure in {subject}, but {suspected}."))
+        } else {
+            (Verdict::Healthy, format!("Found nothing wrong {about} {subject}."))
+        };
+        let Remarks { notes, unchecked, not_examined, .. } = remarks;
+        let not_examined = not_examined.iter().map(|it| format!("{}: {}", it.what, it.reason)).collect();
+        Self { object, verdict, summary, findings, suspicions, notes, unchecked, not_examined }
+    }
+
+    /// Adds a flag, such as `--context=NAME`, to every suggested command.
+    pub fn add_flag(&mut self, flag: &str) {
+        let word = text::shell_word(flag);
+        for problem in self.findings.iter_mut().chain(&mut self.suspicions) {
+            problem.command += &format!(" {word}");
+            if let Some((print, apply)) = problem.undo.rsplit_once(" | kubectl ") {
+                problem.undo = format!("{print} {word} | kubectl {apply} {word}");
+            } else if !problem.undo.is_empty() {
+                problem.undo += &format!(" {word}");
+            }
+        }
+    }
+}
+
+/// Combines problems that have the same root cause, and bounds their lines.
+fn merge(mut problems: Vec<Problem>) -> Vec<Problem> {
+    problems.sort_by_key(|problem| Reverse(problem.certainty));
+    let (mut merged, mut positions) = (Vec::<Problem>::new(), BTreeMap::new());
+    for mut new in problems {
+        let root = new.trace.shared.clone().unwrap_or_else(|| format!("{} {}", new.trace.scope, new.summary));
+        let position = *positions.entry((new.cause as usize, root)).or_insert(merged.len());
+        let Some(old) = merged.get_mut(position) else {
+            let finding = &mut new.finding;
+            finding.evidence.iter_mut().chain(&mut finding.logs).chain([&mut finding.summary]).for_each(text::shorten);
+            merged.push(new);
+            continue;
+        };
+        let pod = new.finding.path.into_iter().rfind(|step| step.kind == "Pod" && !old.path.contains(step));
+        old.also_affects.extend(new.finding.also_affects.into_iter().chain(pod));
+        old.affects.extend(new.affects);
+    }
+    for list in merged.iter_mut().flat_map(|problem| [&mut problem.finding.also_affects, &mut problem.affects]) {
+        list.sort();
+        list.dedup();
+        list.truncate(MAX_AFFECTED);
+    }
+    merged
+}
+
+/// Suspicions become notes, and the other additional fields are dropped.
+impl From<Diagnosis> for Report {
+    fn from(diagnosis: Diagnosis) -> Self {
+        let Diagnosis { object, verdict, summary, findings, suspicions, mut notes, unchecked, .. } = diagnosis;
+        notes.extend(suspicions.iter().map(|suspicion| format!("Suspected: {}.", suspicion.summary)));
+        let findings = findings.into_iter().map(|problem| problem.finding).collect();
+        Self { object: object.unwrap_or_default(), verdict, summary, findings, notes, unchecked }
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", escape(&self.summary))?;
+        self.findings.iter().chain(&self.suspicions).try_for_each(|problem| write!(f, "\n{problem}"))?;
+        crate::report::footer(f, &self.notes, &self.unchecked, &self.not_examined)
+    }
+}

@@ -1,0 +1,146 @@
+//! A finding, with its certainty, its effects and the change that preceded it.
+
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::report::{Finding, Reference, section};
+use crate::{log, text};
+
+/// Log lines that the text output shows beside a decisive one.
+const CONTEXT_LINES: usize = 4;
+
+/// How a problem affects the verdict. All but `Certain` are listed as suspicions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Certainty {
+    /// Often intended. The verdict can still be `Healthy`.
+    Advice,
+    /// The configuration has no effect or cannot work, but nothing is seen to fail. This counts as a `Symptom` for a
+    /// named object, and as `Advice` in a scan.
+    Latent,
+    /// Something is seen to fail. The verdict is at best `Unknown`.
+    Symptom,
+    Certain,
+}
+
+/// A cause or a suspicion. Its JSON form is that of [`Finding`], with more fields.
+#[derive(Clone, Debug, Serialize)]
+pub struct Problem {
+    #[serde(flatten)]
+    pub finding: Finding,
+    /// The top-level objects that a scan traced to this cause.
+    pub affects: Vec<Reference>,
+    /// The last recorded change that could have caused it.
+    pub change: Option<Change>,
+    /// A shell command that reverts `change`, or empty.
+    pub undo: String,
+    #[serde(skip)]
+    pub(crate) certainty: Certainty,
+    #[serde(skip)]
+    pub(crate) trace: Trace,
+}
+
+/// The data by which problems are grouped and matched with changes.
+#[derive(Clone, Debug, Default)]
+pub struct Trace {
+    /// The object or, for a pod, its controller.
+    pub scope: String,
+    /// Identifies a cause that unrelated objects can share.
+    pub shared: Option<String>,
+    /// Another finding explains this one.
+    pub is_effect: bool,
+    /// The objects whose absence or content is the cause.
+    pub blamed: Vec<Reference>,
+    /// The pod's workload, ConfigMaps and Secrets.
+    pub inputs: Vec<Reference>,
+    /// When the pod or other object was created.
+    pub created: Option<Timestamp>,
+    /// The log's most telling lines, best first.
+    pub errors: Vec<String>,
+}
+
+/// A write from the API server's object history.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Change {
+    pub object: Reference,
+    /// `Created`, `Updated` or `Deleted`.
+    pub operation: String,
+    pub time: String,
+    /// The user or else the field manager. Empty if both are unknown.
+    pub author: String,
+    pub summary: String,
+    /// Each as `PATH: BEFORE -> AFTER`.
+    pub fields: Vec<String>,
+}
+
+impl Deref for Problem {
+    type Target = Finding;
+
+    fn deref(&self) -> &Finding {
+        &self.finding
+    }
+}
+
+impl DerefMut for Problem {
+    fn deref_mut(&mut self) -> &mut Finding {
+        &mut self.finding
+    }
+}
+
+impl Problem {
+    pub(crate) fn fact(&mut self, line: String) -> &mut Self {
+        self.facts([line])
+    }
+
+    pub(crate) fn facts(&mut self, lines: impl IntoIterator<Item = String>) -> &mut Self {
+        self.evidence.extend(lines.into_iter().filter(|line| !line.is_empty()));
+        self
+    }
+
+    pub(crate) fn fix(&mut self, advice: &str) -> &mut Self {
+        advice.clone_into(&mut self.fix);
+        self
+    }
+
+    pub(crate) fn next(&mut self, command: String) -> &mut Self {
+        self.command = command;
+        self
+    }
+
+    pub(crate) fn shared(&mut self, key: &str) -> &mut Self {
+        self.trace.shared = Some(key.to_owned());
+        self
+    }
+
+    pub(crate) fn blame(&mut self, objects: impl IntoIterator<Item = Reference>) -> &mut Self {
+        self.trace.blamed.extend(objects);
+        self
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = self.finding.clone();
+        if !self.trace.errors.is_empty() {
+            shown
+                .logs
+                .retain(|line| !log::is_stack_frame(line) && !self.trace.errors.iter().any(|it| it == line.trim()));
+            shown.logs.drain(..shown.logs.len().saturating_sub(CONTEXT_LINES));
+        }
+        write!(f, "{}{shown}", if self.certainty == Certainty::Certain { "" } else { "Suspected " })?;
+        if !self.affects.is_empty() {
+            let names = self.affects.iter().map(|object| match object.namespace.as_str() {
+                "" => object.to_string(),
+                namespace => format!("{object} in {namespace}"),
+            });
+            section(f, "Affects:", &[text::list(names)])?;
+        }
+        if let Some(change) = &self.change {
+            section(f, "Change:", &[std::slice::from_ref(&change.summary), &change.fields[..]].concat())?;
+        }
+        section(f, "Undo:", std::slice::from_ref(&self.undo))
+    }
+}

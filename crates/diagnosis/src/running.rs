@@ -1,0 +1,43 @@
+//! Looks past a container's status, at the program in it.
+
+use serde_json::Value;
+
+use crate::investigation::Investigation;
+use crate::object::{Object as _, containers};
+use crate::problem::Certainty;
+use crate::program::{self, Program};
+use crate::report::Cause;
+use crate::{dependency, dns, environment, log_cause, output, port, rbac, references, starvation};
+
+const CHECKS: [fn(&mut Investigation<'_>, &Program<'_>); 7] = [
+    log_cause::check,
+    rbac::check_program,
+    dns::check,
+    dependency::check,
+    starvation::check,
+    environment::check,
+    port::check_program,
+];
+
+/// `symptom` is the index of the container's finding. Without one, the log is searched for errors.
+pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, symptom: Option<usize>) {
+    let name = status.text("/name");
+    let Some(spec) = containers(pod).find(|spec| spec["name"] == name).filter(|_| !cx.is_doubting()) else { return };
+    cx.optional(&mut |cx| {
+        let symptom = symptom.or_else(|| output::check(cx, pod, spec));
+        let errors = symptom.map(|index| cx.findings[index].trace.errors.clone()).unwrap_or_default();
+        let program = Program { pod, spec, name, settings: program::settings(cx, pod, spec), errors, symptom };
+        let first = symptom.unwrap_or(cx.findings.len());
+        let is_explained = cx.finds(|cx| CHECKS.iter().for_each(|check| check(cx, &program)));
+        for problem in cx.findings[first..].iter_mut().filter(|problem| problem.cause != Cause::NetworkPolicy) {
+            problem.trace.inputs.extend(references::objects(pod));
+        }
+        let Some(index) = symptom else { return };
+        let problem = &mut cx.findings[index];
+        problem.trace.is_effect = is_explained;
+        // Many healthy programs log some errors.
+        if problem.certainty < Certainty::Symptom && cx.is_scan() {
+            cx.findings.remove(index);
+        }
+    });
+}

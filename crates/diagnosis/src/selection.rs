@@ -1,0 +1,57 @@
+//! Selectors that match no pod.
+
+use api::selector::Selector;
+use serde_json::Value;
+
+use crate::investigation::Investigation;
+use crate::object::Object as _;
+use crate::problem::Certainty;
+use crate::report::{Cause, Reference};
+use crate::source::POD;
+use crate::{near, text};
+
+/// Whether a selector would match the pod or template, but for typos or one surplus label.
+pub fn nearly_matches(selector: &Selector, pod: &Value) -> bool {
+    let (labels, terms) = (pod.pairs("/metadata/labels"), selector.requirements());
+    let failing =
+        Vec::from_iter(terms.iter().filter(|term| !term.matches(pod["metadata"]["labels"][&term.key].as_str())));
+    let is_typo = |key: &str, wanted: &str| {
+        labels.iter().any(|(own, value)| if *own == key { near::is_near(wanted, value) } else { wanted == *value })
+    };
+    matches!(failing[..], [term] if terms.len() > 1 || term.values.iter().any(|value| is_typo(&term.key, value)))
+}
+
+pub struct Unmatched {
+    /// Describes a pod that was probably meant.
+    pub hint: Option<String>,
+}
+
+/// Returns `None` if a pod matches, or if that is unknown.
+pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selector) -> Option<Unmatched> {
+    let (mut has_match, mut hint) = (selector.is_nothing() || selector.is_everything(), None);
+    if !has_match {
+        cx.list(POD.within(namespace).labels(&selector.to_string()), &mut |_| has_match = true)?;
+    }
+    if has_match {
+        return None;
+    }
+    cx.list(POD.within(namespace), &mut |pod| {
+        if hint.is_none() && nearly_matches(selector, &pod) {
+            hint = Some(format!("The closest pod, {}, has labels {}", pod.name(), text::labels(&pod)));
+        }
+    });
+    Some(Unmatched { hint })
+}
+
+/// Checks a NetworkPolicy or PodDisruptionBudget.
+pub fn check(cx: &mut Investigation<'_>, object: &Value) {
+    let selector = Selector::from_value(object["spec"].get("podSelector").unwrap_or(object.at("/spec/selector")));
+    let Ok(selector) = selector else { return };
+    if let Some(Unmatched { hint }) = unmatched(cx, object.namespace(), &selector) {
+        let summary = format!("{} {} selects no pods: none matches {selector}", object.text("/kind"), object.name());
+        cx.suspect(Certainty::Latent, Cause::NoEffect, &summary)
+            .facts(hint)
+            .fix("Correct the selector or the pods' labels.")
+            .next(Reference::to(object).kubectl("describe"));
+    }
+}

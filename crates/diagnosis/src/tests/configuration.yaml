@@ -1,0 +1,142 @@
+evicted and replaced:
+  expect: PodFailed
+  prints: [sizeLimit]
+  objects:
+    - ReplicaSet/rs: {}
+    - Pod/p: {owner: rs}
+    - Event/e: {reason: Evicted, message: exceeds the limit, involvedObject: {uid: gone, name: rs-a}}
+preempted once:
+  expect: Healthy ?PodFailed
+  objects: [ReplicaSet/rs: {}, Pod/p: {owner: rs}, Event/e: {reason: Preempted, involvedObject: {uid: gone, name: rs-a}}]
+listens on loopback:
+  expect: PortClosed
+  closed: [8080]
+  prints: ["127.0.0.1:8080 in the container's command"]
+  objects: [Service/web: {}, Pod/p: {container: {args: ['--listen=127.0.0.1:8080']}}, EndpointSlice/s: {}]
+# Without pods/proxy this is "wrong port number" of network.yaml, so `forbid` turns off the loop over permissions.
+undeclared port that answers:
+  forbid: timeline
+  expect: Healthy
+  closed: []
+  objects: [Service/web: {spec: {ports: [{port: 80, targetPort: 80}]}}, Pod/p: {}, EndpointSlice/s: {}]
+Service that no client can reach:
+  expect: NetworkPolicy
+  prints: ["Allowed ports: 80/TCP"]
+  objects: [Service/web: {}, Pod/p: {}, EndpointSlice/s: {}, Inbound/i: {spec: {ingress: [{ports: [{port: 80}]}]}}]
+typo in a peer:
+  expect: Unknown ?NetworkPolicy
+  prints: ["has labels app=client"]
+  objects:
+    - Service/web: {}
+    - Pod/p: {}
+    - Client/a: {}
+    - EndpointSlice/s: {}
+    - Inbound/i: {spec: {ingress: [{from: [{podSelector: {matchLabels: {app: clinet}}}]}]}}
+workload whose Service misses it:
+  expect: Unknown ?NoEndpoints
+  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Pod/p: {owner: rs}, Service/web: {spec: {selector: {app: webb}}}]
+policy blocks the ingress controller:
+  expect: Unknown ?NetworkPolicy
+  prints: [edge/proxy]
+  objects:
+    - Ingress/i: {spec: {ingressClassName: traefik, defaultBackend: {service: {port: {number: 80}}}}, status: {loadBalancer: {ingress: [{}]}}}
+    - Client/proxy: {metadata: {namespace: edge, labels: {app.kubernetes.io/name: traefik}}}
+    - Service/web: {}
+    - Pod/p: {}
+    - EndpointSlice/s: {}
+    - Inbound/i: {spec: {ingress: [{from: [{podSelector: {}}]}]}}
+invalid certificate:
+  expect: Certificate
+  objects: [Secret/s: {type: kubernetes.io/tls, data: {tls.crt: YQ==}}]
+route:
+  expect: Healthy
+  objects: [HTTPRoute/r: {}, Gateway/g: {}, GatewayClass/c: {}]
+route to the wrong host and namespace:
+  expect: Misconfigured MissingReference MissingService
+  prints: ["has hostname *.a.test", "No ReferenceGrant"]
+  objects:
+    - HTTPRoute/r: {spec: {hostnames: [b.test], rules: [{backendRefs: [{name: web, namespace: other, port: 80}]}]}}
+    - Gateway/g: {}
+    - GatewayClass/c: {}
+alias for an address:
+  expect: Misconfigured
+  objects: [Service/web: {spec: {type: ExternalName, externalName: 192.0.2.1}}]
+manual endpoints with another port name:
+  expect: WrongPort
+  objects: [Service/web: {spec: {selector: null}}, EndpointSlice/s: {ports: [{name: db}]}]
+autoscaler without a target:
+  expect: MissingReference
+  objects: [HPA/h: {}]
+two autoscalers:
+  expect: FieldConflict
+  objects: [HPA/h: {}, HPA/i: {}, Deployment/d: {}]
+30 February:
+  expect: NeverRuns
+  objects: [CronJob/d: {metadata: {creationTimestamp: T-5}, spec: {schedule: 0 0 30 2 *}}]
+blocked CronJob:
+  expect: Unknown ?NeverRuns
+  prints: [Forbid]
+  objects: [CronJob/d: {spec: {schedule: '* * * * *', concurrencyPolicy: Forbid}, status: {lastScheduleTime: T-300, active: [{name: j}]}}]
+DaemonSet without nodes:
+  expect: Unknown ?NeverRuns
+  prints: ["it has zone=a"]
+  objects: [DaemonSet/rs: {spec: {template: {spec: {nodeSelector: {zone: b}}}}, status: {observedGeneration: 1, desiredNumberScheduled: 0}}]
+partition:
+  expect: Unknown ?RolloutPaused
+  objects: [StatefulSet/rs: {spec: {updateStrategy: {rollingUpdate: {partition: 3}}}, status: {replicas: 1}}, Pod/p: {owner: rs}]
+policy without pods:
+  expect: Unknown ?NoEffect
+  objects: [Inbound/i: {spec: {podSelector: {matchLabels: {app: webb}}}}, Pod/p: {}]
+volume on a removed node:
+  expect: VolumeNodeLost
+  objects:
+    - Claiming/p: {}
+    - PVC/data: {spec: {volumeName: v}, status: {phase: Bound}}
+    - PersistentVolume/v: {spec: {nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [b]}]}]}}}}
+no controller manager:
+  expect: NoController
+  objects:
+    - StatefulSet/rs: {metadata: {generation: 2}}
+    - Lease/kube-controller-manager: {metadata: {namespace: kube-system}, spec: {renewTime: T-90}}
+fight:
+  expect: FieldConflict
+  prints: ["Writers: a, b"]
+  changes:
+    - &a {kind: ConfigMap, name: m, user: a, fields: [{path: data.k, before: '1', after: '2'}]}
+    - &b {kind: ConfigMap, name: m, user: b, fields: [{path: data.k, before: '2', after: '1'}]}
+    - *a
+    - *b
+  objects: [ConfigMap/m: {}]
+change and undo:
+  expect: Healthy
+  changes: [*a, *b]
+  objects: [ConfigMap/m: {}]
+deleted ConfigMap:
+  expect: MissingConfigMap
+  prints: ["was deleted 9s ago by ann", "coxswain history configmap/m -n ns --before 7 | kubectl apply -f -"]
+  omits: ["Create it"]
+  changes: [{kind: ConfigMap, name: m, operation: Deleted}]
+  objects: [Pod/p: {container: {envFrom: [{configMapRef: {name: m}}]}}]
+deleted Secret:
+  expect: MissingSecret
+  prints: ["cannot restore"]
+  omits: [Undo]
+  changes: [{kind: Secret, name: m, operation: Deleted, redacted: true}]
+  objects: [Pod/p: {container: {envFrom: [{secretRef: {name: m}}]}}]
+template change, then scaling:
+  expect: CrashLoop
+  prints: ["image: a -> b", "--before 7 | kubectl replace"]
+  changes:
+    - {kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image', before: a, after: b}]}
+    - {kind: Deployment, name: d, resourceVersion: '8', fields: [{path: spec.replicas}]}
+  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Crashing/p: {owner: rs, metadata: {creationTimestamp: T-8}}]
+change after the failure:
+  expect: CrashLoop
+  omits: [Undo]
+  changes: [{kind: Deployment, name: d, fields: [{path: spec.template.spec}]}]
+  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Crashing/p: {owner: rs}]
+new policy:
+  expect: NetworkPolicy
+  prints: ["kubectl delete networkpolicy/deny -n ns"]
+  changes: [{kind: NetworkPolicy, name: deny, operation: Created}]
+  objects: [Service/web: {metadata: {creationTimestamp: T-90}}, Pod/p: {}, EndpointSlice/s: {}, Inbound/deny: {}]

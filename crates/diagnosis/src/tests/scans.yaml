@@ -1,0 +1,57 @@
+healthy:
+  expect: Healthy ?DisruptionBudget
+  scan: ''
+  objects:
+    - Deployment/d: {}
+    - ReplicaSet/rs: {spec: {replicas: 2}}
+    - Pod/p: {owner: rs}
+    - Pod/q: {owner: rs}
+    - Failed/old: {owner: rs, status: {reason: Evicted}}
+    - Service/web: {}
+    - EndpointSlice/s: {}
+    - PDB/b: {}
+one lost node:
+  expect: NodeNotReady
+  scan: ''
+  prints: ["deployment/d in ns", "pod/q in other", "pod/r in ns", "service/web in ns"]
+  objects:
+    - DownNode/n1: {}
+    - Deployment/d: {}
+    - ReplicaSet/rs: {}
+    - Unready/p: {owner: rs}
+    - Unready/q: {metadata: {namespace: other}}
+    - Pending/r: {}
+    - Service/web: {}
+lost node, for a user of one namespace:
+  expect: NodeNotReady
+  scan: ns
+  forbid: nodes
+  omits: [hidden]
+  objects:
+    - Pod/p: {status: {conditions: [{type: ContainersReady, status: 'True'}]}}
+    - Event/e: {reason: NodeNotReady}
+    - Crashing/hidden: {metadata: {namespace: other}}
+no CNI plugin:
+  expect: NodeNotReady
+  scan: ''
+  prints: ["no CNI", "node/n1, node/n2"]
+  objects:
+    - Node/n1: &node {status: {conditions: [{type: Ready, status: 'False', message: NetworkPluginNotReady}]}}
+    - Node/n2: *node
+one missing ConfigMap in each namespace:
+  expect: MissingConfigMap MissingConfigMap
+  scan: ''
+  prints: ["pod/a in ns, pod/b in ns"]
+  objects:
+    - Creating/a: {container: &uses {envFrom: [{configMapRef: {name: m}}]}}
+    - Pod/b: {container: *uses}
+    - Pod/c: {container: *uses, metadata: {namespace: other}}
+crash behind a Service:
+  expect: CrashLoop
+  scan: ns
+  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Crashing/p: {owner: rs}, Crashing/q: {owner: rs}, Service/web: {}]
+clients of a missing Service:
+  expect: MissingService
+  scan: ns
+  log: "cannot connect to db:5432"
+  objects: [Crashing/a: {}, Crashing/b: {}]

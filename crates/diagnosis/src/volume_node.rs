@@ -1,0 +1,56 @@
+//! PersistentVolumes that are tied to a node that is gone.
+
+use serde_json::Value;
+
+use crate::investigation::Investigation;
+use crate::object::{Object as _, decode};
+use crate::report::{Cause, Reference};
+use crate::source::{NODE, PV};
+use crate::table::Key;
+use crate::text;
+
+pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
+    if let Some(volume) = claim.at("/spec/volumeName").as_str().and_then(|name| cx.get(PV, "", name).found()) {
+        cx.within(&volume, &mut |cx| check(cx, &volume));
+    }
+}
+
+pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
+    let required = volume.at("/spec/nodeAffinity/required");
+    if required.is_null() || volume.phase() == "Released" {
+        return;
+    }
+    let terms = || required.items("/nodeSelectorTerms");
+    let expressions =
+        Vec::from_iter(terms().flat_map(|term| term.items("/matchExpressions").chain(term.items("/matchFields"))));
+    let key = match expressions[..] {
+        [only] if only["operator"] == "In" && !only.has("/values/1") => {
+            match (only.text("/key"), only.text("/values/0")) {
+                ("metadata.name", name) => Some(Key::Name(name)),
+                (key, value) => Some(Key::Label(key, value)),
+            }
+        }
+        _ => None,
+    };
+    // A pod with the same affinity lets the scheduler's code decide.
+    let affinity = serde_json::json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}});
+    let Ok(pod) = decode(&serde_json::json!({"spec": {"containers": [], "affinity": affinity}})) else { return };
+    let (pod, mut has_node) = (scheduling::PodInfo::new(&pod), false);
+    let listed = cx.list_by(NODE.within(""), key.as_slice(), &mut |node| {
+        let fits = |node| crate::fit::placement(&pod, &scheduling::NodeInfo::new(&node)).0.is_empty();
+        has_node = has_node || decode(&node).ok().is_none_or(fits);
+    });
+    if listed.is_some() && !has_node {
+        let wanted = text::list(
+            expressions.iter().map(|it| format!("{} {} {}", it.text("/key"), it.text("/operator"), it["values"])),
+        );
+        cx.report(
+            Cause::VolumeNodeLost,
+            &format!("PersistentVolume {} is on a node that does not exist", volume.name()),
+        )
+        .shared(&wanted)
+        .fact(format!("Its node affinity requires {wanted}"))
+        .fix("Bring that node back. Otherwise, restore the data from a backup into a new PVC.")
+        .next(Reference::to(volume).kubectl("describe"));
+    }
+}

@@ -1,0 +1,261 @@
+//! The reads of a diagnosis, as API requests.
+//!
+//! The diagnosis is synchronous and can be CPU-bound, so it runs on a blocking thread and sends its reads to the caller's
+//! task. If that task is dropped, the remaining reads fail at once and the thread exits.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use diagnosis::{Connection, Kind, Query, Resource, Source};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use skim::Fields;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::discovery::resolve;
+use crate::page;
+use crate::target::is_path_segment;
+use crate::transport::{Error, MAX_RESPONSE_BYTES, Transport, fetch, parse, too_large};
+
+/// After this time, the remaining reads are reported as unchecked.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+const CONNECT_TIME: Duration = Duration::from_secs(2);
+/// For logs, statistics and the history.
+const EVIDENCE_TIME: Duration = Duration::from_secs(10);
+/// After this many timeouts, no more reads of that type are tried.
+const MAX_TIMEOUTS: usize = 2;
+const PAGE_ITEMS: usize = 250;
+/// A larger page is requested again with fewer items.
+const PAGE_BYTES: usize = 2 << 20;
+/// If the lines exceed `LOG_BYTES`, the next number is tried.
+const LOG_LINES: [usize; 2] = [500, 10];
+const LOG_BYTES: usize = 256 << 10;
+const ANY: &str = "application/json, */*";
+const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
+pub const POD: Kind<'static> = Kind { group: "", version: "v1", kind: "Pod", plural: "pods" };
+const NODE: Kind<'static> = Kind { kind: "Node", plural: "nodes", ..POD };
+const TIMELINE: Kind<'static> =
+    Kind { group: "history.coxswain.io", version: "v1", kind: "Timeline", plural: "timeline" };
+
+/// Runs `work` with a source that reads from `api`.
+pub async fn run<T: Send + 'static>(
+    api: &dyn Transport,
+    work: impl FnOnce(&dyn Source) -> T + Send + 'static,
+) -> Result<T, Error> {
+    let (reads, receiver) = mpsc::channel(1);
+    let worker = tokio::task::spawn_blocking(move || work(&Remote { reads, timeouts: RefCell::default() }));
+    _ = tokio::time::timeout(TIME_LIMIT, serve(api, receiver)).await;
+    worker.await.map_err(|error| Error::Transport(format!("the diagnosis failed: {error}")))
+}
+
+type Reply<T> = oneshot::Sender<Result<T, Error>>;
+type Visitor<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), String>;
+
+enum Body {
+    Complete(Vec<u8>),
+    TooLarge,
+    TooLate,
+}
+
+enum Read {
+    Body { path: String, accept: &'static str, limit: usize, time: Duration, reply: Reply<Body> },
+    Resource { name: String, reply: Reply<Resource> },
+}
+
+async fn serve(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
+    while let Some(read) = reads.recv().await {
+        match read {
+            Read::Body { path, accept, limit, time, reply } => {
+                _ = reply.send(match tokio::time::timeout(time, fetch(api, &path, accept, limit)).await {
+                    Ok(result) => {
+                        result.map(|response| response.map_or(Body::TooLarge, |it| Body::Complete(it.into_body())))
+                    }
+                    Err(_) => Ok(Body::TooLate),
+                });
+            }
+            Read::Resource { name, reply } => _ = reply.send(resolve(api, &name).await),
+        }
+    }
+}
+
+struct Remote {
+    reads: mpsc::Sender<Read>,
+    timeouts: RefCell<BTreeMap<&'static str, usize>>,
+}
+
+impl Remote {
+    fn call<T>(&self, read: impl FnOnce(Reply<T>) -> Read) -> Result<T, Error> {
+        let (reply, result) = oneshot::channel();
+        // A failed send drops `reply`, which makes the receive fail.
+        _ = self.reads.blocking_send(read(reply));
+        result
+            .blocking_recv()
+            .map_err(|_| Error::Transport(format!("the diagnosis took longer than {TIME_LIMIT:?}")))?
+    }
+
+    /// Timeouts are counted for each `group` of reads.
+    fn body(&self, group: &'static str, path: String, time: Duration) -> Result<Vec<u8>, Error> {
+        let mut timeouts = self.timeouts.borrow_mut();
+        let timeouts = timeouts.entry(group).or_default();
+        if *timeouts < MAX_TIMEOUTS {
+            match self.call(|reply| Read::Body { path, accept: ANY, limit: MAX_RESPONSE_BYTES, time, reply })? {
+                Body::Complete(body) => return Ok(body),
+                Body::TooLarge => return Err(too_large()),
+                Body::TooLate => *timeouts += 1,
+            }
+        }
+        Err(Error::Transport(format!("no response within {time:?}")))
+    }
+
+    /// Reads one page, and lowers `items` until it fits.
+    fn page(&self, path: &str, accept: &'static str, items: &mut usize) -> Result<Vec<u8>, Error> {
+        loop {
+            let (path, limit) =
+                (format!("{path}limit={items}"), if *items > 1 { PAGE_BYTES } else { MAX_RESPONSE_BYTES });
+            match self.call(|reply| Read::Body { path, accept, limit, time: TIME_LIMIT, reply })? {
+                Body::Complete(body) => return Ok(body),
+                _ if *items == 1 => return Err(too_large()),
+                _ => *items = items.div_ceil(4),
+            }
+        }
+    }
+
+    fn pages(&self, query: Query<'_>, accept: &'static str, visit: Visitor<'_>) -> Result<(), String> {
+        let (mut token, mut size) = (String::new(), PAGE_ITEMS);
+        loop {
+            let mut path = query.kind.path(query.namespace, "") + "?";
+            for (key, value) in [("labelSelector", query.labels), ("fieldSelector", query.fields), ("continue", &token)]
+            {
+                if !value.is_empty() {
+                    path += &format!("{key}={}&", utf8_percent_encode(value, NON_ALPHANUMERIC));
+                }
+            }
+            let body = match self.page(&path, accept, &mut size) {
+                // The Gateway API is not installed.
+                Err(Error::Api { code: 404, .. }) if query.kind.group == "gateway.networking.k8s.io" => return Ok(()),
+                other => other.map_err(|error| error.to_string())?,
+            };
+            let (items, next) = page::split(&body)?;
+            items.into_iter().try_for_each(&mut *visit)?;
+            if next.is_empty() {
+                return Ok(());
+            }
+            token = next;
+        }
+    }
+}
+
+impl Source for Remote {
+    fn get(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
+        if !is_path_segment(name) {
+            return Ok(None);
+        }
+        let (group, time) =
+            if kind.group == "metrics.k8s.io" { ("metrics", CONNECT_TIME) } else { ("object", TIME_LIMIT) };
+        match self.body(group, kind.path(namespace, name), time).and_then(|body| parse(&body)) {
+            Ok(object) => Ok(Some(with_type(object, kind))),
+            Err(Error::Api { code: 404, .. }) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String> {
+        const KEPT: Fields = Fields::Except(&[("metadata", Fields::Except(&[("managedFields", Fields::None)]))]);
+        self.pages(query, ANY, &mut |item| page::select(item, KEPT).map(|item| visit(with_type(item, query.kind))))
+    }
+
+    fn list_json(&self, query: Query<'_>, visit: Visitor<'_>) -> Result<(), String> {
+        self.pages(query, ANY, visit)
+    }
+
+    fn names(&self, query: Query<'_>) -> Result<Vec<(String, String)>, String> {
+        const KEPT: Fields =
+            Fields::Only(&[("metadata", Fields::Only(&[("namespace", Fields::All), ("name", Fields::All)]))]);
+        let mut names = Vec::new();
+        self.pages(query, METADATA, &mut |item| {
+            let item = page::select(item, KEPT)?;
+            let field = |name: &str| item["metadata"][name].as_str().unwrap_or_default().to_owned();
+            names.push((field("namespace"), field("name")));
+            Ok(())
+        })?;
+        Ok(names)
+    }
+
+    fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String> {
+        let (pod, container) = (POD.path(namespace, pod), utf8_percent_encode(container, NON_ALPHANUMERIC));
+        let path =
+            format!("{pod}/log?container={container}&previous={previous}&timestamps=true&limitBytes={LOG_BYTES}");
+        let mut log = Vec::new();
+        for lines in LOG_LINES {
+            log = self
+                .body("log", format!("{path}&tailLines={lines}"), EVIDENCE_TIME)
+                .map_err(|error| error.to_string())?;
+            if log.len() < LOG_BYTES {
+                break;
+            }
+            // A cut line could end in part of a Secret value, which masking would miss.
+            log.truncate(log.iter().rposition(|byte| *byte == b'\n').unwrap_or(log.len()));
+        }
+        Ok(String::from_utf8_lossy(&log).into_owned())
+    }
+
+    fn resolve(&self, name: &str) -> Result<Resource, String> {
+        self.call(|reply| Read::Resource { name: name.to_owned(), reply }).map_err(|error| error.to_string())
+    }
+
+    fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {
+        // Servers of other protocols reject a TLS handshake, but might act on the text of a request.
+        let (scheme, pods) = (if is_http { "http" } else { "https" }, POD.path(namespace, ""));
+        let path = format!("{pods}/{scheme}:{}:{port}/proxy/", utf8_percent_encode(pod, NON_ALPHANUMERIC));
+        match self.body("connect", path, CONNECT_TIME) {
+            Ok(_) => Ok(Connection::Accepted),
+            Err(Error::Api { code, message }) => proxy_result(code, &message, port).ok_or(message),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    fn kubelet(&self, node: &str, path: &str) -> Result<String, String> {
+        let body = self.body("kubelet", format!("{}/proxy/{path}", NODE.path("", node)), EVIDENCE_TIME);
+        Ok(String::from_utf8_lossy(&body.map_err(|error| error.to_string())?).into_owned())
+    }
+
+    fn changes(&self, namespace: &str, with_controllers: bool) -> Result<Vec<Value>, String> {
+        let query = if with_controllers { "?controllers=true&sinceSeconds=300&limit=2000" } else { "?limit=2000" };
+        match self.body("history", TIMELINE.path(namespace, "") + query, EVIDENCE_TIME) {
+            Ok(body) => Ok(page::parse(&body)?
+                .get_mut("changes")
+                .and_then(Value::as_array_mut)
+                .map(std::mem::take)
+                .unwrap_or_default()),
+            Err(Error::Api { code: 404, .. }) => Err("the API server keeps no history".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+/// Tells the pod's answer from a failure of the API server's proxy. `None` says nothing about the port.
+pub fn proxy_result(code: u16, message: &str, port: u16) -> Option<Connection> {
+    let message = message.to_lowercase();
+    let Some(failure) = message.strip_prefix("error trying to reach service") else {
+        // The API server's own errors have a message.
+        return message.starts_with("the api server responded with").then_some(Connection::Http(code));
+    };
+    if failure.contains("connection refused") {
+        // An egress proxy can also refuse.
+        return failure.contains(&format!(":{port}:")).then_some(Connection::Refused);
+    }
+    ["tls", "eof", "reset", "malformed", "proxy backend"]
+        .iter()
+        .any(|it| failure.contains(it))
+        .then_some(Connection::Accepted)
+}
+
+/// Adds the type, which list items lack.
+pub fn with_type(mut object: Value, kind: Kind<'_>) -> Value {
+    if object["metadata"].is_object() {
+        object["apiVersion"] = kind.api_version().into();
+        object["kind"] = kind.kind.into();
+    }
+    object
+}
