@@ -7,6 +7,8 @@ use ahash::AHashMap;
 use apiserver_model::catalog::Kind;
 use apiserver_storage::cache::Event;
 
+use crate::author::{self, RecentAuthors};
+use crate::cursor::Cursor;
 use crate::fair_share::FairShare;
 use crate::key::Stream;
 
@@ -20,7 +22,7 @@ const NOISY_BYTES: usize = 1 << 20;
 const NOISY_CHANGES: usize = 100;
 const MAX_COUNTED_OBJECTS: usize = 7000;
 
-/// An update or a deletion.
+/// A creation, an update or a deletion.
 #[derive(Clone)]
 pub struct Change {
     pub kind: Arc<Kind>,
@@ -28,6 +30,10 @@ pub struct Change {
     /// The Unix time at which this server saw the change.
     pub time: i64,
     pub queued: Instant,
+    /// Known only if this server made the write.
+    pub user: Option<Arc<str>>,
+    /// False if only the user remains to be stored: for a creation, or after another server stored the change.
+    pub stores_object: bool,
     is_noisy: bool,
 }
 
@@ -56,7 +62,9 @@ impl Buffer {
     /// Adds a change. Returns false if its stream has used up its share of the buffer.
     pub fn push(&mut self, kind: &Arc<Kind>, event: &Arc<Event>, time: i64, now: Instant) -> bool {
         let is_noisy = self.activity.count(&kind.storage_path, &event.entry.key, event.entry.body.len(), now);
-        let change = Change { kind: kind.clone(), event: event.clone(), time, queued: now, is_noisy };
+        let stores_object = event.previous.is_some();
+        let change =
+            Change { kind: kind.clone(), event: event.clone(), time, queued: now, user: None, stores_object, is_noisy };
         if !self.memory.admits(change.stream()) {
             return false;
         }
@@ -74,9 +82,25 @@ impl Buffer {
         self.memory.total() >= BATCH_BYTES
     }
 
+    /// Adds the users to the changes up to the revision `through`, and removes those that leave nothing to store.
+    ///
+    /// A component's name alone is not stored, or all API servers would compete for the cursor all the time.
+    pub fn attribute(&mut self, authors: &RecentAuthors, cursor: Cursor, through: u64) {
+        self.retain(|change| {
+            let revision = change.event.revision;
+            change.user = change.user.take().or_else(|| authors.get(revision));
+            change.stores_object &= !cursor.covers(revision);
+            revision > through || change.stores_object || !change.user.as_deref().is_none_or(author::is_component)
+        });
+    }
+
     /// Removes the changes whose revision matches.
     pub fn remove(&mut self, matches: impl Fn(u64) -> bool) {
-        self.changes.retain(|change| !matches(change.event.revision));
+        self.retain(|change| !matches(change.event.revision));
+    }
+
+    fn retain(&mut self, keeps: impl FnMut(&mut Change) -> bool) {
+        self.changes.retain_mut(keeps);
         self.memory = FairShare::new(MAX_BYTES);
         self.changes.iter().for_each(|change| self.memory.charge(change.stream(), change.memory()));
     }

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use api::meta;
 use api::table::Sub;
 use apiserver_model::catalog::Kind;
+use apiserver_model::object;
 use memchr::memmem::Finder;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -17,6 +18,12 @@ const MAX_STATUS_CANDIDATES: usize = 4;
 static MANAGED_FIELDS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","managedFields":["#));
 static UID: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","uid":""#));
 static STATUS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","status":{"#));
+static CONTROLLER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#""controller":true,"kind":"#));
+
+/// Returns whether an encoded object has an owner reference to a controller.
+pub fn has_controller(body: &[u8]) -> bool {
+    CONTROLLER.find(body).is_some_and(|offset| object::metadata(body).contains(&offset))
+}
 
 /// Returns whether objects of this kind have a history.
 pub fn is_tracked(kind: &Kind) -> bool {
@@ -87,7 +94,6 @@ pub fn status_offset(body: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use apiserver_model::object;
     use rand::prelude::*;
     use serde_json::json;
 

@@ -16,13 +16,18 @@ use serde_json::json;
 
 use crate::reader::{self, Query};
 use crate::recorder::Recorder;
-use crate::{content, redaction, timeline};
+use crate::{changes, content, redaction, timeline};
 
 /// The name of the subresource.
 pub const SUBRESOURCE: &str = "history";
 
 /// Makes `/api/v1/namespaces/NAME/history` a request for a Namespace's history. It parses as a list.
+///
+/// So does the timeline, which becomes `get timeline/history`, so that a rule for `*/history` authorizes it.
 pub fn resolve_namespace_path(info: RequestInfo) -> RequestInfo {
+    if changes::is_timeline(&info) && info.verb == "list" {
+        return RequestInfo { verb: "get".to_owned(), subresource: SUBRESOURCE.to_owned(), ..info };
+    }
     if info.resource != SUBRESOURCE || info.verb != "list" || !info.group.is_empty() || info.namespace.is_empty() {
         return info;
     }
@@ -48,6 +53,9 @@ pub fn handle<'a>(
 ) -> BoxFuture<'a, Result<Reply, ApiError>> {
     Box::pin(async move {
         let (info, catalog) = (&request.info, listers.catalog());
+        if changes::is_timeline(info) && info.verb == "get" {
+            return changes::read(enabled(recorder)?, listers, authorizer, request).await.map(unaudited);
+        }
         let Some(kind) = catalog.find(&info.group, &info.version, &info.resource).filter(|kind| has_route(kind, info))
         else {
             listers.check_customs()?;
@@ -60,17 +68,23 @@ pub fn handle<'a>(
         decision
             .enforce(&request.user, &attributes)
             .inspect_err(|_| request.audit(|event| event.decided(&decision)))?;
-        let Some(recorder) = recorder else {
-            return Err(ApiError::bad_request("object history is disabled by the API server's --history-retention=0"));
-        };
+        let recorder = enabled(recorder)?;
         if !content::is_tracked(kind) {
             return Err(ApiError::bad_request(format!("no history is kept for {}", kind.row.group_resource())));
         }
         let first = first_visible_revision(recorder, authorizer, request).await?;
-        let body = read(recorder, listers, kind, info, first).await?;
-        // The audit log omits streamed bodies. A policy that hides a resource's bodies does not match its subresources.
-        Ok(Reply::stream(JSON, futures::stream::iter([Ok(body.into())])))
+        read(recorder, listers, kind, info, first).await.map(unaudited)
     })
+}
+
+fn enabled(recorder: Option<&Recorder>) -> Result<&Recorder, ApiError> {
+    recorder
+        .ok_or_else(|| ApiError::bad_request("object history is disabled by the API server's --history-retention=0"))
+}
+
+/// The audit log omits streamed bodies. A policy that hides a resource's bodies does not match its subresources.
+fn unaudited(body: Vec<u8>) -> Reply {
+    Reply::stream(JSON, futures::stream::iter([Ok(body.into())]))
 }
 
 /// A cluster-scoped object has no path below a namespace, where a RoleBinding would authorize it.
@@ -127,7 +141,9 @@ async fn read(
         listers.caches().reach(current.revision).await?;
     }
     // Only stored changes are served, so that all API servers give the same response.
-    let is_flushed = recorder.flush(listers, &|c| c.kind.storage_path == *resource && *c.event.entry.key == *key).await;
+    let is_flushed = recorder
+        .flush(listers, &|c| c.stores_object && c.kind.storage_path == *resource && *c.event.entry.key == *key)
+        .await;
     let query = Query {
         resource,
         namespace: if kind.row.namespaced() { &info.namespace } else { "" },

@@ -2,7 +2,9 @@
 //!
 //! No write request waits for this crate. See `docs/design/history.md`.
 
+mod author;
 mod buffer;
+mod changes;
 mod content;
 mod cursor;
 mod delta;
@@ -19,3 +21,5 @@ mod redaction;
 mod segment;
 mod timeline;
 mod writer;
+
+pub use author::attributed;

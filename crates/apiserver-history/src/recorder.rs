@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+use crate::author::{self, RecentAuthors};
 use crate::buffer::{Buffer, Change};
 use crate::content;
 use crate::cursor::Cursor;
@@ -38,6 +39,7 @@ pub struct Recorder {
     pub(crate) store: HistoryStore,
     pub(crate) reads: Semaphore,
     buffer: Mutex<Buffer>,
+    authors: Mutex<RecentAuthors>,
     /// Signals the first buffered change, and a full batch.
     wake: Notify,
     writer: tokio::sync::Mutex<Writer>,
@@ -60,6 +62,7 @@ impl Recorder {
             store: HistoryStore::new(store.clone(), flags.retention),
             reads: Semaphore::new(MAX_CONCURRENT_READS),
             buffer: Mutex::new(Buffer::new(flags.retention, Instant::now())),
+            authors: Mutex::default(),
             wake: Notify::new(),
             writer: Writer::new(flags).into(),
             metrics: Metrics::register(metrics),
@@ -69,11 +72,21 @@ impl Recorder {
         Some(recorder)
     }
 
+    /// Remembers the user of a write that the current task has committed. See [`crate::attributed`].
+    pub fn record_commit(&self, kind: &Kind, revision: u64) {
+        if content::is_tracked(kind) {
+            let user = author::current(kind);
+            self.authors.lock().insert(revision, user, Instant::now());
+        }
+    }
+
     fn observe(&self, kind: &Arc<Kind>, event: &Arc<Event>) {
-        // A new object needs no record: its first change or its deletion stores that state.
-        let Some(previous) = event.previous.as_ref().filter(|_| content::is_tracked(kind)) else { return };
-        let is_update = event.event_type == EventType::Modified;
-        if is_update && !content::has_changed(&previous.body, &event.entry.body, content::omits_status(kind)) {
+        let is_recorded = || match &event.previous {
+            None => !content::has_controller(&event.entry.body),
+            Some(_) if event.event_type != EventType::Modified => true,
+            Some(previous) => content::has_changed(&previous.body, &event.entry.body, content::omits_status(kind)),
+        };
+        if !content::is_tracked(kind) || !is_recorded() {
             return;
         }
         let mut buffer = self.buffer.lock();
@@ -138,14 +151,15 @@ impl Recorder {
     /// the delay for the next batch. Changes stay buffered until they are committed, so this can be cancelled.
     async fn write(&self, listers: &dyn Listers, is_urgent: bool) -> Result<Duration, Error> {
         let mut writer = self.writer.lock().await;
+        // A watch event can arrive before its write returns. Reading the cursor gives that write time to report its user.
+        let through = listers.caches().revision();
         let (cursor, cursor_revision) = self.store.cursor().await?;
         let cursor = Cursor::parse(&cursor, cursor_revision);
-        self.buffer.lock().remove(|revision| cursor.covers(revision));
+        self.buffer.lock().attribute(&self.authors.lock(), cursor, through);
         let delay = if cursor_revision == writer.last_commit() { BATCH_DELAY } else { STANDBY_DELAY };
         if !is_urgent && self.time_until_due(delay) != Some(Duration::ZERO) {
             return Ok(delay);
         }
-        let through = listers.caches().revision();
         let after = if listers.knows_customs() { listers.caches().last_loaded().min(through) } else { through };
         let is_included = |change: &&Change| change.event.revision <= through;
         let changes = Vec::from_iter(self.buffer.lock().changes().iter().take_while(is_included).cloned());

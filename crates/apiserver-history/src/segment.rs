@@ -14,6 +14,9 @@ const HEADER: &[u8] = b"{\"history\":1}\n";
 /// The uncompressed size at which a new segment starts.
 const TARGET_BYTES: usize = 256 << 10;
 const MAX_DECODED_BYTES: usize = 8 << 20;
+/// An author record is stored with role 0 and this prefix on its name. No object has such a name, so earlier releases
+/// skip the record, whereas they would reject a segment with a new role.
+const AUTHOR_PREFIX: &str = "/";
 
 /// The part of a change that a record holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +24,8 @@ pub enum Role {
     BeforeUpdate = 0,
     AfterUpdate = 1,
     BeforeDeletion = 2,
+    /// The body is an [`Author`](crate::author::Author) instead of an object.
+    Author,
 }
 
 /// One state of an object.
@@ -68,8 +73,10 @@ impl Encoder {
         for record in records {
             self.plain.put_u64(record.revision);
             self.plain.put_i64(record.time);
-            self.plain.put_u8(record.role as u8);
-            self.plain.put_u64(record.name.len() as u64);
+            let (role, prefix) = if record.role == Role::Author { (0, AUTHOR_PREFIX) } else { (record.role as u8, "") };
+            self.plain.put_u8(role);
+            self.plain.put_u64((prefix.len() + record.name.len()) as u64);
+            self.plain.put_slice(prefix.as_bytes());
             self.plain.put_slice(record.name.as_bytes());
             delta::encode(&mut self.plain, previous, &record.body);
             previous = &record.body;
@@ -79,20 +86,33 @@ impl Encoder {
     }
 }
 
-/// Returns the records of one object, or `None` if the segment is corrupt or has an unknown format.
+/// Returns the states of one object, or `None` if the segment is corrupt or has an unknown format.
 pub fn decode<'a>(segment: &[u8], name: &'a str) -> Option<Vec<Record<'a>>> {
+    let plain = inflate(segment)?;
+    let states = records(&plain, |found| found == name)?.into_iter().filter(|record| record.role != Role::Author);
+    Some(states.map(|Record { revision, time, role, body, .. }| Record { name, revision, time, role, body }).collect())
+}
+
+/// Decompresses a segment for [`records`].
+pub fn inflate(segment: &[u8]) -> Option<Vec<u8>> {
     let mut plain = Vec::new();
     ZlibDecoder::new(segment.strip_prefix(HEADER)?).take(MAX_DECODED_BYTES as u64).read_to_end(&mut plain).ok()?;
-    let (mut rest, mut records) = (&plain[..], Vec::new());
+    Some(plain)
+}
+
+/// Returns the records whose object name matches, or `None` if the segment is corrupt.
+pub fn records(plain: &[u8], matches: impl Fn(&str) -> bool) -> Option<Vec<Record<'_>>> {
+    let (mut rest, mut records) = (plain, Vec::new());
     let (mut body, mut limit) = (Vec::new(), MAX_DECODED_BYTES);
     while !rest.is_empty() {
         let (revision, time) = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
         let roles = [Role::BeforeUpdate, Role::AfterUpdate, Role::BeforeDeletion];
         let role = *roles.get(usize::from(rest.try_get_u8().ok()?))?;
-        let found = field(&mut rest)?;
+        let name = str::from_utf8(field(&mut rest)?).ok()?;
+        let (name, role) = name.strip_prefix(AUTHOR_PREFIX).map_or((name, role), |name| (name, Role::Author));
         body = delta::decode(&mut rest, &body, limit)?;
         limit -= body.len();
-        if found == name.as_bytes() {
+        if matches(name) {
             records.push(Record { name, revision, time, role, body: Bytes::copy_from_slice(&body) });
         }
     }
@@ -126,6 +146,19 @@ mod tests {
             assert!(decode(&segment[..at], "a").is_none_or(|found| records.starts_with(&found)));
             segment[at] = rng.random();
             assert!(decode(&segment, "a").is_none_or(|found| found == records[..2]));
+        }
+    }
+
+    #[test]
+    fn author_records_keep_the_released_layout() {
+        let layout = |role: u8, name: &str| {
+            let [revision, time, name_length, body_length] = [7, 9, name.len() as u64, 1].map(u64::to_be_bytes);
+            [&revision[..], &time, &[role], &name_length, name.as_bytes(), &body_length, b"\0x"].concat()
+        };
+        for (role, plain) in [(Role::BeforeDeletion, layout(2, "a")), (Role::Author, layout(0, "/a"))] {
+            let expected = vec![Record { name: "a", revision: 7, time: 9, role, body: "x".into() }];
+            assert_eq!(inflate(&Encoder::new().encode(&expected)).as_ref(), Some(&plain));
+            assert_eq!(records(&plain, |_| true), Some(expected));
         }
     }
 

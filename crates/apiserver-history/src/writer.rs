@@ -9,6 +9,7 @@ use apiserver_storage::objects::MAX_OBJECT;
 use apiserver_storage::store::{Error, HistoryStore, SegmentWrite};
 use bytes::Bytes;
 
+use crate::author::Author;
 use crate::buffer::Change;
 use crate::cursor::Cursor;
 use crate::fair_share::FairShare;
@@ -131,10 +132,14 @@ impl Writer {
         let streams = Vec::from_iter(sorted.chunk_by(|a, b| a.0 == b.0));
         let mut slice = Instant::now();
         for changes in streams {
-            let (stream, records) =
+            let (stream, mut records) =
                 (changes[0].0, Vec::from_iter(changes.iter().flat_map(|(_, change)| records(change))));
+            records.extend(changes.iter().filter_map(|(_, change)| author_record(change)));
             for records in segment::split(&records) {
-                let count = records.iter().filter(|record| record.role != Role::BeforeUpdate).count();
+                let count = records
+                    .iter()
+                    .filter(|record| matches!(record.role, Role::AfterUpdate | Role::BeforeDeletion))
+                    .count();
                 if !self.rate.admits(stream) {
                     results.push(("rate_limited", count));
                     continue;
@@ -145,7 +150,7 @@ impl Writer {
                     position: segments.len(),
                     time: records.iter().map(|record| record.time).max().unwrap_or_default(),
                     size: plain.len() + SEGMENT_OVERHEAD,
-                    names: records.iter().fold(0, |bits, record| bits | key::name_bits(record.name)),
+                    names: name_filter(records),
                 };
                 let key = key::format(stream, &id);
                 let result = match store.encrypt(&key, plain).await {
@@ -180,7 +185,7 @@ fn decay(then: i64, now: i64) -> f64 {
 /// Returns the records of a change, without status and Secret values.
 fn records(change: &Change) -> Vec<Record<'_>> {
     let Change { kind, event, time, .. } = change;
-    let Some(previous) = &event.previous else { return Vec::new() };
+    let Some(previous) = event.previous.as_ref().filter(|_| change.stores_object) else { return Vec::new() };
     let record = |role, body: Bytes| {
         let status = content::omits_status(kind).then(|| content::status_offset(&body)).flatten();
         let body = body.slice(..status.unwrap_or(body.len() - 1));
@@ -196,6 +201,21 @@ fn records(change: &Change) -> Vec<Record<'_>> {
         Some(after) => vec![record(Role::BeforeUpdate, before), record(Role::AfterUpdate, after)],
         None => vec![record(Role::BeforeDeletion, before)],
     }
+}
+
+fn author_record(change: &Change) -> Option<Record<'_>> {
+    let Change { event, time, user, .. } = change;
+    let created = event.previous.is_none().then(|| event.entry.uid.to_string());
+    let body = serde_json::to_vec(&Author { user: user.as_deref()?.to_owned(), created }).ok()?.into();
+    Some(Record { name: event.entry.name(), revision: event.revision, time: *time, role: Role::Author, body })
+}
+
+/// Returns the Bloom filter of the objects that have a state in `records`.
+fn name_filter(records: &[Record<'_>]) -> u128 {
+    records
+        .iter()
+        .filter(|record| record.role != Role::Author)
+        .fold(0, |bits, record| bits | key::name_bits(record.name))
 }
 
 fn redacted(previous: &Entry, updated: Option<&Entry>) -> (Bytes, Option<Bytes>) {

@@ -27,6 +27,9 @@ pub trait Storage: Listers + WebhookTransport {
 
     /// Records the latency of an etcd write that started at `begun`.
     fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant);
+
+    /// Reports that the current task wrote or deleted an object at `revision`.
+    fn record_commit(&self, _kind: &Kind, _revision: u64) {}
 }
 
 impl<P: Deref<Target: Storage> + Send + Sync> Storage for P {
@@ -40,6 +43,10 @@ impl<P: Deref<Target: Storage> + Send + Sync> Storage for P {
 
     fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant) {
         (**self).record_write(operation, row, begun)
+    }
+
+    fn record_commit(&self, kind: &Kind, revision: u64) {
+        (**self).record_commit(kind, revision)
     }
 }
 
@@ -218,6 +225,7 @@ pub async fn put(
     api.record_write(if over.at == 0 { "create" } else { "update" }, &kind.row, begun);
     if let Ok(Written::At(revision)) = written {
         api.caches().note_written(kind, revision);
+        api.record_commit(kind, revision);
     }
     Ok(written?)
 }
@@ -277,6 +285,7 @@ pub async fn swap_away(
     match written? {
         Written::At(revision) => {
             api.caches().note_removed(kind, revision);
+            api.record_commit(kind, revision);
             Ok(Swapped::Done(served(revision)))
         }
         Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),

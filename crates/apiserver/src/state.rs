@@ -155,6 +155,12 @@ impl Storage for Api {
     fn record_write(&self, operation: &'static str, row: &Resource, begun: Instant) {
         self.metrics.stored(operation, row, begun);
     }
+
+    fn record_commit(&self, kind: &Kind, revision: u64) {
+        if let Some(history) = &self.history {
+            history.record_commit(kind, revision);
+        }
+    }
 }
 
 impl PluginRuntime for Api {

@@ -307,7 +307,7 @@ impl Chain {
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
             Err(error) => return Err(error),
         };
-        request.drive(router::handle(api, request)).await
+        apiserver_history::attributed(request, request.drive(router::handle(api, request))).await
     }
 
     /// Waits for a seat, and sees whether there is memory.

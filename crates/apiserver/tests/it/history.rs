@@ -51,6 +51,19 @@ async fn segments(h: &Harness, resource: &str) -> Vec<KeyValue> {
     store(h).await.get(prefix, Some(options)).await.expect("read").take_kvs()
 }
 
+/// Counts the segments that hold objects. Those that only name users have an empty Bloom filter.
+async fn object_segments(h: &Harness, resource: &str) -> usize {
+    segments(h, resource).await.iter().filter(|segment| !segment.key().ends_with(b"_0")).count()
+}
+
+/// Returns the operation, the name and the user of each change in a namespace.
+async fn timeline(c: &Client, namespace: &str) -> Vec<String> {
+    let (code, timeline) = c.get(&format!("/apis/history.coxswain.io/v1/namespaces/{namespace}/timeline")).await;
+    assert_eq!(code, 200, "{timeline}");
+    let line = |v: &Value| format!("{} {} {}", v["operation"], v["name"], v["user"]).replace('"', "");
+    timeline["changes"].as_array().expect("a list").iter().map(line).collect()
+}
+
 async fn another(h: &Harness, flags: &[&str]) -> Harness {
     let server = h.beside(flags).await;
     server.wait_ready().await;
@@ -64,7 +77,7 @@ async fn changes_survive_restart_and_compaction_and_all_servers_agree() {
     let web = create(&c, "/apis/apps/v1/namespaces/default/deployments", deployment("web")).await;
     patch(&c, &format!("{web}/status"), "controller", json!({"status": {"replicas": 1}})).await;
     assert_eq!(summary(&c, &web, "/status").await, ["Earliest creator null"]);
-    assert!(segments(&first, "deployments").await.is_empty(), "creates and status writes store nothing");
+    assert_eq!(object_segments(&first, "deployments").await, 0, "creates and status writes store no object");
     patch(&c, &web, "ann", json!({"spec": {"replicas": 2}})).await;
     patch(&c, &web, "ann", json!({"spec": {"replicas": 3}})).await;
     first.drain().await;
@@ -85,11 +98,11 @@ async fn changes_survive_restart_and_compaction_and_all_servers_agree() {
     tokio::join!(customs::until(&a, tabs, 200), customs::until(&b, tabs, 200));
     let tab = create(&a, tabs, customs::tab("t", json!({"cron": "a"}))).await;
     patch(&a, &tab, "bob", json!({"spec": {"cron": "b"}})).await;
-    until("it is stored without a read", async || !segments(&first, "stable.example.com").await.is_empty()).await;
+    until("it is stored without a read", async || object_segments(&first, "stable.example.com").await > 0).await;
     for c in [&a, &b] {
         assert_eq!(summary(c, &tab, "/spec/cron").await, ["Earliest creator a", "Updated bob b"]);
     }
-    assert_eq!(segments(&first, "stable.example.com").await.len(), 1, "only one server stores a change");
+    assert_eq!(object_segments(&first, "stable.example.com").await, 1, "only one server stores a change");
 
     for (path, expected) in [
         ("/apis/coordination.k8s.io/v1/namespaces/default/leases/x/history", 400),
@@ -102,6 +115,19 @@ async fn changes_survive_restart_and_compaction_and_all_servers_agree() {
         assert_eq!(a.get(path).await.0, expected, "{path}");
     }
     assert!(!a.get("/apis/apps/v1").await.1.to_string().contains("history"));
+}
+
+#[tokio::test]
+async fn the_timeline_names_users_whichever_server_stores_the_change() {
+    let first = Harness::start().await;
+    let second = another(&first, &["--advertise-address=10.77.0.2"]).await;
+    let (ann, bob) = (first.user("ann", Some("system:masters")), second.user("bob", Some("system:masters")));
+    let map = create(&ann, "/api/v1/namespaces/kube-public/configmaps", config_map("m", json!({}))).await;
+    patch(&bob, &map, "editor", json!({"data": {"k": "1"}})).await;
+    delete(&ann, &map).await;
+    let expected = ["Created m ann", "Updated m bob", "Deleted m ann"];
+    until("both servers have stored their users", async || timeline(&ann, "kube-public").await == expected).await;
+    assert_eq!(timeline(&bob, "kube-public").await, expected);
 }
 
 #[tokio::test]

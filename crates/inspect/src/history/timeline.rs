@@ -1,0 +1,139 @@
+//! `coxswain history` without an object: the recent changes in a namespace or in the cluster.
+
+use std::time::Duration;
+
+use jiff::SignedDuration;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::target::is_path_segment;
+use crate::{Error, Transport, escape, get_json};
+
+// A doc comment would replace the command's help.
+#[derive(Debug, clap::Args)]
+#[group(id = "timeline", conflicts_with = "object")]
+pub struct Args {
+    /// Without an object: list the changes in all namespaces, and those of cluster-scoped objects
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+    /// Without an object: list only changes newer than this, for example 10m
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    since: Option<i64>,
+    /// Without an object: also list the updates and deletions that controllers and nodes made
+    #[arg(long)]
+    controllers: bool,
+    /// Without an object: list at most this many of the newest changes, up to 5000 [default: 500]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=5000))]
+    limit: Option<u16>,
+}
+
+fn seconds(text: &str) -> Result<i64, String> {
+    match gosyntax::duration::parse(text).map_err(|error| error.to_string())? {
+        duration if duration < Duration::from_secs(1) => Err("must be at least 1s".to_owned()),
+        duration => Ok(duration.as_secs().cast_signed()),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Timeline {
+    retention_seconds: i64,
+    pub warnings: Vec<String>,
+    changes: Vec<Change>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Change {
+    time: String,
+    resource_version: String,
+    operation: String,
+    api_version: String,
+    kind: String,
+    namespace: String,
+    name: String,
+    user: Option<String>,
+    manager: Option<String>,
+    fields: Vec<Field>,
+    omitted_fields: usize,
+}
+
+#[derive(Deserialize)]
+struct Field {
+    path: String,
+    before: Option<String>,
+    after: Option<String>,
+}
+
+/// Requests the timeline that `args` select.
+pub async fn fetch(api: &dyn Transport, namespace: &str, args: &Args) -> Result<Value, Error> {
+    let mut path = "/apis/history.coxswain.io/v1".to_owned();
+    if !args.all_namespaces {
+        if !is_path_segment(namespace) {
+            return Err(Error::Invalid(format!("invalid namespace {namespace:?}")));
+        }
+        path += &format!("/namespaces/{}", utf8_percent_encode(namespace, NON_ALPHANUMERIC));
+    }
+    path += &format!("/timeline?controllers={}", args.controllers);
+    path.extend(args.since.map(|seconds| format!("&sinceSeconds={seconds}")));
+    path.extend(args.limit.map(|limit| format!("&limit={limit}")));
+    match get_json(api, &path).await {
+        Ok(response) if response["kind"] == "Timeline" => Ok(response),
+        Ok(_) | Err(Error::Api { code: 404, .. }) => {
+            let message = "the API server has no timeline; it needs Coxswain's kube-apiserver 0.2 or later".to_owned();
+            Err(Error::Api { code: 404, message })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+impl Timeline {
+    /// Formats the changes for the terminal, oldest first.
+    pub fn render(&self, namespace: &str, args: &Args) -> String {
+        let scope = if args.all_namespaces { "the cluster".to_owned() } else { format!("namespace {namespace}") };
+        let period = SignedDuration::from_secs(args.since.unwrap_or(i64::MAX).min(self.retention_seconds));
+        let title = if self.changes.is_empty() { "No changes" } else { "Changes" };
+        let mut lines = vec![format!("{title} in {scope} in the last {period:#}"), String::new()];
+        for change in &self.changes {
+            lines.push(change.heading(args.all_namespaces));
+            lines.extend(change.fields.iter().map(|Field { path, before, after }| {
+                format!("    {path}: {} -> {}", shown(before.as_deref()), shown(after.as_deref()))
+            }));
+            lines.extend((change.omitted_fields > 0).then(|| format!("    and {} more", change.omitted_fields)));
+        }
+        if !self.changes.is_empty() {
+            lines.push(String::new());
+            lines.push("To print an object as it was before a change, use: KIND/NAME --before REVISION".to_owned());
+        }
+        let hint = if args.controllers { "" } else { " To include controllers' writes, add: --controllers" };
+        lines.push(format!("Only kinds that you may read are listed.{hint}"));
+        lines.iter().map(|line| escape(line) + "\n").collect()
+    }
+}
+
+fn shown(value: Option<&str>) -> &str {
+    match value {
+        None => "(none)",
+        Some("") => "\"\"",
+        Some(text) => text,
+    }
+}
+
+impl Change {
+    fn heading(&self, shows_namespace: bool) -> String {
+        let mut line = format!("Revision {}  {}  {}", self.resource_version, self.time, self.kind.to_lowercase());
+        line.extend(self.api_version.split_once('/').map(|(group, _)| format!(".{group}")));
+        line += &format!("/{}", self.name);
+        if shows_namespace && !self.namespace.is_empty() {
+            line += &format!(" in {}", self.namespace);
+        }
+        line += &match self.operation.as_str() {
+            "Terminating" => "  deletion requested".to_owned(),
+            operation => format!("  {}", operation.to_lowercase()),
+        };
+        line.extend(self.user.as_ref().map(|user| format!(" by {user}")));
+        line.extend(self.manager.as_ref().map(|manager| format!(" ({manager})")));
+        line
+    }
+}
