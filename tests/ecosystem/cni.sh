@@ -28,6 +28,7 @@ check_traffic() {
     eventually prints nginx fetch two "$(pod_ip one)"
     eventually prints nginx fetch one two.default.svc.cluster.local
     eventually prints nginx fetch two two.default.svc.cluster.local
+    finds_no_problem
 }
 
 # egress RULES: allows only that egress from the default namespace.

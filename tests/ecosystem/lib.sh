@@ -3,6 +3,7 @@
 #   software: NAME VERSION    the first column of the table
 #   checks: TEXT              the second column
 #   needs: FILE...            the files that it reads from $addons, the directory of prebuilt programs
+#   images: IMAGE...          the release images that it reads from $shared/images, with the tag `test`
 # In that directory, bin/ has Go programs, and charts/ has charts as `helm pull --untar` writes them.
 # Files in $logs are kept after the run.
 # shellcheck source=tests/local/lib.sh
@@ -21,6 +22,15 @@ start_cluster() {
     coxswain up "$@"
     coxswain kubeconfig --merge
     coxswain image load "$shared/docker.tar"
+}
+
+# finds_no_problem: a scan of the cluster has the verdict Healthy, once errors from the start have stopped.
+finds_no_problem() {
+    for _ in {1..24}; do
+        if coxswain why -A; then return; fi
+        sleep 5
+    done
+    fail 'coxswain why -A reports a problem on a healthy cluster'
 }
 
 # load_image NAME DIR [ENTRYPOINT...]: loads an image with the files of nginx:debian and of the directory.

@@ -35,6 +35,7 @@ kubectl -n kube-system rollout status daemonset/calico-node deployment/calico-ku
 eventually prints nginx kubectl exec web-1 -- timeout 3 wget -q -O - http://web-2
 eventually prints nginx kubectl get --raw /api/v1/namespaces/default/pods/web-2/proxy/ --request-timeout=5s
 prints 'cni.projectcalico.org/podIP: 10.189.202.' kubectl get pod web-2 -o yaml
+finds_no_problem
 
 as() { kubectl --as "system:serviceaccount:kube-system:calico-$1" "${@:2}"; }
 prints $' podSubnet: 10.189.0.0/16\n' as node -n kube-system get configmap kubeadm-config -o yaml

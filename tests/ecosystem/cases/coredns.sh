@@ -28,12 +28,14 @@ load_program coredns <coredns.yaml
 kubectl apply --dry-run=server -f coredns.yaml
 kubectl apply --server-side -f coredns.yaml
 coredns_serves first
+finds_no_problem
 coxswain down && coxswain up --disable dns
 coredns_serves second
 
 kubectl delete -f coredns.yaml
 install_chart coredns --namespace kube-system --set service.clusterIP=10.96.0.10
 coredns_serves third
+finds_no_problem
 # The chart's Service has another name. It keeps the address even if the built-in is enabled again.
 coxswain down && coxswain up --disable
 coredns_serves fourth

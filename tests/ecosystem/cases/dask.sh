@@ -38,4 +38,5 @@ with KubeCluster(name="sum", image="dask:worker", n_workers=1, resource_timeout=
         assert any("Register worker" in log for log in cluster.get_logs().values())
 END
 eventually prints 'No resources found' kubectl get daskclusters,daskworkergroups,deployments,pods
+finds_no_problem
 helm uninstall dask --namespace dask --wait

@@ -49,6 +49,7 @@ eventually ready_pods 4 one
 sed 's/version: one/version: two/' web.yaml | kubectl apply --server-side -f -
 eventually ready_pods 4 two
 kubectl wait lws web --for=condition=Available
+finds_no_problem
 
 kubectl delete lws web --cascade=foreground --timeout=90s
 eventually prints 'No resources found' kubectl get pods,statefulsets,controllerrevisions

@@ -53,6 +53,7 @@ note "no Service update in 15 s while its pool is exhausted"
 
 pool 172.30.187.150/31
 eventually serves second 172.30.187.151
+finds_no_problem
 kubectl delete service second --timeout=60s
 
 # After MetalLB is gone, a Service that it left without an address can return to the built-in load balancer.

@@ -22,6 +22,7 @@ END
 eventually prints nginx get --header 'Host: ingress.test' "http://$address"
 eventually prints nginx get --header 'Host: route.test' --insecure "https://$address"
 eventually prints "$address" kubectl get ingress web
+finds_no_problem
 refuses 404 get --header 'Host: other.test' "http://$address"
 kubectl scale deployment web --replicas=0
 eventually refuses 503 get --header 'Host: ingress.test' "http://$address"
