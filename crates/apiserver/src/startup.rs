@@ -132,6 +132,7 @@ impl Startup {
             legacy_tokens::keep(&*api),
             stop.run_until_cancelled(api.options.peers.run(&*api, api.peers.as_ref(), api.advertised())),
             control_plane::keep_addresses(&*api, stop.clone()),
+            control_plane::keep_node_ports(&*api, stop.clone()),
             stop.run_until_cancelled(ready),
         );
     }

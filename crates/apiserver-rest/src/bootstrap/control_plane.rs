@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-use crate::write::allocation::cluster_ips;
+use crate::write::allocation::{cluster_ips, shared_ports};
 use crate::write::update::Rules;
 use crate::write::{WriteContext, loopback};
 
@@ -133,6 +133,11 @@ pub async fn keep_addresses(api: &dyn ControlPlaneContext, stop: CancellationTok
             tracing::warn!(%error, "failed to repair the ClusterIP allocations of Services");
         }
     }
+}
+
+/// Repairs the node port bitmap that upstream's API servers use, if the store has one, until `stop` is cancelled.
+pub async fn keep_node_ports(api: &dyn ControlPlaneContext, stop: CancellationToken) {
+    stop.run_until_cancelled(shared_ports::repair(api)).await;
 }
 
 /// Keeps the `kubernetes` service and its endpoints as they should be, and makes again what the cluster began with.

@@ -115,6 +115,30 @@ async fn one_server_gives_no_node_port_twice_either() {
     assert_eq!(c.post(SERVICES, &named).await.0, 422);
 }
 
+#[tokio::test]
+async fn node_ports_are_shared_with_upstream_through_its_bitmap() {
+    const KEY: &str = "/registry/ranges/servicenodeports";
+    let h = Harness::with_flags(&["--service-node-port-range=30000-30003"]).await;
+    let (c, path) = (h.admin(), format!("{SERVICES}/a"));
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    // Upstream has allocated 30000 and 30001, and has not yet written their Service.
+    store.put(KEY, r#"{"range":"30000-30003","data":"Aw=="}"#, None).await.expect("written");
+    let mut bitmap = async || {
+        let found = store.get(KEY, None).await.expect("read");
+        serde_json::from_slice::<Value>(found.kvs()[0].value()).expect("JSON")["data"].take()
+    };
+    let service = |port: u16| json!({"metadata": {"name": "a"}, "spec": {"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}});
+    assert_eq!(c.post(SERVICES, &service(30_001)).await.0, 422);
+    assert_eq!(c.post(&format!("{SERVICES}?dryRun=All"), &service(30_003)).await.0, 201);
+    assert_eq!(c.post(SERVICES, &service(30_002)).await.0, 201);
+    assert_eq!(c.post(SERVICES, &service(30_003)).await.0, 409);
+    assert_eq!(bitmap().await, "Bw==", "0b0111: a dry run and a failed write keep no port");
+    assert_eq!(c.put(&path, &service(30_003)).await.0, 200);
+    assert_eq!(bitmap().await, "Cw==", "0b1011");
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
+    assert_eq!(bitmap().await, "Aw==", "0b0011");
+}
+
 /// What the store tells the second server of that binding comes late.
 #[tokio::test]
 async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {

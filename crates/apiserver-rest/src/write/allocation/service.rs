@@ -1,6 +1,7 @@
-//! Cluster IPs and node ports of services. A port is taken if a service has it, and one write at a time chooses
-//! among the others; among several servers it has the [`NodePortLock`] for that. Addresses are objects of their own ([`cluster_ips`]), and are given
-//! back when their write has failed.
+//! Allocates the ClusterIPs and node ports of Services, and releases them if the write fails.
+//!
+//! A port is taken if a Service has it, and one write at a time chooses among the others. Several servers coordinate
+//! through the [`NodePortLock`], and with upstream's through [`shared_ports`]. Addresses are objects: [`cluster_ips`].
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -21,6 +22,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use super::allocator::{self, Allocator};
 use super::cluster_ips;
 use super::node_port_lock::NodePortLock;
+use super::shared_ports::{self, Snapshot, ports_of};
 use crate::write::{WriteContext, loopback};
 
 pub struct ServiceAllocator {
@@ -48,13 +50,18 @@ pub struct Allocated {
     given_up: Vec<IpAddr>,
     dry_run: bool,
     ports: Arc<Vec<u32>>,
+    ports_given_up: Vec<u32>,
     turn: Option<(NodePortLock, OwnedMutexGuard<Ports>)>,
 }
 
 impl Allocated {
-    /// By whether the write of that service went through.
+    /// Releases what the Service no longer uses, depending on whether it was written.
     pub async fn settle(mut self, api: &dyn WriteContext, service: &Value, outcome: Result<bool, &ApiError>) {
         self.turn = None;
+        if !self.dry_run {
+            let unused: &[u32] = if outcome == Ok(true) { &self.ports_given_up } else { &self.ports };
+            shared_ports::release(api, unused).await;
+        }
         // The store may have taken it without being heard. What cannot be found out is left to the repair.
         if !self.taken.is_empty() && outcome.is_err_and(|error| error.code() >= 500) {
             let live =
@@ -81,16 +88,16 @@ impl ServiceAllocator {
         self.is_shared.load(Ordering::Relaxed)
     }
 
-    /// Learns what has been given out, and keeps others from giving out more.
-    async fn turn(
-        &self,
-        api: &dyn WriteContext,
-        Ports { known, pending }: &mut Ports,
-    ) -> Result<(Allocator, Option<NodePortLock>), ApiError> {
+    /// Takes the store's lock if other servers are running.
+    async fn lock(&self, api: &dyn WriteContext) -> Result<Option<NodePortLock>, ApiError> {
         api.cached("services/specs").intact(|_| true, || ())?;
         let servers = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
         self.note_servers(servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0));
-        let turn = if self.is_shared() { Some(NodePortLock::take(api.store()).await?) } else { None };
+        Ok(if self.is_shared() { Some(NodePortLock::take(api.store()).await?) } else { None })
+    }
+
+    /// Returns the range with the ports of all Services and of this server's writes in flight marked as taken.
+    async fn pool(&self, api: &dyn WriteContext, Ports { known, pending }: &mut Ports) -> Result<Allocator, ApiError> {
         // First: a write that has ended by now is in the cache afterwards.
         pending.retain(|ports| ports.strong_count() > 0);
         let under_way = Vec::from_iter(pending.iter().filter_map(Weak::upgrade));
@@ -113,7 +120,40 @@ impl ServiceAllocator {
         for number in under_way.iter().flat_map(|ports| ports.iter()) {
             let _ = pool.take(*number);
         }
-        Ok((pool, turn))
+        Ok(pool)
+    }
+
+    /// Fills in the node ports of a Service, and returns those that it newly holds.
+    async fn reserve_ports(
+        &self,
+        api: &dyn WriteContext,
+        ports: &mut Ports,
+        before: Option<&Value>,
+        service: &mut Value,
+        dry_run: bool,
+    ) -> Result<Vec<u32>, ApiError> {
+        let requested = service["spec"].clone();
+        for _ in 0..shared_ports::MAX_ATTEMPTS {
+            let shared = Snapshot::read(api).await?;
+            let (mut pool, mut taken, mut errors) = (self.pool(api, ports).await?, Vec::new(), ErrorList::new());
+            for number in shared.iter().flat_map(|shared| shared.bitmap.ports()) {
+                let _ = pool.take(*number);
+            }
+            allocate_ports(&mut pool, service, before, &mut taken, &mut errors);
+            if !errors.is_empty() {
+                return Err(refused(service, &errors));
+            }
+            allocate_health_check(&mut pool, &mut service["spec"], before, &mut taken).map_err(ApiError::internal)?;
+            if dry_run {
+                return Ok(Vec::new());
+            }
+            let Some(shared) = shared else { return Ok(taken) };
+            if shared.update(api, &taken, &[]).await? {
+                return Ok(taken);
+            }
+            service["spec"] = requested.clone();
+        }
+        Err(shared_ports::contended())
     }
 
     /// Gives back what a deleted service had. Its Endpoints go, too: a namesake must not inherit those that were written by hand.
@@ -122,6 +162,7 @@ impl ServiceAllocator {
             return;
         }
         cluster_ips::release(api, &cluster_ips::of(service)).await;
+        shared_ports::release(api, &ports_of(service)).await;
         let (namespace, name) = (meta::namespace(service), meta::name(service));
         if let Err(error) = loopback::remove(api, api.kind("", "v1", "endpoints"), namespace, name).await {
             tracing::warn!(namespace, name, %error, "failed to delete the Endpoints of a deleted Service");
@@ -147,6 +188,8 @@ impl ServiceAllocator {
         }
         allocated.given_up = old.map(cluster_ips::of).unwrap_or_default();
         allocated.given_up.retain(|address| !cluster_ips::of(service).contains(address));
+        let kept = ports_of(service);
+        allocated.ports_given_up = old.into_iter().flat_map(ports_of).filter(|port| !kept.contains(port)).collect();
         Ok(allocated)
     }
 
@@ -157,7 +200,7 @@ impl ServiceAllocator {
         service: &mut Value,
         allocated: &mut Allocated,
     ) -> Result<(), ApiError> {
-        let (before, mut errors) = (old.map(|old| &old["spec"]), ErrorList::new());
+        let before = old.map(|old| &old["spec"]);
         settle(service, before, &self.families)?;
         allocate_addresses(api, old, service, allocated).await?;
         let is_unchanged = before.is_some_and(|before| *before == service["spec"]);
@@ -166,16 +209,10 @@ impl ServiceAllocator {
         if is_unchanged || (!may_get && ports_of(service).is_empty()) {
             return Ok(());
         }
-        let (mut ports, mut taken) = (self.ports.clone().lock_owned().await, Vec::new());
-        let (mut pool, turn) = Box::pin(self.turn(api, &mut ports)).await?;
-        allocate_ports(&mut pool, service, before, &mut taken, &mut errors);
-        if !errors.is_empty() {
-            return Err(refused(service, &errors));
-        }
-        allocate_health_check(&mut pool, &mut service["spec"], before, &mut taken).map_err(ApiError::internal)?;
-        if !allocated.dry_run {
-            allocated.ports = Arc::new(taken);
-        }
+        let mut ports = self.ports.clone().lock_owned().await;
+        let turn = Box::pin(self.lock(api)).await?;
+        let taken = Box::pin(self.reserve_ports(api, &mut ports, before, service, allocated.dry_run)).await?;
+        allocated.ports = Arc::new(taken);
         let is_needed = !allocated.ports.is_empty();
         ports.pending.push(Arc::downgrade(&allocated.ports));
         // Other servers do not know what is pending here. Else nobody waits for this write's webhooks.
@@ -342,14 +379,6 @@ fn take(pool: &mut Allocator, given: Option<u32>) -> Result<u32, String> {
             format!("provided port is not in the valid range. The range of valid ports is {}", pool.range())
         }
     })
-}
-
-/// Each once.
-fn ports_of(service: &Value) -> Vec<u32> {
-    let ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
-    let numbers = ports.filter_map(|p| p.get("nodePort")).chain(service.pointer("/spec/healthCheckNodePort"));
-    let numbers = numbers.filter_map(Value::as_u64).filter(|n| *n > 0).filter_map(|n| u32::try_from(n).ok());
-    numbers.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 #[cfg(test)]
