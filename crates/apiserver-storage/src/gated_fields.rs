@@ -55,6 +55,11 @@ impl GatedFields {
         Self { template, found }
     }
 
+    /// Returns the JSON pointers of the fields.
+    pub fn pointers(&self) -> impl Iterator<Item = &str> {
+        self.found.iter().map(|(pointer, _)| pointer.as_str())
+    }
+
     /// Puts the fields back after defaulting.
     pub fn restore(&self, object: &mut Value) {
         for (pointer, value) in &self.found {

@@ -212,6 +212,9 @@ pub struct Options {
     /// Bind --secure-port with SO_REUSEPORT, so that several API servers can share it
     #[arg(long, default_value_t = false, boolean())]
     pub permit_port_sharing: bool,
+    /// Validate the flags and configuration files, then exit
+    #[arg(long)]
+    pub validate_only: bool,
     /// Keep listening while in-flight requests drain at shutdown, and reject new ones with HTTP 429 and Retry-After
     #[arg(long, default_value_t = false, boolean())]
     pub(crate) shutdown_send_retry_after: bool,

@@ -23,5 +23,6 @@ mod startup;
 pub mod state;
 pub mod state_collector;
 mod upstream_flags;
+pub mod validation;
 
 pub use compat::*;

@@ -27,6 +27,9 @@ async fn serve(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()
     apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
     options.check_gates(&flags.feature_gates)?;
     let config = flags.validate()?;
+    if options.validate_only {
+        return Box::pin(apiserver::validation::load_files(config, &options)).await;
+    }
     let stop = daemon::shutdown::token()?;
     let (address, shares_port) = (config.bind, options.permit_port_sharing);
     // Building can wait for an external token signer.

@@ -57,14 +57,26 @@ pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     }
 }
 
-async fn run_controllers(mut args: Args, token: CancellationToken) -> anyhow::Result<()> {
+/// Validates the flags, and the keys and certificates that the controllers use.
+///
+/// # Errors
+/// Returns the error with which [`run`] would refuse them.
+pub fn validate(args: Args) -> anyhow::Result<()> {
+    checked(args).map(drop)
+}
+
+fn checked(mut args: Args) -> anyhow::Result<Flags> {
     args.serving.inherit_in_cluster(&args.kubeconfig);
     args.candidacy.fit_defaults(
         args.leader_elect_lease_duration,
         &mut args.leader_elect_renew_deadline,
         &mut args.leader_elect_retry_period,
     );
-    let flags = Flags::check(args, &manager::names())?;
+    Flags::check(args, &manager::names())
+}
+
+async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
+    let flags = checked(args)?;
     let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
     let flags = Arc::new(flags.or_trusting(&trusted));
     let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;

@@ -1,6 +1,7 @@
 //! `kube-controller-manager`: informers in, one executor out.
 
 use controller_manager::flags::Args;
+use daemon::flags::Validatable;
 use tikv_jemallocator::Jemalloc;
 use zeroizing_alloc::ZeroAlloc;
 
@@ -11,9 +12,12 @@ static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let args: Args = daemon::empty_flags::parse();
+    let Validatable::<Args> { line: args, validate_only, .. } = daemon::empty_flags::parse();
     daemon::telemetry::init(&args.log);
     daemon::core_dump::omit_memory();
+    if validate_only {
+        return controller_manager::validate(args);
+    }
     let token = daemon::shutdown::token()?;
     Box::pin(controller_manager::run(args, token)).await?;
     // The runtime would first free what every task holds.

@@ -101,6 +101,40 @@ pub fn common() -> Vec<Arg> {
     flags
 }
 
+/// A daemon's command line `P`, with `--validate-only` added.
+#[non_exhaustive]
+pub struct Validatable<P> {
+    /// The daemon's own flags.
+    pub line: P,
+    /// Whether to exit after validation, without serving or writing anything.
+    pub validate_only: bool,
+}
+
+const VALIDATE_ONLY: &str = "validate-only";
+
+impl<P: clap::Parser> clap::CommandFactory for Validatable<P> {
+    fn command() -> clap::Command {
+        let flag = Arg::new(VALIDATE_ONLY).long(VALIDATE_ONLY).action(ArgAction::SetTrue);
+        P::command().arg(flag.help("Validate the flags and configuration files, then exit").help_heading(None))
+    }
+
+    fn command_for_update() -> clap::Command {
+        P::command_for_update()
+    }
+}
+
+impl<P: clap::Parser> clap::FromArgMatches for Validatable<P> {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self { line: P::from_arg_matches(matches)?, validate_only: matches.get_flag(VALIDATE_ONLY) })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        self.line.update_from_arg_matches(matches)
+    }
+}
+
+impl<P: clap::Parser> clap::Parser for Validatable<P> {}
+
 /// The address of that family that packets for `host:port` would come from, or else those for far away; none is sent.
 pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAddr> {
     // Addresses that are nobody's (RFC 3849, RFC 5737), and so behind the default route.

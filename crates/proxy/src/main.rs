@@ -1,16 +1,21 @@
 use anyhow::Context;
+use daemon::flags::Validatable;
 use proxy::command_line::CommandLine;
 use proxy::config::{Config, EXTERNAL_IPS};
 
 fn main() -> anyhow::Result<()> {
-    let CommandLine { flags, overrides } = daemon::empty_flags::parse_overrides();
+    let Validatable { line: CommandLine { flags, overrides }, validate_only, .. } =
+        daemon::empty_flags::parse_overrides();
     daemon::telemetry::init(&flags.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
-        if flags.cleanup {
+        if flags.cleanup && !validate_only {
             return proxy::cleanup::run().await;
         }
         let (config, gates) = Config::load_with(&flags, &overrides).context("invalid configuration")?;
+        if validate_only {
+            return Ok(());
+        }
         if let Some(score) = config.oom_score_adj
             && let Err(error) = std::fs::write("/proc/self/oom_score_adj", score.to_string())
         {

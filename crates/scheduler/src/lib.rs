@@ -39,6 +39,15 @@ use crate::writer::Writer;
 
 const NAME: &str = "kube-scheduler";
 
+/// Validates the flags and the configuration file.
+///
+/// # Errors
+/// Returns the error with which the scheduler would refuse them.
+pub fn validate(CommandLine { flags, options }: &CommandLine) -> anyhow::Result<()> {
+    flags.elect_with(options, &mut Config::load(flags.config.as_deref())?.leader_election)?;
+    flags.groups().map(drop)
+}
+
 /// Runs until the token is cancelled.
 pub async fn run(flags: Flags, config: Config, token: CancellationToken) -> anyhow::Result<()> {
     run_with(flags, Options::default(), config, token).await

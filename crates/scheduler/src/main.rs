@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use daemon::flags::Validatable;
 use scheduler::config::Config;
 use scheduler::flags::CommandLine;
 use scheduling::devices::STACK_BYTES;
@@ -10,16 +11,19 @@ use scheduling::devices::STACK_BYTES;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-fn main() -> ExitCode {
-    let line: CommandLine = daemon::empty_flags::parse();
+fn main() -> anyhow::Result<ExitCode> {
+    let Validatable::<CommandLine> { line, validate_only, .. } = daemon::empty_flags::parse();
     daemon::telemetry::init(&line.flags.log);
-    match start(line) {
+    if validate_only {
+        return scheduler::validate(&line).map(|()| ExitCode::SUCCESS);
+    }
+    Ok(match start(line) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");
             ExitCode::FAILURE
         }
-    }
+    })
 }
 
 fn start(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {

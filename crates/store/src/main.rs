@@ -1,6 +1,7 @@
 //! `kube-store`: flags, telemetry, run until told to stop.
 
 use clap::{CommandFactory as _, Parser};
+use daemon::flags::Validatable;
 use nix::sys::stat::Mode;
 use store::config::{Command, Flags, check_environment, unrecognized, with_environment};
 
@@ -16,7 +17,8 @@ fn main() -> anyhow::Result<()> {
     nix::sys::stat::umask(Mode::S_IRWXG | Mode::S_IRWXO);
     let variable = |name: &str| std::env::var_os(name);
     let (line, used) = with_environment(std::env::args_os(), variable);
-    let flags = Flags::parse_from(daemon::empty_flags::remove_invalid(&Flags::command(), line));
+    let Validatable { line: flags, validate_only, .. } =
+        Validatable::<Flags>::parse_from(daemon::empty_flags::remove_invalid(&Flags::command(), line));
     let (command, log) = (flags.command.clone(), flags.log.clone());
     if flags.config_file.is_none() {
         check_environment(variable)?;
@@ -30,6 +32,9 @@ fn main() -> anyhow::Result<()> {
     let unknown = unrecognized(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
     if !unknown.is_empty() {
         tracing::warn!(target: "store::config", variables = unknown.join(" "), "unrecognized environment variables");
+    }
+    if validate_only {
+        return Ok(());
     }
     if let Some(Command::Restore { snapshot, skip_hash_check, bump_revision, mark_compacted }) = command {
         anyhow::ensure!(mark_compacted || bump_revision == 0, "--bump-revision requires --mark-compacted");

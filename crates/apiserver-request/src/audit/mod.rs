@@ -203,6 +203,14 @@ impl Flags {
         Ok(Some(Arc::new(auditor)))
     }
 
+    /// Loads the policy and the webhook configuration, without opening the log. Needs a Tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if either is invalid.
+    pub fn validate(&self, dialer: &Dialer) -> anyhow::Result<()> {
+        Self { audit_log_path: None, ..self.clone() }.build_via(&Metrics::default(), dialer).map(drop)
+    }
+
     fn sender(&self, file: &Path, dialer: &Dialer, lost: Counter) -> anyhow::Result<webhook::Sender> {
         let is_awaited = self.audit_webhook_mode != Mode::Batch;
         let qps = self.audit_webhook_batch_throttle_qps;

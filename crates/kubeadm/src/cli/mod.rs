@@ -5,6 +5,7 @@ mod certs;
 mod config;
 mod init;
 mod join;
+mod migrate;
 mod output;
 mod reset;
 mod token;
@@ -93,9 +94,15 @@ enum Command {
     Config(config::Config),
     /// Run health checks on this node and its connections to the cluster, and suggest a fix for each failure
     Doctor,
+    /// Prepare a cluster made by upstream's kubeadm for Coxswain
+    #[command(subcommand)]
+    Migrate(migrate::Migrate),
     /// Explain scheduling decisions
     #[command(subcommand)]
     Explain(Explain),
+    /// Hold the virtual IP while this node is elected; the kube-virtual-ip unit runs this
+    #[command(hide = true)]
+    VirtualIp,
     /// Print the version
     Version {
         /// Output format
@@ -306,7 +313,8 @@ fn as_in_go(command: clap::Command) -> clap::Command {
 }
 
 pub fn run(cli: Cli) -> anyhow::Result<()> {
-    let level = if matches!(cli.command, Command::Certs(certs::Certs::Keep)) { "info" } else { "off" };
+    let level =
+        if matches!(cli.command, Command::Certs(certs::Certs::Keep) | Command::VirtualIp) { "info" } else { "off" };
     daemon::telemetry::init_to(&cli.log, level, Default::default());
     match cli.command {
         Command::Init(args) => args.run(),
@@ -326,10 +334,12 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         }
         Command::ScheduledBackups(args) => args.run(),
         Command::Restore(args) => args.run(),
+        Command::Migrate(args) => args.run(),
         Command::Config(args) => args.run(),
         Command::Volumes { command, kubeconfig, output } => command
             .run(&VolumeHost::of(&Host::current()?, kubeconfig.as_deref())?)
             .map(|(json, text)| output.print(&[json], || text)),
+        Command::VirtualIp => crate::virtual_ip::run(&Host::control_plane()?),
         Command::Doctor => doctor::run(&Host::current()?, When::Running, &[]),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
         Command::Explain(Explain::Decision(args)) => explain::decision(&args),

@@ -1,0 +1,37 @@
+//! Implements `--validate-only`: loads the files that the flags name, without serving or using the store.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use apiserver_auth::authn::service_account::Tokens;
+use apiserver_auth::authz::Authorizer;
+use apiserver_model::catalog::Catalog;
+use apiserver_model::egress::Network;
+use apiserver_storage::cache::Caches;
+use apiserver_storage::store::Store;
+use daemon::metrics::Metrics;
+use daemon::trust::ClientTrust;
+
+use crate::config::{Config, Options};
+
+/// Loads the client CA, the ServiceAccount keys, and the egress, encryption, authentication, authorization and audit
+/// configuration. Serving certificates are left out, because loading can generate them.
+///
+/// # Errors
+/// Returns the error with which the server would fail to start.
+pub async fn load_files(mut config: Config, options: &Options) -> anyhow::Result<()> {
+    apiserver_auth::authn::jwt_provider::install();
+    let (catalog, metrics) = (Catalog::builtin(), Metrics::default());
+    ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
+    let egress = options.egress(&metrics)?;
+    let dialer = egress.dialer(Network::ControlPlane);
+    // The client connects at its first request, and nothing here makes one.
+    let store = Store::connect(&config.store, &catalog, &metrics).await.context("failed to set up etcd storage")?;
+    let (caches, _revisions) = Caches::new(catalog.stored().collect(), store);
+    let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), &metrics)).await;
+    let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
+    config.authentication.build_via(tokens, &caches, &metrics, egress).context("failed to set up authentication")?;
+    config.audit.validate(&dialer).context("failed to set up audit logging")?;
+    Authorizer::new_via(&caches, &config.authorization, &metrics, dialer).context("failed to set up authorization")?;
+    Ok(())
+}

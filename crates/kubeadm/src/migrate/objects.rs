@@ -1,0 +1,124 @@
+//! Finds the fields and volume types of an object that Coxswain does not implement.
+
+use api::meta;
+use api::table::Resource;
+use apiserver_storage::gated_fields::GatedFields;
+use serde_json::Value;
+
+use super::finding::Finding;
+use super::finding::Severity::{Blocker, Warning};
+use crate::rest::each;
+
+/// The kinds that can have findings, each with the pointer of its pod spec, if any.
+const KINDS: &[(&str, Option<&str>)] = &[
+    ("CSIDriver", None),
+    ("CronJob", Some("/spec/jobTemplate/spec/template/spec")),
+    ("DaemonSet", TEMPLATE),
+    ("Deployment", TEMPLATE),
+    ("HorizontalPodAutoscaler", None),
+    ("Job", TEMPLATE),
+    ("Lease", None),
+    ("PersistentVolume", None),
+    ("PersistentVolumeClaim", None),
+    ("Pod", Some("/spec")),
+    ("PodGroup", None),
+    ("PodTemplate", Some("/template/spec")),
+    ("ReplicaSet", TEMPLATE),
+    ("ReplicationController", TEMPLATE),
+    ("ResourceSlice", None),
+    ("StatefulSet", TEMPLATE),
+    ("Workload", None),
+];
+const TEMPLATE: Option<&str> = Some("/spec/template/spec");
+
+/// Upstream's kubelet waits for the controller manager to attach these.
+const ATTACHED: [&str; 3] = ["fc", "flexVolume", "iscsi"];
+/// Upstream has removed or disabled these too.
+const REMOVED: [&str; 9] =
+    ["cephfs", "flocker", "gitRepo", "glusterfs", "photonPersistentDisk", "quobyte", "rbd", "scaleIO", "storageos"];
+
+/// Returns whether the objects of a kind need to be read.
+pub fn is_checked(row: &Resource) -> bool {
+    KINDS.iter().any(|(kind, _)| *kind == &*row.kind)
+}
+
+pub fn check(row: &Resource, object: &Value) -> Vec<Finding> {
+    let subject = match meta::namespace(object) {
+        "" => format!("{} {}", row.kind, meta::name(object)),
+        namespace => format!("{} {namespace}/{}", row.kind, meta::name(object)),
+    };
+    let pointer = KINDS.iter().find(|(kind, _)| *kind == &*row.kind).and_then(|(_, pointer)| *pointer);
+    let pod = pointer.and_then(|pointer| object.pointer(pointer)).unwrap_or(&Value::Null);
+    // An old revision of a Deployment matters only after a rollback.
+    let severity = if &*row.kind == "ReplicaSet" && object["spec"]["replicas"] == 0 { Warning } else { Blocker };
+    let mut findings = Vec::new();
+    for field in gated_fields(row, object, pod) {
+        let problem = format!("{field} needs a feature gate that is not implemented");
+        findings.push(severity.finding(&subject, problem, "remove the field; new objects could not have it"));
+    }
+    let persistent = (&*row.kind == "PersistentVolume").then_some(&object["spec"]);
+    for volume in each(&pod["volumes"]).chain(persistent) {
+        for source in ATTACHED.iter().chain(&REMOVED).filter(|source| volume[**source].is_object()) {
+            let severity = if ATTACHED.contains(source) { severity } else { Warning };
+            findings.push(severity.finding(
+                &subject,
+                format!("{source} volumes are not supported"),
+                "use a CSI driver",
+            ));
+        }
+    }
+    if persistent.is_some_and(|spec| spec["persistentVolumeReclaimPolicy"] == "Recycle") {
+        let problem = "when released, it would become Failed instead of being recycled";
+        findings.push(Warning.finding(&subject, problem, "use the Retain reclaim policy"));
+    }
+    findings
+}
+
+fn gated_fields(row: &Resource, object: &Value, pod: &Value) -> Vec<String> {
+    let spec = &object["spec"];
+    let compares = |toleration: &Value| matches!(toleration["operator"].as_str(), Some("Gt" | "Lt"));
+    let maps_resources = |device: &Value| !device["nodeAllocatableResourceMappings"].is_null();
+    let others = [
+        ("a toleration with Gt or Lt", each(&pod["tolerations"]).any(compares)),
+        ("hostUsers: false with hostNetwork", pod["hostUsers"] == false && pod["hostNetwork"] == true),
+        ("spec.minReplicas: 0", spec["minReplicas"] == 0),
+        ("spec.dataSourceRef.namespace", spec["dataSourceRef"]["namespace"].as_str().is_some_and(|it| !it.is_empty())),
+        ("spec.strategy", &*row.kind == "Lease" && spec["strategy"].is_string()),
+        ("nodeAllocatableResourceMappings", each(&spec["devices"]).any(maps_resources)),
+    ];
+    let others = others.into_iter().filter(|(_, is_used)| *is_used).map(|(field, _)| field.to_owned());
+    let dotted = |pointer: &str| pointer.trim_start_matches('/').replace('/', ".");
+    GatedFields::of(row, object).pointers().map(dotted).chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn gated_fields_and_volume_types_are_found() {
+        let pod = json!({"containers": [{"lifecycle": {"stopSignal": "SIGUSR1"}}], "volumes": [{"nfs": {}}]});
+        let template = json!({"template": {"spec": {"volumes": [{"fc": {}}]}}, "replicas": 0});
+        let rows = api::resources::all();
+        for (kind, spec, severity, problem) in [
+            ("Pod", pod, Blocker, "spec.containers.0.lifecycle.stopSignal needs"),
+            ("Pod", json!({"tolerations": [{"operator": "Gt"}]}), Blocker, "a toleration"),
+            ("Pod", json!({"volumes": [{"gitRepo": {}}]}), Warning, "gitRepo"),
+            ("CronJob", json!({"jobTemplate": {"spec": template}}), Blocker, "fc"),
+            ("ReplicaSet", template, Warning, "fc"),
+            ("PersistentVolume", json!({"iscsi": {}}), Blocker, "iscsi"),
+            ("PersistentVolume", json!({"persistentVolumeReclaimPolicy": "Recycle"}), Warning, "when released"),
+            ("HorizontalPodAutoscaler", json!({"minReplicas": 0}), Blocker, "spec.minReplicas"),
+        ] {
+            let row = rows.iter().find(|row| &*row.kind == kind && is_checked(row)).expect(kind);
+            let found = check(row, &json!({"metadata": {"name": "a"}, "spec": spec}));
+            assert!(
+                matches!(&found[..], [it] if it.severity == severity && it.problem.starts_with(problem)),
+                "{found:?}"
+            );
+            assert!(check(row, &json!({"spec": {}})).is_empty());
+        }
+    }
+}

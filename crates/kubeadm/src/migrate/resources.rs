@@ -1,0 +1,67 @@
+//! Compares the built-in resources that the cluster serves with Coxswain's, and checks their objects.
+
+use std::collections::BTreeSet;
+
+use api::{meta, resources};
+use serde_json::Value;
+
+use super::finding::Finding;
+use super::finding::Severity::{Blocker, Warning};
+use super::objects;
+use crate::rest::{Api, each};
+
+const PAGE: usize = 250;
+
+/// Calls `visit` for each object of a collection, reading one page at a time.
+pub fn for_each(api: &Api, path: &str, mut visit: impl FnMut(&Value)) -> anyhow::Result<()> {
+    let mut query = String::new();
+    loop {
+        let page = api.get(&format!("{path}?limit={PAGE}{query}"))?;
+        each(&page["items"]).for_each(&mut visit);
+        match meta::text(&page, "continue") {
+            "" => return Ok(()),
+            token => query = format!("&continue={token}"),
+        }
+    }
+}
+
+pub fn check(api: &Api) -> anyhow::Result<Vec<Finding>> {
+    let rows = [resources::all(), resources::workloads(), resources::beta_devices()].concat();
+    let (mut findings, mut seen) = (Vec::new(), BTreeSet::new());
+    for (group, version) in built_in_versions(api)? {
+        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
+        let discovery = api.find(&root)?.unwrap_or_default();
+        let listable = each(&discovery["resources"]).filter(|it| each(&it["verbs"]).any(|verb| verb == "list"));
+        for plural in listable.filter_map(|resource| resource["name"].as_str()) {
+            let (path, subject) = (format!("{root}/{plural}"), format!("{plural}.{version}.{group}"));
+            let versions = Vec::from_iter(rows.iter().filter(|row| *row.group == *group && *row.plural == *plural));
+            if let Some(row) = versions.iter().find(|row| *row.version == *version) {
+                if seen.insert(row.kind.to_string()) && objects::is_checked(row) {
+                    for_each(api, &path, |object| findings.extend(objects::check(row, object)))?;
+                }
+            } else if versions.is_empty() && !api.list(&format!("{path}?limit=1"))?.is_empty() {
+                let problem = "the kind is not implemented; its objects would stay in etcd without being served";
+                findings.push(Blocker.finding(&subject, problem, "stop using the kind, and delete its objects"));
+            } else {
+                findings.push(Warning.finding(&subject, "the API would not be served", "check that no client uses it"));
+            }
+        }
+    }
+    if !seen.contains("IPAddress") {
+        let problem = "the cluster has no IPAddress API, so mixed API servers could allocate a ClusterIP twice";
+        findings.push(Blocker.finding("kube-apiserver", problem, "upgrade to Kubernetes 1.33 or later first"));
+    }
+    Ok(findings)
+}
+
+/// Returns the groups and versions that come from neither CRDs nor aggregated servers.
+fn built_in_versions(api: &Api) -> anyhow::Result<Vec<(String, String)>> {
+    let mut versions = Vec::new();
+    for_each(api, "/apis/apiregistration.k8s.io/v1/apiservices", |service| {
+        if meta::label(service, "kube-aggregator.kubernetes.io/automanaged") == Some("onstart") {
+            let text = |field: &str| service["spec"][field].as_str().unwrap_or_default().to_owned();
+            versions.push((text("group"), text("version")));
+        }
+    })?;
+    Ok(versions)
+}
