@@ -6,6 +6,16 @@ use crate::command::{finished, run, run_until};
 /// Seconds that a command waits for the lock others may hold.
 const LOCK_SECONDS: &str = "5";
 
+/// The kernel interface of the iptables commands. Each has its own rules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Backend {
+    /// nf_tables.
+    Nft,
+    /// x_tables.
+    Legacy,
+}
+
 /// The rules of one IP family.
 #[derive(Debug, Clone, Copy)]
 pub struct Iptables {
@@ -17,6 +27,22 @@ pub struct Iptables {
 impl Iptables {
     pub const V4: Self = Self { command: "iptables", save: "iptables-save", restore: "iptables-restore" };
     pub const V6: Self = Self { command: "ip6tables", save: "ip6tables-save", restore: "ip6tables-restore" };
+
+    /// Returns the commands of this family for one backend, whichever the plain commands use.
+    #[must_use]
+    pub fn with_backend(self, backend: Backend) -> Self {
+        macro_rules! named {
+            ($name:literal) => {
+                Self { command: $name, save: concat!($name, "-save"), restore: concat!($name, "-restore") }
+            };
+        }
+        match (backend, self.command.starts_with("ip6")) {
+            (Backend::Nft, false) => named!("iptables-nft"),
+            (Backend::Nft, true) => named!("ip6tables-nft"),
+            (Backend::Legacy, false) => named!("iptables-legacy"),
+            (Backend::Legacy, true) => named!("ip6tables-legacy"),
+        }
+    }
 
     /// Everything that is in the kernel.
     pub async fn save(self) -> Result<String, Error> {

@@ -7,6 +7,7 @@ use crate::kernel::Kernel;
 
 /// Tries every mode and family, and then tells of the first that failed.
 pub async fn run() -> anyhow::Result<()> {
+    crate::iptables_backend::select().await?;
     let mut result = Ok(());
     for mode in Mode::ALL {
         let removed = Kernel { mode, family: Family::V4 }.remove().await;

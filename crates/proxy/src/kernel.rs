@@ -60,9 +60,6 @@ impl Kernel {
     }
 
     fn iptables(self) -> Iptables {
-        match self.family {
-            Family::V4 => Iptables::V4,
-            Family::V6 => Iptables::V6,
-        }
+        crate::iptables_backend::commands(self.family)
     }
 }

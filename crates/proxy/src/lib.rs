@@ -10,6 +10,7 @@ pub mod config;
 mod conntrack;
 pub mod health;
 pub mod http;
+mod iptables_backend;
 pub mod kernel;
 pub mod metrics;
 pub mod node;

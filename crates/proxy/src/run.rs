@@ -9,7 +9,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
 use kube::runtime::watcher;
-use netfilter::{Abilities, Iptables, nft};
+use netfilter::{Abilities, nft};
 use proxyrules::{Family, Mode, ServiceKey, bounds};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 
 /// Like [`run`]. Without `external_ips`, the `externalIPs` of Services get no rules.
 pub async fn run_with(config: Config, external_ips: bool, token: CancellationToken) -> anyhow::Result<()> {
+    crate::iptables_backend::select().await?;
     let abilities = abilities(config.mode).await?;
     let client = connect(&config)?;
     config.conntrack.apply().await;
@@ -91,7 +92,10 @@ fn connect(config: &Config) -> anyhow::Result<kube::Client> {
 /// Also finds out early that the mode's command is missing.
 async fn abilities(mode: Mode) -> anyhow::Result<Abilities> {
     match mode {
-        Mode::Iptables => Iptables::V4.abilities().await.context("iptables is required but is missing or not working"),
+        Mode::Iptables => crate::iptables_backend::commands(Family::V4)
+            .abilities()
+            .await
+            .context("iptables is required but is missing or not working"),
         Mode::Nftables => nft::list_chains(Family::V4.nft())
             .await
             .map(|_| Abilities::ALL)
