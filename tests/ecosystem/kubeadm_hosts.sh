@@ -30,7 +30,7 @@ boot() {
         cp /mnt/shared/systemd/* /lib/systemd/system; systemctl daemon-reload'
 }
 
-create_cluster() {
+boot_hosts() {
     local index
     [ -x /lib/systemd/systemd ] || fail 'this case needs the systemd package'
     mkdir shared pause
@@ -53,6 +53,11 @@ END
     cp "$ours/pause" pause
     image_archive coxswain.test/pause:3.10 pause /pause | load_archive
     load_archive <"$shared/docker.tar"
+}
+
+create_cluster() {
+    local index
+    boot_hosts
     on cp-1 kubeadm init --skip-phases addon/kube-podnet --config /mnt/shared/kubeadm.yaml
     for index in 1 2; do on "node-$index" sh -c "$(on cp-1 kubeadm token create --print-join-command)"; done
     on cp-1 cat /etc/kubernetes/admin.conf >"$KUBECONFIG"

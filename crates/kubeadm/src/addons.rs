@@ -5,10 +5,10 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 use crate::built_ins::{self, Disabled, Dns};
-use crate::config::{Host, Servers, documents};
+use crate::config::{Host, documents};
 use crate::dns_pods::DnsPods;
 use crate::rest::Api;
-use crate::{daemons, paths, release};
+use crate::{daemons, ingress, paths, release};
 
 pub const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 const MANIFESTS: [&str; 5] = [
@@ -28,7 +28,7 @@ fn objects(host: &Host, bundle: &str) -> Vec<Value> {
         documents(&text).iter().map(|one| daemon::config::yaml(one).expect("our own YAML")).collect();
     all.retain(|object| !host.cluster.dns.is_off() || object["metadata"]["name"] != "kube-dns");
     all.retain(|object| !host.cluster.metrics.is_off() || object["metadata"]["name"] != "kube-metrics");
-    all.push(cluster_info(&host.server(&Servers::new()), bundle));
+    all.push(cluster_info(&format!("https://{}", host.public_endpoint()), bundle));
     all
 }
 
@@ -55,6 +55,18 @@ pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Resu
             .add_to(&mut objects);
     }
     built_ins::apply(api, &objects, disabled)
+}
+
+/// Installs or removes Traefik, as the configuration says.
+pub fn sync_ingress(api: &Api, host: &Host) -> anyhow::Result<()> {
+    if host.cluster.ingress != Some(true) {
+        return ingress::remove(api);
+    }
+    let placement = ingress::Placement { control_plane_only: true, address: host.virtual_ip() };
+    if let Some(warning) = ingress::apply_at(api, paths::GATEWAY_API.as_ref(), placement)? {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ pub enum Renew {
 }
 
 /// What one host is to have.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Wanted {
     pub dirs: Dirs,
     pub cluster: String,

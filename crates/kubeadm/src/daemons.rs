@@ -22,11 +22,19 @@ pub struct Daemon {
 
 pub const KEEPER: &str = "kube-certs";
 pub const KEEPER_PORT: u16 = 10245;
+pub const VIRTUAL_IP: &str = "kube-virtual-ip";
+pub const VIRTUAL_IP_PORT: u16 = 10246;
 
-const ALL: [Daemon; 10] = [
+const ALL: [Daemon; 11] = [
     Daemon { name: "kube-store", runs_on: Host::has_store, port: 2379, flags: store },
     Daemon { name: "kube-apiserver", runs_on: |host| host.is_control_plane, port: 0, flags: apiserver },
     Daemon { name: KEEPER, runs_on: |_| true, port: KEEPER_PORT, flags: |_| (String::new(), &[]) },
+    Daemon {
+        name: VIRTUAL_IP,
+        runs_on: |host| host.is_control_plane && host.virtual_ip().is_some(),
+        port: VIRTUAL_IP_PORT,
+        flags: |_| (String::new(), &[]),
+    },
     Daemon {
         name: "kube-controller-manager",
         runs_on: |host| host.is_control_plane,
@@ -65,7 +73,7 @@ pub fn all() -> Vec<&'static str> {
 
 impl Daemon {
     pub fn program(&self) -> &'static str {
-        if self.name == KEEPER { "kubeadm" } else { self.name }
+        if matches!(self.name, KEEPER | VIRTUAL_IP) { "kubeadm" } else { self.name }
     }
 
     pub fn port(&self, host: &Host) -> u16 {

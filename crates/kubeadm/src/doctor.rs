@@ -57,7 +57,12 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
 const CHECKS: &[Check] = &[
     check("IsPrivilegedUser", When::Always, root, "run kubeadm as root, for example with sudo"),
     check("Systemd", When::Always, systemd, "boot the host with systemd and install the coxswain package"),
-    check("Programs", When::Always, programs, "apt install iptables nftables containernetworking-plugins"),
+    check(
+        "Programs",
+        When::Always,
+        programs,
+        "apt install iptables nftables containernetworking-plugins, or the same with dnf",
+    ),
     check(
         "CRI",
         When::Always,
@@ -73,6 +78,12 @@ const CHECKS: &[Check] = &[
         "set --apiserver-advertise-address or --node-ip to an IP address of this host",
     ),
     check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
+    check(
+        "VirtualIPSubnet",
+        When::Before,
+        |host| crate::virtual_ip::check_subnet(host).map(|()| String::new()),
+        "put the virtual IP and all control-plane nodes on one link",
+    ),
     check("Configuration", When::Before, component_configs, "correct the field in the kubeadm configuration"),
     check("Ports", When::Before, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),
     check("DirAvailable", When::Before, no_data, "if the data is no longer needed, delete it with `kubeadm reset`"),
@@ -131,6 +142,12 @@ const CHECKS: &[Check] = &[
         When::Running,
         crate::backup::schedule::check,
         "check `journalctl -u kube-backup`, then run `systemctl start kube-backup.timer kube-backup.service`",
+    ),
+    check(
+        "VirtualIP",
+        When::Running,
+        crate::virtual_ip::check_serving,
+        "check `journalctl -u kube-virtual-ip` on the control-plane nodes",
     ),
     check("Clock", When::Running, clock, "run `timedatectl set-ntp true` on both hosts"),
     check("Node", When::Running, node, "check `kubectl describe node` and `journalctl -u kubelet`"),

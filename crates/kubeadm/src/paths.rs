@@ -17,6 +17,10 @@ pub const KUBELET: &str = "/var/lib/kubelet";
 pub const SNAPSHOTS: &str = "/var/lib/kubeadm/snapshots";
 /// Scheduled backups.
 pub const BACKUPS: &str = "/var/lib/kubeadm/backups";
+/// Image archives that the node imports.
+pub const IMAGES: &str = "/var/lib/kubeadm/images";
+/// Downloaded or copied Gateway API CRDs.
+pub const GATEWAY_API: &str = "/var/lib/kubeadm/gateway-api";
 pub const RELEASES: &str = "/opt/coxswain";
 /// The name servers behind systemd-resolved, whose own address is of no use in a pod.
 pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";

@@ -82,7 +82,9 @@ impl Plan {
     }
 
     fn api(self, phase: &'static str, host: &Host) -> Self {
-        let units = daemons::names(host).into_iter().filter(|name| matches!(*name, "kube-store" | "kube-apiserver"));
+        let units = daemons::names(host)
+            .into_iter()
+            .filter(|name| matches!(*name, "kube-store" | "kube-apiserver" | daemons::VIRTUAL_IP));
         self.then(phase, [Step::Start(units.collect())]).then("wait-control-plane", [Step::AwaitApi])
     }
 
@@ -103,14 +105,21 @@ impl Plan {
         self.then(phase, steps.into_iter().flatten().map(|step| Step::Try(Box::new(step))))
     }
 
+    /// Failures are warnings, because the kubelet can still pull the images.
+    fn images(self, phase: &'static str) -> Self {
+        self.then(phase, [Step::ImportImages, Step::EnsureSandboxImage].map(|step| Step::Try(Box::new(step))))
+    }
+
     fn node(self, host: &Host) -> Self {
-        self.pod_network("kubelet-start", host)
+        self.images("kubelet-start/images")
+            .pod_network("kubelet-start", host)
             .then("kubelet-start", [Step::Start(daemons::names(host))])
             .then("kubelet-start/wait", [Step::AwaitNode])
     }
 
     pub fn init(self, host: &Host, release: Release, tokens: Vec<Grant>, certificate_key: Option<String>) -> Self {
         self.then("preflight", (!host.has_store()).then_some(Step::ReachStore))
+            .then("preflight", host.virtual_ip().map(|_| Step::CheckVirtualIp))
             .then("certs", [Step::MakeAuthorities])
             .then("kubeconfig", [Step::Certificates(None)])
             .install(release)
@@ -171,6 +180,7 @@ impl Plan {
             .store("preflight", host, [Step::CheckMembers])
             .then("backup", host.is_control_plane.then_some(Step::Backup(snapshot)))
             .then("install", release.map(Step::Install))
+            .images("install")
     }
 
     /// To a release that is installed: one daemon after the other, the next when the one before serves.

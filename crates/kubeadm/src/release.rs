@@ -1,7 +1,7 @@
 //! A release is a directory with all that a host runs: programs, flags and configuration. The units start what the link
 //! `current` leads to, so a new package changes nothing by itself, and an upgrade and its way back are one rename each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub struct Release {
     pub name: String,
     /// Where the package has put the programs.
     from: PathBuf,
-    programs: Vec<&'static str>,
+    programs: BTreeSet<&'static str>,
     files: BTreeMap<String, String>,
 }
 

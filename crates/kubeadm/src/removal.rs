@@ -41,7 +41,7 @@ impl Heir {
 
     fn succeed(&self, host: &Host, name: &str) -> anyhow::Result<()> {
         if host.cluster.control_plane_endpoint.is_empty() {
-            let server = format!("https://{}", self.at);
+            let server = format!("https://{}", host.virtual_endpoint().unwrap_or(self.at));
             until(PATIENCE, || self.api.apply(&addons::cluster_info(&server, &Shared::fetch(&self.api)?.bundle)))?;
         }
         until(PATIENCE, || shared::set_server(&self.api, name, None))

@@ -38,9 +38,18 @@ impl Api {
         client::connect::connect_context(context, "kubeadm").map(Self)
     }
 
-    /// With all rights that a host has.
+    pub(crate) fn into_client(self) -> client::kube::Client {
+        self.0
+    }
+
+    /// Connects with the host's most privileged kubeconfig, without depending on the virtual IP.
     pub fn own(host: &Host) -> anyhow::Result<Self> {
-        Self::by(&paths::etc(if host.is_control_plane { "admin.conf" } else { "kubelet.conf" }))
+        let mut context =
+            kubeconfig::Context::read(&paths::etc(if host.is_control_plane { "admin.conf" } else { "kubelet.conf" }))?;
+        if host.virtual_endpoint().is_some() {
+            context.config.server = format!("https://{}", host.address()).parse()?;
+        }
+        Self::connect(context)
     }
 
     /// The same for one server, whatever the others do.
@@ -159,8 +168,8 @@ impl Api {
     }
 }
 
-/// Of the kinds that are applied here.
-fn path_of(object: &Value) -> String {
+/// Returns the URL path of an object whose kind has a regular plural.
+pub(crate) fn path_of(object: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (version, kind) = (text(&object["apiVersion"]), text(&object["kind"]).to_lowercase());
     let root = if version == "v1" { "api" } else { "apis" };

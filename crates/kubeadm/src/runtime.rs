@@ -1,7 +1,10 @@
 //! The programs that containerd starts for every container. It answers CRI without them, and fails only at the first pod.
 
+use std::io::Read as _;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
+use anyhow::{Context as _, ensure};
 use cri::v1::StatusRequest;
 use serde_json::Value;
 
@@ -21,6 +24,36 @@ pub fn sandbox_image(socket: &str) -> anyhow::Result<String> {
         Some(image) if !image.is_empty() => Ok(image.to_owned()),
         _ => system::sandbox_image().map_err(|error| error.context(format!("{socket} reports no sandbox image"))),
     }
+}
+
+/// Loads a Docker or OCI image archive, which may be compressed, with the runtime's own client. CRI has no call for this.
+pub fn load_image(socket: &str, archive: &Path) -> anyhow::Result<()> {
+    let address = socket.trim_start_matches("unix://");
+    let (client, args) = match system::runtime_version(socket)?.split(' ').next() {
+        Some("cri-o") => ("podman", vec!["load"]),
+        Some("docker") => ("docker", vec!["load"]),
+        _ => ("ctr", vec!["--address", address, "--namespace", "k8s.io", "images", "import", "-"]),
+    };
+    let load = |input: Stdio| {
+        let output = Command::new(client).args(&args).stdin(input).output();
+        let output = output.with_context(|| format!("cannot run {client}: install it"))?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(())
+    };
+    let (mut magic, file) = ([0; 4], std::fs::File::open(archive)?);
+    std::fs::File::open(archive)?.read_exact(&mut magic).context("not an image archive")?;
+    let decompressor = match magic {
+        [0x1f, 0x8b, ..] => "gzip",
+        [0xfd, b'7', b'z', b'X'] => "xz",
+        [0x28, 0xb5, 0x2f, 0xfd] => "zstd",
+        _ => return load(file.into()),
+    };
+    let child = Command::new(decompressor).arg("-dc").stdin(file).stdout(Stdio::piped()).spawn();
+    let mut child = child.with_context(|| format!("cannot run {decompressor}: install it"))?;
+    let loaded = load(child.stdout.take().expect("stdout is piped").into());
+    // The client need not read the archive's padding, so the decompressor may fail on a closed pipe.
+    child.wait()?;
+    loaded
 }
 
 /// The configuration that a running containerd or CRI-O reports. Other runtimes may report null.

@@ -21,7 +21,7 @@ use crate::rest::Api;
 use crate::shared::{self, Shared};
 use crate::system::{self, systemctl, until};
 use crate::token::{self, Grant};
-use crate::{addons, backup, cleanup, cni, daemons, dns_pods, removal, sealed};
+use crate::{addons, backup, cleanup, cni, daemons, dns_pods, images, removal, sealed, virtual_ip};
 
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -78,6 +78,9 @@ pub enum Step {
     UseCniDir(String),
     UndoCniSetup,
     LoadDnsImage,
+    ImportImages,
+    EnsureSandboxImage,
+    CheckVirtualIp,
     /// Removes what a disabled network daemon left on the host.
     CleanUpAfter(&'static str),
     Remove(Vec<&'static str>),
@@ -149,6 +152,9 @@ impl std::fmt::Display for Step {
             }
             Self::UndoCniSetup => write!(f, "undo any sysctl and containerd settings for another CNI plugin"),
             Self::LoadDnsImage => write!(f, "load the image {}", dns_pods::image::NAME),
+            Self::ImportImages => write!(f, "import any image archives in {}", paths::IMAGES),
+            Self::EnsureSandboxImage => write!(f, "pull or build the sandbox image if it is missing"),
+            Self::CheckVirtualIp => write!(f, "check that the virtual IP is unused"),
             Self::Try(step) => step.fmt(f),
         }
     }
@@ -212,7 +218,8 @@ impl Step {
             Self::UpgradeConfigFormat => asked(&shared::upgrade_format),
             Self::CleanUpAfter(daemon) => clean_up(daemon),
             Self::TakeBackConfig(left) => asked(&|api| shared::take_back(api, left)),
-            Self::Addons(is_new) => asked(&|api| addons::apply(api, host, &files::text(paths::CA)?, *is_new)),
+            Self::Addons(is_new) => asked(&|api| addons::apply(api, host, &files::text(paths::CA)?, *is_new))
+                .and_then(|()| asked(&|api| addons::sync_ingress(api, host))),
             Self::Announce => asked(&|api| shared::set_server(api, host.name(), Some(host.address()))),
             Self::MarkNode => asked(&|api| mark(api, host)),
             Self::Token(grant) => asked(&|api| api.apply(&grant.secret()).map(drop)),
@@ -233,6 +240,11 @@ impl Step {
             Self::UseCniDir(dir) => cni::setup::use_dir(&host.local.node_registration.cri_socket, dir),
             Self::UndoCniSetup => cni::setup::undo(),
             Self::LoadDnsImage => dns_pods::image::load(&host.local.node_registration.cri_socket),
+            Self::ImportImages => images::import(&host.local.node_registration.cri_socket, paths::IMAGES.as_ref()),
+            Self::EnsureSandboxImage => images::ensure_sandbox(&host.local.node_registration.cri_socket),
+            // A repeated `init` would find its own cluster there.
+            Self::CheckVirtualIp if Host::installed()?.is_some() => Ok(()),
+            Self::CheckVirtualIp => virtual_ip::check_unused(host),
             Self::Try(step) => {
                 step.run(host, timeouts).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
                 Ok(())

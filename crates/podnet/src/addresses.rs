@@ -69,6 +69,12 @@ impl Addresses {
         outcome
     }
 
+    /// Repeats the gratuitous ARP or neighbor advertisement for `ip`, if this node has that address.
+    pub async fn announce_again(&self, ip: IpAddr) -> anyhow::Result<()> {
+        let Some(message) = self.list().await?.remove(&ip) else { return Ok(()) };
+        self.announce(message.header.index, ip).await
+    }
+
     /// An earlier release added addresses without [`mark`].
     async fn mend(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
         if message.header.flags.contains(AddressHeaderFlags::Dadfailed) {

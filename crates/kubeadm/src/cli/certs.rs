@@ -211,7 +211,7 @@ impl Kubeconfig {
         let pair = certs::authority(paths::PKI.as_ref(), Ca::Cluster, now)?
             .with_key_algorithm(host.key_algorithm())
             .issue_user(&client_name, &org, validity_period, now)?;
-        let server = host.server(&Servers::new());
+        let server = format!("https://{}", host.public_endpoint());
         print!(
             "{}",
             pki::kubeconfig::render(&host.cluster.cluster_name, &server, &files::text(paths::CA)?, &client_name, &pair)

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::Source;
 use crate::config::{self, Host, Joining, Purpose, Resetting};
 use crate::token::Grant;
-use crate::{daemons, files, system};
+use crate::{daemons, files, images, paths, system};
 
 #[derive(Debug, Subcommand)]
 pub enum Config {
@@ -36,14 +36,14 @@ pub enum Config {
         #[arg(long)]
         new_config: Option<PathBuf>,
     },
-    /// List or pull the runtime's sandbox (pause) image, the only image that a node requires
+    /// List or pull the runtime's sandbox (pause) image, the only image that a node requires, or import image archives
     Images(Images),
 }
 
 #[derive(Debug, Args)]
 pub struct Images {
-    /// Whether to print the name of the image or pull it
-    #[arg(value_parser = ["list", "pull"])]
+    /// Print the name of the sandbox image, pull it, or import the archives in /var/lib/kubeadm/images
+    #[arg(value_parser = ["list", "pull", "import"])]
     verb: String,
     /// Path of a kubeadm configuration file to read the CRI socket from
     #[arg(long)]
@@ -107,20 +107,41 @@ fn validate(path: &Path) -> anyhow::Result<Host> {
     if host.name().is_empty() {
         host.local.node_registration.name = "node".to_owned();
     }
-    host.validate().and_then(|()| daemons::files(&host)).map(|_| host)
+    host.validate_fields()?;
+    host.require_etcd_ca().unwrap_or_else(|error| eprintln!("warning: {error}"));
+    daemons::files(&host).map(|_| host)
 }
 
 impl Images {
     fn run(self) -> anyhow::Result<()> {
-        let mut host = Host::default();
+        let mut host = Host::installed().ok().flatten().filter(|_| self.verb == "import").unwrap_or_default();
         host.overlay(self.config.as_deref(), Purpose::Init)?;
         let socket = self.cri_socket.unwrap_or(host.local.node_registration.cri_socket);
+        if self.verb == "import" {
+            return images::import(&socket, paths::IMAGES.as_ref()).and(images::ensure_sandbox(&socket));
+        }
         let image = self.source.check().and_then(|()| crate::runtime::sandbox_image(&socket))?;
         if self.verb == "pull" {
             system::pull(&socket, &image)?;
             print!("[config/images] Pulled ");
         }
         println!("{image}");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn https_etcd_without_files_is_valid_as_upstream() -> anyhow::Result<()> {
+        let (file, head) =
+            (tempfile::NamedTempFile::new()?, "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration");
+        for (fields, is_valid) in [("", true), (", certFile: /c, keyFile: /k", false)] {
+            std::fs::write(&file, format!("{head}\netcd: {{external: {{endpoints: ['https://a:1']{fields}}}}}"))?;
+            assert_eq!(validate(file.path()).is_ok(), is_valid, "{fields}");
+        }
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::certs::{self, DirArgs};
 use super::{Local, Source, Steps, carry_out, duration, phase, set};
-use crate::config::{self, Host, Purpose, Run, Servers};
+use crate::config::{self, Host, Purpose, Run};
 use crate::plan::Plan;
 use crate::release::Release;
 use crate::step::Step;
@@ -62,6 +62,12 @@ struct ClusterArgs {
     /// Address (HOST[:PORT]) of a load balancer in front of the API servers; optional, even for high availability
     #[arg(long)]
     control_plane_endpoint: Option<String>,
+    /// Unused address in the control-plane nodes' subnet, at which one of them always serves the API
+    #[arg(long)]
+    virtual_ip: Option<std::net::IpAddr>,
+    /// Serve Ingress and Gateway API with Traefik, on ports 80 and 443 of the control-plane nodes
+    #[arg(long)]
+    ingress: bool,
     /// Extra Subject Alternative Names (DNS names or IP addresses) for the API server's serving certificate
     #[arg(long, value_delimiter = ',')]
     apiserver_cert_extra_sans: Vec<String>,
@@ -79,6 +85,8 @@ struct ClusterArgs {
 impl ClusterArgs {
     fn fill(&self, host: &mut Host) -> anyhow::Result<()> {
         set(&mut host.cluster.control_plane_endpoint, &self.control_plane_endpoint);
+        set(&mut host.cluster.virtual_ip, &self.virtual_ip.map(|ip| Some(ip.to_string())));
+        set(&mut host.cluster.ingress, &self.ingress.then_some(Some(true)));
         set(&mut host.cluster.networking.service_subnet, &self.service_cidr);
         set(&mut host.cluster.networking.pod_subnet, &self.pod_network_cidr);
         set(&mut host.cluster.networking.dns_domain, &self.service_dns_domain);
@@ -214,7 +222,7 @@ impl Init {
     }
 
     fn show_join_command(&self, host: &Host, token: &Token, key: Option<String>) -> anyhow::Result<()> {
-        let join = token.join_command(&host.endpoint(&Servers::new()), &files::text(paths::CA)?);
+        let join = token.join_command(&host.public_endpoint(), &files::text(paths::CA)?);
         let join = if self.skip_token_print { join.replace(&token.text(), WITHHELD) } else { join };
         println!("\nYour Kubernetes control-plane has initialized successfully!\n");
         println!(

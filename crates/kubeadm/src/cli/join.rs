@@ -220,6 +220,11 @@ fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
         "a control-plane node named {name} already exists: set a different --node-name, or run `kubeadm remove-node \
          {name}` on another control-plane node first"
     );
+    let has_same_port = shared.servers.values().all(|server| server.port() == host.address().port());
+    ensure!(
+        has_same_port || !host.is_control_plane || host.virtual_ip().is_none(),
+        "with a virtual IP, all API servers need the same port: set --apiserver-bind-port"
+    );
     let known = Shared::known()?;
     let pins = shared::pins(&files::read(&host.locate(paths::CA.as_ref()))?.unwrap_or_default());
     let is_known = pins.is_empty() || shared::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));

@@ -93,6 +93,7 @@ impl Target {
 
     fn host(&self, now: &Host) -> anyhow::Result<(Host, Upgrading)> {
         let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
+        let cluster_virtual_ip = new.virtual_ip();
         let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
         for phase in &run.skip_phases {
             super::init::switch_off(&mut new.cluster, phase);
@@ -132,6 +133,12 @@ impl Target {
             );
         }
         new.validate()?;
+        if new.virtual_ip() != now.virtual_ip() {
+            crate::virtual_ip::check_subnet(&new)?;
+            if new.virtual_ip() != cluster_virtual_ip {
+                crate::virtual_ip::check_unused(&new)?;
+            }
+        }
         if self.config.is_some() {
             crate::component_configs::check(&new)?;
         }

@@ -90,6 +90,9 @@ impl Cluster {
         self.encryption_algorithm = self.encryption_algorithm.or_else(|| before.encryption_algorithm.clone());
         self.dns.pods = self.dns.pods.or(before.dns.pods);
         self.cni_bin_dir = self.cni_bin_dir.or_else(|| before.cni_bin_dir.clone());
+        self.virtual_ip =
+            self.virtual_ip.or_else(|| before.virtual_ip.clone()).filter(|ip| ip != super::virtual_ip::NONE);
+        self.ingress = self.ingress.or(before.ingress).filter(|is_on| *is_on);
         self
     }
 }

@@ -5,6 +5,7 @@ mod foreign;
 mod sections;
 pub mod shutdown;
 pub mod stored;
+mod virtual_ip;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -47,7 +48,20 @@ impl Host {
             .context("this command must be run on a control-plane node")
     }
 
+    /// Checks that a node can run with this configuration.
     pub fn validate(&self) -> anyhow::Result<()> {
+        self.validate_fields().and_then(|()| self.require_etcd_ca())
+    }
+
+    /// Upstream would verify etcd with the system's CAs. Installers omit `caFile` in files that only select images.
+    pub fn require_etcd_ca(&self) -> anyhow::Result<()> {
+        let lacks_ca = self.cluster.etcd.external.iter().any(|etcd| etcd.ca_file.is_empty() && etcd.uses("https"));
+        ensure!(!lacks_ca, "etcd.external: caFile is required to run a cluster with https endpoints");
+        Ok(())
+    }
+
+    /// Like [`Host::validate`], without [`Host::require_etcd_ca`].
+    pub fn validate_fields(&self) -> anyhow::Result<()> {
         let (cluster, Networking { service_subnet, pod_subnet, .. }) = (&self.cluster, &self.cluster.networking);
         ensure!(
             api::names::dns_1123_subdomain(self.name()).is_empty(),
@@ -98,6 +112,7 @@ impl Host {
             cluster.etcd.external.is_none() || cluster.etcd.local == Member::default(),
             "etcd.local and etcd.external are mutually exclusive"
         );
+        self.validate_virtual_ip()?;
         self.validate_names().and_then(|()| self.validate_node_masks())
     }
 
@@ -243,13 +258,14 @@ impl Host {
         let endpoint = self.endpoint(&Servers::new());
         let named = endpoint.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
         let balancer = named.filter(|_| !self.cluster.control_plane_endpoint.is_empty());
+        let public = balancer.map(str::to_owned).into_iter().chain(self.virtual_ip().map(|ip| ip.to_string()));
         layout::Cluster {
             name: self.cluster.cluster_name.clone(),
             server: self.server(&Servers::new()),
             advertise_address: self.address().ip(),
             service_address: self.service_address(1),
             domain: self.cluster.networking.dns_domain.clone(),
-            extra_names: self.cluster.api_server.cert_sans.iter().cloned().chain(balancer.map(str::to_owned)).collect(),
+            extra_names: self.cluster.api_server.cert_sans.iter().cloned().chain(public).collect(),
             host: self.name().to_owned(),
             nodes: Vec::new(),
         }
@@ -313,17 +329,19 @@ impl External {
         all.into_iter().filter(|(_, path)| !path.is_empty())
     }
 
+    fn uses(&self, scheme: &str) -> bool {
+        self.endpoints.iter().all(|url| url.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some(scheme)))
+    }
+
     fn validate(&self) -> anyhow::Result<()> {
-        let all_are = |scheme| {
-            self.endpoints.iter().all(|url| url.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some(scheme)))
-        };
         ensure!(
-            !self.endpoints.is_empty() && (all_are("https") || all_are("http")),
+            !self.endpoints.is_empty() && (self.uses("https") || self.uses("http")),
             "endpoints must be URLs, all https or all http"
         );
+        ensure!(self.uses("https") || self.ca_file.is_empty(), "caFile is not allowed for http endpoints");
         ensure!(
-            all_are("http") == self.ca_file.is_empty(),
-            "caFile is required for https endpoints and not allowed for http endpoints"
+            self.uses("http") || self.cert_file.is_empty() || !self.ca_file.is_empty(),
+            "certFile and keyFile require caFile"
         );
         ensure!(self.cert_file.is_empty() == self.key_file.is_empty(), "certFile and keyFile must be set together");
         ensure!(
@@ -386,6 +404,11 @@ pub(crate) mod tests {
         check("etcd: {local: {dataDir: /fast}}", "etcd.local.dataDir");
         check("apiServer: {extraVolumes: [{hostPath: /a, mountPath: /b}]}", "apiServer.extraVolumes");
         check("etcd: {external: {endpoints: ['https://a:1']}}", "caFile");
+        check("virtualIP: 192.0.2.9", "");
+        check("virtualIP: 192.0.2.9/24", "unicast IP address");
+        check("virtualIP: 192.0.2.1", "this node's address");
+        check("virtualIP: 'fd00::9'", "IP family");
+        check("virtualIP: 10.96.0.9", "must be outside");
         check("networking: {podSubnet: 10.0.0.0/8}", "overlap");
         check("networking: {podSubnet: 192.0.0.0/16}", "is within");
         check("networking: {serviceSubnet: 10.96.0.0/30}", "at least 10");

@@ -64,6 +64,12 @@ section!(Cluster {
     /// The directory that containerd must search for another CNI plugin. Upstream does not have this field.
     #[serde(skip_serializing_if = "is_default")]
     cni_bin_dir: Option<String> = None,
+    /// An address for the API that moves between control-plane nodes. Upstream has neither this field nor the next.
+    #[serde(rename = "virtualIP", skip_serializing_if = "is_default")]
+    virtual_ip: Option<String> = None,
+    /// Whether Traefik serves Ingress and Gateway API.
+    #[serde(skip_serializing_if = "is_default")]
+    ingress: Option<bool> = None,
 } besides kubernetes_version, image_repository, feature_gates);
 
 section!(Addon { disabled: Option<bool> = None } besides image_repository, image_tag);

@@ -15,6 +15,11 @@ pub(crate) const NAME: &str = "localhost/coxswain/kube-dns:installed";
 
 /// Writes the image of `program` in the format of `docker save`, which every runtime can load.
 pub fn write(program: &Path, archive: &Path) -> anyhow::Result<()> {
+    write_as(program, "/kube-dns", NAME, "", archive)
+}
+
+/// Like [`write`], for an image called `name` that has the program at `entrypoint` and runs it as `user`.
+pub(crate) fn write_as(program: &Path, entrypoint: &str, name: &str, user: &str, archive: &Path) -> anyhow::Result<()> {
     let listing = match system::run("ldd", &[program]) {
         Err(error) if error.to_string().contains("not a dynamic executable") => String::new(),
         listed => listed.with_context(|| format!("failed to list the libraries of {}", program.display()))?,
@@ -25,7 +30,7 @@ pub fn write(program: &Path, archive: &Path) -> anyhow::Result<()> {
     for dir in parents.into_iter().filter(|dir| dir.parent().is_some()) {
         append(&mut layer, dir.strip_prefix("/")?, None)?;
     }
-    for (source, target) in libraries.iter().map(|path| (*path, *path)).chain([(program, Path::new("/kube-dns"))]) {
+    for (source, target) in libraries.iter().map(|path| (*path, *path)).chain([(program, Path::new(entrypoint))]) {
         let data = std::fs::read(source).with_context(|| format!("failed to read {}", source.display()))?;
         append(&mut layer, target.strip_prefix("/")?, Some(&data))?;
     }
@@ -35,10 +40,10 @@ pub fn write(program: &Path, archive: &Path) -> anyhow::Result<()> {
     let search_path = std::env::join_paths(BTreeSet::from_iter(libraries.iter().filter_map(|path| path.parent())))?;
     let config = json!({
         "architecture": daemon::architecture(), "os": "linux",
-        "config": {"Entrypoint": ["/kube-dns"], "Env": [format!("LD_LIBRARY_PATH={}", search_path.display())]},
+        "config": {"User": user, "Entrypoint": [entrypoint], "Env": [format!("LD_LIBRARY_PATH={}", search_path.display())]},
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{digest}")]},
     });
-    let manifest = json!([{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [NAME]}]);
+    let manifest = json!([{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [name]}]);
     files::write_with(archive, files::PRIVATE, |file| {
         let mut tar = tar::Builder::new(file);
         append(&mut tar, "layer.tar", Some(&layer))?;
@@ -48,16 +53,11 @@ pub fn write(program: &Path, archive: &Path) -> anyhow::Result<()> {
     })
 }
 
-/// Loads the image of the current release into the runtime at `socket`. CRI has no call for this.
+/// Loads the image of the current release into the runtime at `socket`.
 pub(crate) fn load(socket: &str) -> anyhow::Result<()> {
     let (runtime, archive) = (system::runtime_version(socket)?, format!("{}/kube-dns.tar", paths::RELEASES));
     write(&Path::new(paths::CURRENT).join("kube-dns"), archive.as_ref())?;
-    let address = socket.trim_start_matches("unix://");
-    let loaded = match runtime.split(' ').next() {
-        Some("cri-o") => system::run("podman", &["load", "--input", &archive]),
-        Some("docker") => system::run("docker", &["load", "--input", &archive]),
-        _ => system::run("ctr", &["--address", address, "--namespace", "k8s.io", "images", "import", &archive]),
-    };
+    let loaded = crate::runtime::load_image(socket, archive.as_ref());
     loaded.with_context(|| format!("this node's DNS pod cannot start until you load {archive} into {runtime}"))?;
     files::remove(archive)
 }

@@ -79,12 +79,14 @@ pub fn these(
 ) -> anyhow::Result<()> {
     let now = Timestamp::now();
     if host.is_control_plane {
-        return wanted.ensure(
-            &certs::signer_with(&wanted.dirs, host.key_algorithm(), host.validity(), now),
-            renew,
-            now,
-            written,
-        );
+        let sign = certs::signer_with(&wanted.dirs, host.key_algorithm(), host.validity(), now);
+        let Some(endpoint) = host.virtual_endpoint() else { return wanted.ensure(&sign, renew, now, written) };
+        // kubectl cannot fail over by itself, so only the administrators' kubeconfigs name the virtual IP.
+        let mut daemons = wanted.clone();
+        let kubeconfigs = daemons.kubeconfigs.extract_if(.., |one| one.file.ends_with("admin.conf")).collect();
+        let server = format!("https://{endpoint}");
+        let admins = certs::Wanted { server, kubeconfigs, certificates: Vec::new(), ..wanted.clone() };
+        return daemons.ensure(&sign, renew, now, written).and(admins.ensure(&sign, renew, now, written));
     }
     let ask = |_, leaf: &Leaf| {
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {

@@ -1,0 +1,98 @@
+//! Gives a node its images without a registry: archives from a directory, and the sandbox image.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use cri::v1::{ImageSpec, ImageStatusRequest, PullImageRequest};
+
+use crate::system::RUNTIME;
+use crate::{dns_pods, files, paths, runtime};
+
+const SANDBOX_PULL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Imports every archive in `dir`, which need not exist. One that fails does not stop the others.
+pub fn import(socket: &str, dir: &Path) -> anyhow::Result<()> {
+    let mut failures = Vec::new();
+    for archive in archives(dir).with_context(|| format!("cannot list {}", dir.display()))? {
+        match runtime::load_image(socket, &archive) {
+            Ok(()) => println!("[images] imported {}", archive.display()),
+            Err(error) => failures.push(format!("failed to import {}: {error:#}", archive.display())),
+        }
+    }
+    ensure!(
+        failures.is_empty(),
+        "{}\nReplace or remove it, and run `kubeadm config images import`",
+        failures.join("\n")
+    );
+    Ok(())
+}
+
+fn archives(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    if !dir.try_exists()? {
+        return Ok(Vec::new());
+    }
+    let mut all = dir.read_dir()?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
+    all.retain(|path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        !name.starts_with('.')
+            && [".tar", ".tgz", ".tar.gz", ".tar.xz", ".tar.zst"].iter().any(|end| name.ends_with(end))
+    });
+    all.sort();
+    Ok(all)
+}
+
+/// Pulls the runtime's sandbox image if it is missing. If that fails, loads our `pause` program under its name.
+pub fn ensure_sandbox(socket: &str) -> anyhow::Result<()> {
+    let name = runtime::sandbox_image(socket)?;
+    if !is_pause(&name) || RUNTIME.block_on(is_available(socket, &name))? {
+        return Ok(());
+    }
+    let archive = Path::new(paths::RELEASES).join("pause.tar");
+    dns_pods::image::write_as(
+        &std::env::current_exe()?.with_file_name("pause"),
+        "/pause",
+        &name,
+        "65535:65535",
+        &archive,
+    )?;
+    runtime::load_image(socket, &archive).and(files::remove(&archive))?;
+    println!("[images] cannot pull {name}; loaded Coxswain's pause program under that name");
+    Ok(())
+}
+
+/// Another image cannot stand in for a custom sandbox program, or for a digest.
+fn is_pause(name: &str) -> bool {
+    name.rsplit('/').next().is_some_and(|last| last.starts_with("pause:") && !last.contains('@'))
+}
+
+async fn is_available(socket: &str, name: &str) -> anyhow::Result<bool> {
+    let (client, image) = (cri::Client::new(socket)?, Some(ImageSpec { image: name.to_owned(), ..Default::default() }));
+    if client.image_status(ImageStatusRequest { image: image.clone(), verbose: false }).await?.image.is_some() {
+        return Ok(true);
+    }
+    let pull = client.pull_image(PullImageRequest { image, ..Default::default() });
+    Ok(tokio::time::timeout(SANDBOX_PULL_TIMEOUT, pull).await.is_ok_and(|pulled| pulled.is_ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_archives_are_imported_in_order() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        for name in ["b.tar", "a.tar.zst", "b.tar.sha256", "._b.tar", "README"] {
+            std::fs::write(dir.path().join(name), "")?;
+        }
+        assert_eq!(archives(dir.path())?, ["a.tar.zst", "b.tar"].map(|name| dir.path().join(name)));
+        assert!(archives(&dir.path().join("missing"))?.is_empty());
+        Ok(())
+    }
+
+    #[test]
+    fn only_a_tagged_pause_image_is_replaced() {
+        let names = ["a.test:5000/pause:3.10", "a.test/pause:3.10@sha256:00", "pause:5000/sandbox:1"];
+        assert_eq!(names.map(is_pause), [true, false, false]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The optional Traefik add-on, which serves Ingress and Gateway API. kubeadm and local clusters share this module.
+
+mod crds;
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::config::documents;
+use crate::rest::{Api, path_of};
+
+/// The pinned Traefik image. The pinned CRDs are of the Gateway API version that it was built with.
+pub const IMAGE: &str = "docker.io/library/traefik:v3.7.1";
+const MANIFEST: &str = include_str!("../../../deploy/addons/traefik.yaml");
+const NAME: &str = "coxswain-traefik";
+const PART_OF: &str = "app.kubernetes.io/part-of";
+const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+
+/// Where Traefik runs and is reached.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Placement {
+    /// Traefik can read all Secrets, so its token should not be on workers.
+    pub control_plane_only: bool,
+    /// The address for the status of Ingresses and Gateways, instead of the Service's.
+    pub address: Option<IpAddr>,
+}
+
+/// Installs or updates Traefik on ports 80 and 443 of every node, without waiting for its pods.
+///
+/// Missing Gateway API CRDs are read from `$COXSWAIN_GATEWAY_API_DIR` if that is set, or else downloaded into `crd_dir`
+/// once. If they are unavailable, only Ingress is served, and a warning for the user is returned.
+pub fn apply(api: &Api, crd_dir: &Path) -> anyhow::Result<Option<String>> {
+    apply_at(api, crd_dir, Placement::default())
+}
+
+/// Like [`apply`], on the nodes of `placement`.
+pub(crate) fn apply_at(api: &Api, crd_dir: &Path, placement: Placement) -> anyhow::Result<Option<String>> {
+    let warning = match crds::load(&crds::missing(api)?, crd_dir) {
+        Ok(missing) => crds::create(api, &missing).map(|()| None)?,
+        Err(error) => Some(format!("Gateway API is not enabled, only Ingress: {error:#}")),
+    };
+    let classes = api.list("/apis/networking.k8s.io/v1/ingressclasses")?;
+    let has_default = classes.iter().any(|class| class["metadata"]["annotations"][IS_DEFAULT] == "true");
+    for mut object in objects(placement, warning.is_none()) {
+        if object["kind"] == "IngressClass" && !has_default {
+            object["metadata"]["annotations"][IS_DEFAULT] = "true".into();
+        }
+        if object["metadata"]["name"] == NAME || api.find(&path_of(&object))?.is_none() {
+            api.apply(&object)?;
+        }
+    }
+    Ok(warning)
+}
+
+/// Removes Traefik if [`apply`] installed it. The CRDs and all Gateway API objects stay, because they hold user data.
+pub fn remove(api: &Api) -> anyhow::Result<()> {
+    for path in objects(Placement::default(), false).iter().rev().map(path_of) {
+        if api.find(&path)?.is_some_and(|live| live["metadata"]["labels"][PART_OF] == NAME) {
+            api.delete(&path)?;
+        }
+    }
+    Ok(())
+}
+
+fn objects(placement: Placement, has_gateway_api: bool) -> Vec<Value> {
+    let mut all: Vec<Value> =
+        documents(MANIFEST).iter().map(|one| daemon::config::yaml(one).expect("our own YAML")).collect();
+    all.retain(|object| has_gateway_api || object["apiVersion"] != "gateway.networking.k8s.io/v1");
+    for object in &mut all {
+        object["metadata"]["labels"][PART_OF] = NAME.into();
+        let Some(pod) = object.pointer_mut("/spec/template/spec") else { continue };
+        if placement.control_plane_only {
+            pod["nodeSelector"] = json!({"node-role.kubernetes.io/control-plane": ""});
+        }
+        pod["containers"][0]["image"] = IMAGE.into();
+        let args = pod["containers"][0]["args"].as_array_mut().expect("the manifest has arguments");
+        args.extend(provider_args(placement.address, has_gateway_api).into_iter().map(Value::from));
+    }
+    all
+}
+
+/// Any argument of a provider also enables it.
+fn provider_args(address: Option<IpAddr>, has_gateway_api: bool) -> Vec<String> {
+    const INGRESS: &str = "--providers.kubernetesingress.ingressendpoint";
+    const GATEWAY: &str = "--providers.kubernetesgateway.statusaddress";
+    let mut args = match address {
+        Some(ip) => vec![format!("{INGRESS}.ip={ip}"), format!("{GATEWAY}.ip={ip}")],
+        None => vec![
+            format!("{INGRESS}.publishedservice=kube-system/{NAME}"),
+            format!("{GATEWAY}.service.namespace=kube-system"),
+            format!("{GATEWAY}.service.name={NAME}"),
+        ],
+    };
+    args.retain(|arg| has_gateway_api || !arg.starts_with(GATEWAY));
+    args
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_depends_on_crds_that_are_missing() {
+        for has_gateway_api in [true, false] {
+            let all = objects(Placement::default(), has_gateway_api);
+            assert_eq!(all.iter().any(|object| object["kind"] == "Gateway"), has_gateway_api);
+            assert_eq!(json!(all).to_string().contains("kubernetesgateway"), has_gateway_api);
+        }
+    }
+}
