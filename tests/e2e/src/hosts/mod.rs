@@ -7,6 +7,7 @@ mod emulator;
 mod families;
 mod founding;
 mod habits;
+mod installer;
 mod inventory;
 mod kubespray;
 mod living;
@@ -20,6 +21,7 @@ mod sa_rotation;
 mod secrecy;
 mod shutdown;
 mod trouble;
+mod virtual_ip;
 mod walk;
 
 use std::process::ExitCode;
@@ -87,6 +89,11 @@ pub const ALL: &[Case] = cases![
     habits::habits_switch_addons_and_restore,
     habits::built_ins_yield_to_add_ons_across_upgrades,
     kubespray::kubespray_settings_create_upgrade_and_reset_a_cluster,
+    installer::installer_names_missing_prerequisites,
+    installer::installer_makes_two_nodes_offline,
+    installer::installer_upgrades_and_uninstalls_a_node,
+    virtual_ip::virtual_ip_survives_a_power_cut,
+    virtual_ip::virtual_ip_follows_the_api_server_and_the_configuration,
     shutdown::logind_delays_a_shutdown_until_pods_have_stopped,
     shutdown::slices_are_managed_over_dbus,
 ];
