@@ -1,7 +1,19 @@
 import { expect } from "@playwright/test";
 import { app, field, MARKUP } from "./cluster";
 import { test } from "./fixtures";
-import { act, button, card, confirm, editor, forbidReload, navigate, openTab, replaceLine, row } from "./page";
+import {
+  act,
+  button,
+  card,
+  confirm,
+  editor,
+  forbidReload,
+  navigate,
+  openTab,
+  replaceLine,
+  row,
+  scanUntil,
+} from "./page";
 
 const SERVICE =
   "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}";
@@ -60,6 +72,7 @@ test("create an app, break it, find out why, and roll back", async ({ page, link
   await test.step("the overview leads to why", async () => {
     await navigate(page, "Overview");
     await expect(page.getByRole("img", { name: "Node memory over time" })).toBeVisible();
+    await scanUntil(page, "CrashLoop");
     await card(page, "Problems")
       .getByRole("link", { name: /web Deployment/ })
       .click();
@@ -81,7 +94,7 @@ test("create an app, break it, find out why, and roll back", async ({ page, link
     expect(await field(`deployment/web -n ${namespace}`, "..env[0].value")).toBe("working");
     await expect(row(pods, "web-")).toHaveText([/1\/1.*Running/, /1\/1.*Running/]);
     await navigate(page, "Overview");
-    await expect(card(page, "Problems")).toContainText("No problems found");
+    await scanUntil(page, "No problems found");
     await navigate(page, "Topology");
     for (const name of ["Service web", "Deployment web", "Pod web-", "Node node-1"]) {
       await expect(page.getByRole("group", { name: "Topology" }).getByRole("link", { name }).first()).toBeVisible();

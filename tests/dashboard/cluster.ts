@@ -1,6 +1,7 @@
 // The programs on PATH, and the cluster in $KUBECONFIG.
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
+import { writeFile } from "node:fs/promises";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 
@@ -17,6 +18,13 @@ export const kubectl = (words: string, ...rest: string[]) => run("kubectl", [...
 export const field = (object: string, path: string) => kubectl(`get ${object}`, `-o=jsonpath={${path}}`);
 export const create = (namespace: string, yaml: string) =>
   run("kubectl", ["create", "--validate=false", "-n", namespace, "-f", "-"], yaml);
+
+/** Returns the flags with which a shared dashboard reaches the cluster. */
+export async function serverFlags() {
+  const setting = (name: string) => kubectl(`config view --raw -o=jsonpath={..${name}}`);
+  await writeFile("ca.crt", await setting("certificate-authority-data"), "base64");
+  return [`--server=${await setting("server")}`, "--certificate-authority=ca.crt"];
+}
 
 /** A Deployment that logs its pod's name and markup. It crashes unless MODE is `working`. */
 export const app = (replicas: number) => `apiVersion: apps/v1

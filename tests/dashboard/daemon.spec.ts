@@ -1,11 +1,10 @@
 // kube-dashboard as a shared service: TLS, and sign-in with a token.
 import { once } from "node:events";
-import { writeFile } from "node:fs/promises";
 import { connect } from "node:tls";
 import { expect } from "@playwright/test";
-import { app, create, Daemon, field, kubectl, run } from "./cluster";
+import { app, create, Daemon, field, kubectl, MARKUP, run, serverFlags } from "./cluster";
 import { test } from "./fixtures";
-import { act, button, editor, navigate, openTab, row, sessionHeaders } from "./page";
+import { act, button, card, editor, navigate, openTab, row, scanUntil, screenshot, sessionHeaders } from "./page";
 
 const PORT = 8090;
 let daemon: Daemon;
@@ -29,11 +28,9 @@ async function servedName() {
 test.use({ baseURL: `https://127.0.0.1:${PORT}`, ignoreHTTPSErrors: true });
 
 test.beforeAll(async () => {
-  const setting = (name: string) => kubectl(`config view --raw -o=jsonpath={..${name}}`);
-  await writeFile("ca.crt", await setting("certificate-authority-data"), "base64");
   await issueCertificate("first");
-  const files = ["--certificate-authority=ca.crt", "--tls-cert-file=tls.crt", "--tls-private-key-file=tls.key"];
-  daemon = new Daemon("kube-dashboard", [`--server=${await setting("server")}`, ...files], "stderr");
+  const files = ["--tls-cert-file=tls.crt", "--tls-private-key-file=tls.key"];
+  daemon = new Daemon("kube-dashboard", [...(await serverFlags()), ...files], "stderr");
   await daemon.nextUrl();
 });
 
@@ -63,11 +60,14 @@ test("a read-only user can change nothing and sees no other namespace", async ({
   expect(await page.evaluate(() => JSON.stringify([localStorage, sessionStorage]))).not.toContain(token);
 
   await test.step("the controls are disabled", async () => {
+    await page.getByLabel("Select web").check();
+    await expect(button(page, "Delete")).toBeDisabled();
     await row(page, "web").getByRole("link", { name: "web" }).click();
     for (const name of ["Scale", "Restart", "Roll back", "Delete"]) {
       await expect(button(page, name)).toHaveAttribute("title", /do not have permission/);
       await expect(button(page, name)).toBeDisabled();
     }
+    await expect(button(page, "Forward port")).toBeHidden();
     await openTab(page, "YAML");
     await expect(editor(page)).toHaveAttribute("aria-readonly", "true");
     await openTab(page, "Terminal");
@@ -96,6 +96,7 @@ test("a read-only user can change nothing and sees no other namespace", async ({
     for (const [method, path, code] of [
       ["GET", list, 200],
       ["GET", `/dashboard/why?target=deployment/web&namespace=${namespace}`, 200],
+      ["POST", "/dashboard/forwards", 403],
       ["POST", list, 403],
       ["PUT", `${list}/web`, 403],
       ["PATCH", `${list}/web/scale`, 403],
@@ -112,6 +113,82 @@ test("a read-only user can change nothing and sees no other namespace", async ({
   await act(page, "Sign out");
   await expect(page.getByLabel("Bearer token")).toBeVisible();
   expect((await request.get(list, { headers })).status()).toBe(401);
+});
+
+test("the scan and the timeline show one namespace and nothing of another", async ({
+  page,
+  request,
+  namespace,
+  expectedFailures,
+}) => {
+  expectedFailures.push(/^403 /);
+  const other = `other-${namespace}`;
+  await kubectl(`create namespace ${other}`);
+  for (const [ns, name] of [
+    [namespace, "settings"],
+    [other, "classified"],
+  ] as const) {
+    await kubectl(`create configmap ${name} -n ${ns} --from-literal=colour=red`);
+    await kubectl(`patch configmap ${name} -n ${ns} -p`, JSON.stringify({ data: { colour: MARKUP } }));
+    await kubectl(`delete configmap ${name} -n ${ns}`);
+    await create(ns, `${app(1)}        envFrom: [{configMapRef: {name: ${name}}}]`);
+  }
+  await kubectl(`create secret generic classified -n ${namespace}`);
+  await kubectl(`create cronjob report -n ${namespace} --image=nginx:debian --schedule=@yearly`);
+  await kubectl(`patch cronjob report -n ${namespace} -p {"spec":{"startingDeadlineSeconds":0}}`);
+  for (const role of ["view", "system:history-viewer"]) {
+    await kubectl(
+      `create rolebinding ${role} -n ${namespace} --clusterrole=${role} --serviceaccount=${namespace}:default`,
+    );
+  }
+  // The command exits with 3 when it finds a cause.
+  const why = (scope: string) =>
+    run("coxswain", ["why", scope, "-o=json"]).catch(({ stdout }: { stdout: string }) => stdout);
+  await expect.poll(() => why("-A")).toContain("classified");
+
+  await page.goto(`/?ns=${namespace}`);
+  await page.getByLabel("Bearer token").fill(await kubectl(`create token default -n ${namespace}`));
+  const [headers] = await Promise.all([sessionHeaders(page), button(page, "Sign in").click()]);
+
+  await test.step("the problems are those of coxswain why", async () => {
+    const problems = card(page, "Problems");
+    await scanUntil(page, "settings");
+    const { findings } = JSON.parse(await why(`-n=${namespace}`)) as { findings: { cause: string }[] };
+    await expect(problems.locator(".badge.error")).toHaveText(findings.map(({ cause }) => cause));
+    await button(problems.getByRole("listitem").filter({ hasText: "settings" }), "Evidence and fix").click();
+    await expect(problems).toContainText(/Undo.*coxswain history/);
+    await expect(problems.getByRole("link", { name: "report CronJob" })).toContainText("Suspected:");
+    await problems.getByText("Not checked").click();
+    await expect(problems.getByRole("group")).toContainText(/nodes/i);
+    await screenshot(page, "problems");
+  });
+
+  await test.step("the timeline has changes and their users, and controllers on request", async () => {
+    await navigate(page, "Timeline");
+    await expect(row(page, "ConfigMap/settings")).toHaveText([/Deleted.*admin/, /Updated/, /Created/]);
+    await expect(row(page, "data.colour").getByRole("insertion")).toContainText(MARKUP);
+    await expect(row(page, "system:kube-scheduler")).toHaveCount(0);
+    await screenshot(page, "timeline");
+    await page.getByLabel("Include controllers").check();
+    await expect(row(page, "system:kube-scheduler").first()).toBeVisible();
+    await page.getByLabel("Filter").fill("deleted settings");
+    await expect(row(page, "ago")).toHaveCount(1);
+    await page.getByRole("link", { name: "ConfigMap/settings" }).click();
+    await expect(page.getByRole("tabpanel")).toContainText("colour");
+  });
+
+  for (const ns of [namespace, other, ""]) {
+    for (const path of [
+      `/dashboard/scan?namespace=${ns}`,
+      `/apis/history.coxswain.io/v1/${ns && `namespaces/${ns}/`}timeline?controllers=true`,
+    ]) {
+      const text = await (await request.get(path, { headers })).text();
+      expect(text, path).toMatch(ns === namespace ? "settings" : /forbidden/i);
+      expect(text, path).not.toContain("classified");
+      if (ns !== other) expect(text, path).not.toContain(other);
+    }
+  }
+  await kubectl(`delete namespace ${other} --wait=false`);
 });
 
 test("unsaved edits outlive a session only for their author", async ({ page, namespace, expectedFailures }) => {

@@ -6,6 +6,8 @@ interface Fixtures {
   /** Failed requests that the test expects, matched against "CODE PATH". Chromium logs each as a console error. */
   expectedFailures: RegExp[];
   namespace: string;
+  /** The hosts besides the dashboard that the browser may contact. */
+  otherHosts: string[];
   /** Returns a one-time link of `coxswain dashboard` to this path. */
   link: (path: string) => Promise<string>;
 }
@@ -27,13 +29,15 @@ export const test = base.extend<Fixtures, { local: { daemon: Daemon; origin: str
     await use(name);
     await kubectl(`delete namespace ${name} --wait=false`);
   },
+  otherHosts: ({}, use) => use([]),
   expectedFailures: [
-    async ({ context, baseURL }, use) => {
+    async ({ context, baseURL, otherHosts }, use) => {
       const problems: string[] = [];
       // The metrics API may still be starting, and has no samples of new pods.
       const expected = [/^(404|503) \/apis\/metrics\.k8s\.io\//];
       const checkHost = (url: string) => {
-        if (new URL(url).host !== new URL("/", baseURL).host) problems.push(`foreign request: ${url}`);
+        if (![new URL("/", baseURL).host, ...otherHosts].includes(new URL(url).host))
+          problems.push(`foreign request: ${url}`);
       };
       context.on("request", (request) => checkHost(request.url()));
       context.on("page", (page) => page.on("websocket", (socket) => checkHost(socket.url())));

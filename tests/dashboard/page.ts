@@ -26,6 +26,23 @@ export async function replaceLine(page: Page, old: string, text: string) {
   await page.keyboard.insertText(text);
 }
 
+/** Saves a picture of the page if $DASHBOARD_SCREENSHOTS names a directory. */
+export async function screenshot(page: Page, name: string) {
+  const directory = process.env.DASHBOARD_SCREENSHOTS;
+  if (directory) await page.screenshot({ path: `${directory}/${name}.png` });
+}
+
+/** Repeats the overview's scan until it shows the text. */
+export async function scanUntil(page: Page, text: string | RegExp) {
+  await expect
+    .poll(async () => {
+      await button(page, "Scan again").click();
+      await expect(button(page, "Scan again")).toBeEnabled();
+      return card(page, "Problems").innerText();
+    })
+    .toMatch(text);
+}
+
 /** Returns a check that the document has not been loaded again. */
 export async function forbidReload(page: Page) {
   const loadTime = () => page.evaluate(() => performance.timeOrigin);

@@ -10,8 +10,6 @@ test("a link works once, and its session serves reloads and new tabs", async ({
   namespace,
   expectedFailures,
 }) => {
-  // The overview may diagnose objects of earlier tests while they are deleted.
-  expectedFailures.push(/^404 \/dashboard\/why/);
   const url = await link(`/r/serviceaccounts?ns=${namespace}`);
   await page.goto(url);
   await expect(row(page, "default")).toBeVisible();

@@ -60,14 +60,14 @@ impl Access {
     }
 
     /// Sends a SelfSubjectAccessReview. Returns `None` if there is no answer.
-    async fn is_allowed(&self) -> Option<bool> {
+    pub async fn is_allowed(&self) -> Option<bool> {
         let spec = self.path.review_spec();
         let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "spec": spec});
         let request = http::Request::post("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews")
             .header(CONTENT_TYPE, "application/json")
             .body(Bytes::from(review.to_string()))
             .ok()?;
-        let response = self.upstream.send(request, self.session.authorization()).await.ok()?;
+        let response = self.upstream.send(request, self.session.authorization().as_ref()).await.ok()?;
         match response.status() {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(false),
             _ => upstream::small_json(response).await["status"]["allowed"].as_bool(),

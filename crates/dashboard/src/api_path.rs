@@ -11,7 +11,7 @@ use crate::response::{Failure, Result};
 #[derive(Clone)]
 pub struct ApiPath {
     pub uri: Uri,
-    /// Whether it names the `exec` or `attach` subresource of a pod.
+    /// Whether it names the `exec`, `attach` or `portforward` subresource of a pod.
     pub is_terminal: bool,
 }
 
@@ -23,6 +23,13 @@ pub fn is_api(path: &str) -> bool {
 pub fn parameter(uri: &Uri, name: &str) -> Option<String> {
     let (_, value) = form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name)?;
     (!value.is_empty()).then(|| value.into_owned())
+}
+
+/// Checks that the name of a namespace or pod is safe to use in a path.
+pub fn object_name(name: &str) -> Result<&str> {
+    let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
+    let is_valid = name.starts_with(is_alphanumeric) && name.chars().all(|c| is_alphanumeric(c) || "-.".contains(c));
+    is_valid.then_some(name).ok_or_else(|| Failure::bad_request(format!("invalid name {name:?}")))
 }
 
 impl ApiPath {
@@ -42,6 +49,13 @@ impl ApiPath {
             return Err(Failure::new(StatusCode::FORBIDDEN, message));
         }
         Ok(Self { is_terminal: matches!(subresource, Some("exec" | "attach")), uri: uri.clone() })
+    }
+
+    /// Returns the path with which the daemon forwards a port. Browsers cannot request it.
+    pub fn port_forward(namespace: &str, pod: &str, port: u16) -> Result<Self> {
+        let (namespace, pod) = (object_name(namespace)?, object_name(pod)?);
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/portforward?ports={port}");
+        Ok(Self { uri: Uri::builder().path_and_query(path).build()?, is_terminal: true })
     }
 
     /// Returns the spec of a SelfSubjectAccessReview for reading this path, or for opening its terminal.

@@ -9,12 +9,13 @@ use daemon::flags::BooleanArg as _;
 use http::Uri;
 use http::uri::Authority;
 
+use crate::oidc::OidcArgs;
 use crate::origin::is_loopback;
 
 const DEFAULT_PORT: u16 = 8090;
 const DEFAULT_METRICS_PORT: u16 = 10243;
 
-/// Serves the web dashboard. It has no credentials of its own: users sign in with their bearer tokens
+/// Serves the web dashboard. It has no credentials of its own: users sign in with OIDC or a bearer token
 #[derive(Debug, clap::Parser)]
 #[command(name = "kube-dashboard", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
@@ -65,6 +66,8 @@ pub struct Flags {
     pub(crate) json: bool,
     #[command(flatten, next_help_heading = "Local mode")]
     pub(crate) connect: inspect::ConnectArgs,
+    #[command(flatten, next_help_heading = "Single sign-on")]
+    pub(crate) oidc: OidcArgs,
 }
 
 fn host_name(text: &str) -> Result<String, &'static str> {
@@ -82,6 +85,7 @@ impl Flags {
                 self.bind_address.is_loopback() && self.allowed_hosts.is_empty(),
                 "--local serves only on loopback; remove --bind-address and --allowed-hosts"
             );
+            ensure!(self.oidc.oidc_issuer_url.is_none(), "--local uses the kubeconfig's user; remove the --oidc flags");
             return Ok(());
         }
         let inspect::ConnectArgs { kubeconfig, context, namespace } = &self.connect;
@@ -135,6 +139,10 @@ mod tests {
             ("--server=https://a --tls-cert-file=c", "--tls-private-key-file"),
             ("--server=https://a --kubeconfig=f", "require --local"),
             ("--server=https://a --allowed-hosts=b:443", "without a scheme"),
+            ("--server=https://a --oidc-issuer-url=https://b", "--oidc-client-id"),
+            ("--server=https://a --oidc-issuer-url=http://b --oidc-client-id=c", "https:// URL"),
+            ("--server=https://a --oidc-auth-param=nonce=a", "cannot be changed"),
+            ("--local --oidc-issuer-url=https://b --oidc-client-id=c", "remove the --oidc"),
             ("--local --server=https://a", "remove --server"),
             ("--local --allowed-hosts=a", "only on loopback"),
             ("--local --bind-address=:: --tls-cert-file=c --tls-private-key-file=k", "only on loopback"),

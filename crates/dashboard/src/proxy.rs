@@ -24,7 +24,7 @@ pub async fn forward(upstream: &Upstream, session: &Session, path: ApiPath, requ
     let body = read_body(body, MAX_BODY_BYTES).await?;
     let mut request = http::Request::builder().method(parts.method).uri(path.uri).body(body)?;
     *request.headers_mut() = select_headers(&parts.headers, &REQUEST_HEADERS);
-    let (parts, body) = upstream.send(request, session.authorization()).await?.into_parts();
+    let (parts, body) = upstream.send(request, session.authorization().as_ref()).await?.into_parts();
     let mut response = http::Response::builder().status(parts.status).body(body)?;
     *response.headers_mut() = select_headers(&parts.headers, &RESPONSE_HEADERS);
     Ok(response)
@@ -33,6 +33,11 @@ pub async fn forward(upstream: &Upstream, session: &Session, path: ApiPath, requ
 pub fn select_headers(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
     let selected = headers.iter().filter(|(name, _)| names.contains(&name.as_str()));
     selected.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+pub async fn read_json<T: serde::de::DeserializeOwned>(request: Request, limit: usize) -> Result<T> {
+    let body = read_body(request.into_body(), limit).await?;
+    serde_json::from_slice(&body).map_err(|error| Failure::bad_request(format!("invalid request body: {error}")))
 }
 
 pub async fn read_body(body: Incoming, limit: usize) -> Result<Bytes> {

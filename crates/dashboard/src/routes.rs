@@ -13,7 +13,9 @@ use crate::access::Access;
 use crate::api_path::{self, ApiPath};
 use crate::assets::{Asset, Assets};
 use crate::flags::Flags;
+use crate::forward::Forwards;
 use crate::metrics::Metrics;
+use crate::oidc::Oidc;
 use crate::origin::OriginPolicy;
 use crate::response::{self, Failure, Request, Response, Result};
 use crate::sessions::{Session, Sessions};
@@ -23,14 +25,19 @@ use crate::{proxy, sign_in, why};
 
 /// Each diagnosis holds a few MiB of objects. Further requests wait.
 const MAX_DIAGNOSES: usize = 2;
+/// A scan can hold a summary of the whole cluster. It has its own limit, so that it does not delay diagnoses.
+const MAX_SCANS: usize = 2;
 const ASSETS_PREFIX: &str = "/assets/";
 
 #[derive(Clone, Copy, Debug)]
 enum Route {
     Api,
     Asset,
+    Forwards,
     Health,
+    Oidc,
     Page,
+    Scan,
     Session,
     Stream,
     Unknown,
@@ -40,6 +47,9 @@ enum Route {
 impl Route {
     fn of(path: &str) -> Self {
         match path {
+            "/dashboard/forwards" => Self::Forwards,
+            "/dashboard/oidc" => Self::Oidc,
+            "/dashboard/scan" => Self::Scan,
             "/dashboard/session" => Self::Session,
             "/dashboard/stream" => Self::Stream,
             "/dashboard/why" => Self::Why,
@@ -56,6 +66,9 @@ pub struct Dashboard {
     pub sessions: Arc<Sessions>,
     assets: Assets,
     diagnoses: Semaphore,
+    scans: Semaphore,
+    forwards: Forwards,
+    oidc: Option<Arc<Oidc>>,
     health: Health,
     metrics: Metrics,
     origins: OriginPolicy,
@@ -71,6 +84,9 @@ impl Dashboard {
         Ok(Self {
             sessions: Arc::default(),
             diagnoses: Semaphore::new(MAX_DIAGNOSES),
+            scans: Semaphore::new(MAX_SCANS),
+            forwards: Forwards::new(upstream.clone(), flags.address().ip()),
+            oidc: Oidc::new(&flags.oidc)?.map(Arc::new),
             origins: OriginPolicy {
                 has_tls: flags.tls_cert_file.is_some(),
                 allowed_hosts: flags.allowed_hosts.clone(),
@@ -110,15 +126,28 @@ impl Dashboard {
                 let _permit = self.diagnoses.acquire().await;
                 why::diagnose(&self.upstream, &session, &uri).await
             }
-            (Route::Session, Method::GET) => {
-                Ok(response::json(&sign_in::describe(&self.upstream, session.as_deref().ok())))
+            (Route::Scan, Method::GET) => {
+                let session = session?;
+                let _permit = self.scans.acquire().await;
+                why::scan(&self.upstream, &session, &uri).await
             }
+            (Route::Forwards, Method::GET | Method::POST | Method::DELETE) => {
+                self.forwards.handle(session?, request).await
+            }
+            (Route::Oidc, Method::POST) => {
+                sign_in::start_oidc(self.oidc.as_deref().ok_or_else(not_found)?, request.headers()).await
+            }
+            (Route::Oidc, Method::PUT) => {
+                let oidc = self.oidc.clone().ok_or_else(not_found)?;
+                Box::pin(sign_in::finish_oidc(oidc, &self.upstream, self.sessions.clone(), request)).await
+            }
+            (Route::Session, Method::GET) => Ok(self.describe(session.as_deref().ok())),
             (Route::Session, Method::POST) => sign_in::sign_in(&self.upstream, &self.sessions, request).await,
             (Route::Session, Method::DELETE) => {
                 if let Ok(session) = session {
                     self.sessions.close(&session);
                 }
-                Ok(response::json(&sign_in::describe(&self.upstream, None)))
+                Ok(self.describe(None))
             }
             (Route::Page, Method::GET | Method::HEAD) => self.assets.page(),
             (Route::Asset, Method::GET | Method::HEAD) => self.assets.file(&uri.path()[ASSETS_PREFIX.len()..]),
@@ -129,6 +158,12 @@ impl Dashboard {
             (Route::Unknown, _) => Err(not_found()),
             (_, method) => Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("{method} is not allowed here"))),
         }
+    }
+
+    fn describe(&self, session: Option<&Session>) -> Response {
+        let mut description = sign_in::describe(&self.upstream, session);
+        description["oidc"] = self.oidc.is_some().into();
+        response::json(&description)
     }
 
     async fn api(&self, session: Arc<Session>, request: Request) -> Result<Response> {

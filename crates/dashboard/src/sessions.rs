@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
 pub const LINK_LIFETIME: Duration = Duration::from_secs(15 * 60);
-const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const MAX_SESSIONS: usize = 512;
 /// Chromium opens at most 255 WebSockets.
 const MAX_SESSION_WEBSOCKETS: usize = 256;
@@ -23,7 +23,7 @@ type Hash = [u8; 32];
 /// A user who signed in with a bearer token.
 pub struct User {
     pub name: String,
-    pub authorization: HeaderValue,
+    pub authorization: Mutex<HeaderValue>,
 }
 
 pub struct Session {
@@ -41,8 +41,16 @@ impl Session {
         self.user.as_ref().map_or("", |user| &user.name)
     }
 
-    pub fn authorization(&self) -> Option<&HeaderValue> {
-        self.user.as_ref().map(|user| &user.authorization)
+    pub fn authorization(&self) -> Option<HeaderValue> {
+        self.user.as_ref().map(|user| user.authorization.lock().clone())
+    }
+
+    /// Replaces the user's token with a refreshed one.
+    pub fn set_token(&self, token: &str) -> anyhow::Result<()> {
+        if let Some(user) = &self.user {
+            *user.authorization.lock() = bearer(token)?;
+        }
+        Ok(())
     }
 
     /// Completes on sign-out, eviction or expiry.
@@ -60,6 +68,13 @@ pub struct Sessions {
     open: Mutex<Vec<Arc<Session>>>,
     /// The unused link token and its expiry.
     link: Mutex<Option<(Hash, Instant)>>,
+}
+
+/// Returns the `Authorization` header for a token.
+pub fn bearer(token: &str) -> Result<HeaderValue, http::header::InvalidHeaderValue> {
+    let mut value = HeaderValue::try_from(format!("Bearer {token}"))?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 fn hash(secret: &str) -> Hash {
@@ -136,7 +151,7 @@ mod tests {
     fn sessions_expire_and_one_user_cannot_evict_another() {
         let (sessions, now) = (Sessions::default(), Instant::now());
         let create = |name: &str| {
-            sessions.create(Some(User { name: name.into(), authorization: HeaderValue::from_static("") }), now).0
+            sessions.create(Some(User { name: name.into(), authorization: HeaderValue::from_static("").into() }), now).0
         };
         let (single, many) = (create("a"), ["b"; MAX_SESSIONS].map(create));
         assert_eq!(

@@ -1,16 +1,18 @@
-//! `/dashboard/session`: exchanges a bearer token or a link token for a session.
+//! `/dashboard/session` and `/dashboard/oidc`: exchange a bearer token, link token or OIDC response for a session.
 //!
 //! Sessions are never cookies, because browsers send those to every port of a host.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
+use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
+use crate::oidc::Oidc;
 use crate::response::{self, Failure, Request, Response, Result};
-use crate::sessions::{Session, Sessions, User};
+use crate::sessions::{Session, Sessions, User, bearer};
 use crate::upstream::{self, Upstream};
 use crate::{proxy, websocket};
 
@@ -42,9 +44,56 @@ pub async fn sign_in(upstream: &Upstream, sessions: &Sessions, request: Request)
         Some(_) => return Err(Failure::new(StatusCode::UNAUTHORIZED, "this link has expired or was already used")),
     };
     let (secret, session) = sessions.create(user, Instant::now());
-    let mut description = describe(upstream, Some(&session));
+    Ok(signed_in(upstream, &session, secret))
+}
+
+fn signed_in(upstream: &Upstream, session: &Session, secret: String) -> Response {
+    let mut description = describe(upstream, Some(session));
     description["session"] = secret.into();
-    Ok(response::json(&description))
+    response::json(&description)
+}
+
+/// Returns the page's origin, which has already been checked against the allowed hosts.
+fn origin(headers: &HeaderMap) -> Result<String> {
+    let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
+    origin.map(str::to_owned).ok_or_else(|| Failure::bad_request("the Origin header is required"))
+}
+
+fn oidc_failure(code: StatusCode, error: &anyhow::Error) -> Failure {
+    Failure::new(code, format!("single sign-on failed: {error:#}"))
+}
+
+pub async fn start_oidc(oidc: &Oidc, headers: &HeaderMap) -> Result<Response> {
+    let attempt = oidc.start(&origin(headers)?).await;
+    Ok(response::json(&attempt.map_err(|error| oidc_failure(StatusCode::BAD_GATEWAY, &error))?))
+}
+
+/// Starts a session that ends when its ID token can no longer be refreshed.
+pub async fn finish_oidc(
+    oidc: Arc<Oidc>,
+    upstream: &Upstream,
+    sessions: Arc<Sessions>,
+    request: Request,
+) -> Result<Response> {
+    let origin = origin(request.headers())?;
+    let grant = oidc.finish(&origin, proxy::read_json(request, MAX_SIGN_IN_BYTES).await?).await;
+    let grant = grant.map_err(|error| oidc_failure(StatusCode::UNAUTHORIZED, &error))?;
+    let user = review(upstream, &grant.identity.token).await.map_err(|failure| match failure.code {
+        StatusCode::UNAUTHORIZED => Failure::new(
+            failure.code,
+            "the API server rejected the ID token; check its OIDC issuer, audience and claims",
+        ),
+        _ => failure,
+    })?;
+    let (secret, session) = sessions.create(Some(user), Instant::now());
+    let response = signed_in(upstream, &session, secret);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = oidc.keep_fresh(grant, &session) => sessions.close(&session),
+            () = session.ended() => {}
+        }
+    });
+    Ok(response)
 }
 
 /// Authenticates a token by using it for a SelfSubjectReview.
@@ -54,8 +103,7 @@ async fn review(upstream: &Upstream, pasted: &str) -> Result<User> {
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(rejected());
     }
-    let mut authorization = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| rejected())?;
-    authorization.set_sensitive(true);
+    let authorization = bearer(token).map_err(|_| rejected())?;
     let request = http::Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
         .header(CONTENT_TYPE, "application/json")
         .body(Bytes::from(r#"{"apiVersion":"authentication.k8s.io/v1","kind":"SelfSubjectReview"}"#))?;
@@ -69,5 +117,5 @@ async fn review(upstream: &Upstream, pasted: &str) -> Result<User> {
     let name = review["status"]["userInfo"]["username"].as_str().filter(|name| *name != "system:anonymous");
     let name = name.ok_or_else(rejected)?;
     tracing::info!(user = name, "user signed in");
-    Ok(User { name: name.to_owned(), authorization })
+    Ok(User { name: name.to_owned(), authorization: authorization.into() })
 }

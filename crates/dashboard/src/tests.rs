@@ -154,6 +154,8 @@ async fn requests_carry_only_the_users_token() {
     assert_eq!(browser.sign_in(&"a".repeat(16 << 10)).await["code"], 413);
     assert_eq!(browser.code("GET /api").await, 401);
     assert_eq!(browser.code("GET /dashboard/why?target=pod/a").await, 401);
+    assert_eq!(browser.code("GET /dashboard/scan").await, 401);
+    assert_eq!(browser.code("POST /dashboard/oidc").await, 404);
     assert_eq!(browser.sign_in("\u{feff}Bearer good\r\n").await["namespace"], "team");
 
     let headers = "accept: a/b\r\ncookie: leak\r\nimpersonate-user: leak\r\nx-remote-user: leak\r\n";
@@ -163,6 +165,8 @@ async fn requests_carry_only_the_users_token() {
     assert_eq!(browser.send("POST /api", "origin: http://127.0.0.1:1\r\n", "").await.0, 403);
     assert_eq!(browser.code("GET /api/v1/nodes/a/proxy/").await, 403);
     assert_eq!(browser.code("GET /dashboard/why").await, 400);
+    assert_eq!(browser.code("GET /dashboard/scan?namespace=a/b").await, 400);
+    assert_eq!(browser.code("POST /dashboard/forwards").await, 403);
     assert_eq!(browser.code("DELETE /dashboard/session").await, 200);
     assert_eq!(browser.code("GET /api").await, 401);
 }

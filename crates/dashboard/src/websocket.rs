@@ -66,7 +66,7 @@ impl WebSockets {
         let media_type = parameter(request.uri(), "accept").unwrap_or_else(|| "application/json, */*".to_owned());
         let get = http::Request::get(&path.uri).header(ACCEPT, media_type).body(Bytes::new())?;
         let permits = self.reserve(&session)?;
-        let (upstream, authorization) = (self.upstream.clone(), session.authorization().cloned());
+        let (upstream, authorization) = (self.upstream.clone(), session.authorization());
         let response = async move { upstream.send(get, authorization.as_ref()).await };
         self.spawn(session, path, permits, relay(hyper::upgrade::on(request), response.boxed()).boxed());
         Ok(handshake)
@@ -84,7 +84,7 @@ impl WebSockets {
             .body(Bytes::new())?;
         get.headers_mut().extend(select_headers(request.headers(), &["sec-websocket-key", "sec-websocket-version"]));
         let browser = hyper::upgrade::on(request);
-        let task = match self.upstream.send(get, session.authorization()).await {
+        let task = match self.upstream.send(get, session.authorization().as_ref()).await {
             Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                 handshake.headers_mut().extend(select_headers(response.headers(), &["sec-websocket-protocol"]));
                 tunnel(browser, hyper::upgrade::on(response)).boxed()

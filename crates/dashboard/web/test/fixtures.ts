@@ -43,7 +43,6 @@ export function webPod(name: string, status: object, spec: object = {}): Pod {
 
 export const inventory = (parts: Partial<Inventory>): Inventory => ({
   nodes: [],
-  namespaces: [],
   workloads: [],
   pods: [],
   services: [],

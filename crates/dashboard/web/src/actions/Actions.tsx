@@ -1,13 +1,30 @@
-import { ArrowRightFromLine, Ban, CirclePlay, RotateCw, Scaling, Trash2, Undo2, type LucideIcon } from "lucide-react";
+import {
+  ArrowRightFromLine,
+  Ban,
+  Cable,
+  CirclePause,
+  CirclePlay,
+  Play,
+  RotateCw,
+  Scaling,
+  Trash2,
+  Undo2,
+  type LucideIcon,
+} from "lucide-react";
 import { lazy, Suspense, useState, type ComponentType } from "react";
+import { session } from "../api/session";
 import { Button } from "../components/Button";
 import { useCan } from "../hooks/access";
+import { useStore } from "../hooks/store";
 import { field } from "../model/json";
-import { builtInKind } from "../model/objects";
+import { builtInKind, podSelectorOf } from "../model/objects";
+import { BUILT_IN, type Resource } from "../model/resources";
 import type { ActionProps, ObjectProps } from "../object/props";
 import { CordonDialog } from "./CordonDialog";
+import { RunDialog, SuspendDialog } from "./cronJob";
 import { DeleteDialog } from "./DeleteDialog";
 import { DrainDialog } from "./DrainDialog";
+import { ForwardDialog } from "./ForwardDialog";
 import { RestartDialog } from "./RestartDialog";
 import { ScaleDialog } from "./ScaleDialog";
 
@@ -17,6 +34,8 @@ interface Action {
   dialog: ComponentType<ActionProps>;
   applies: (props: ObjectProps) => boolean | undefined;
   verb?: string;
+  /** The resource that the permission is needed on, if it is not the object's own. */
+  target?: Resource;
   subresource?: string;
 }
 
@@ -24,8 +43,34 @@ const hasRollouts = ({ object }: ObjectProps) =>
   ["Deployment", "StatefulSet", "DaemonSet"].includes(builtInKind(object));
 const isNode = ({ resource }: ObjectProps) => resource.id === "nodes";
 const isCordoned = ({ object }: ObjectProps) => field(object, "spec", "unschedulable") === true;
+const isCronJob = ({ object }: ObjectProps) => builtInKind(object) === "CronJob";
+const isSuspended = ({ object }: ObjectProps) => field(object, "spec", "suspend") === true;
+const canForward = ({ resource, object }: ObjectProps) =>
+  session.get().mode === "local" && (resource.id === "pods" || podSelectorOf(object) !== "");
 
 const ACTIONS: Action[] = [
+  {
+    label: "Forward port",
+    icon: Cable,
+    dialog: ForwardDialog,
+    verb: "create",
+    target: BUILT_IN.pods,
+    subresource: "portforward",
+    applies: canForward,
+  },
+  { label: "Run now", icon: Play, dialog: RunDialog, verb: "create", target: BUILT_IN.jobs, applies: isCronJob },
+  {
+    label: "Suspend",
+    icon: CirclePause,
+    dialog: SuspendDialog,
+    applies: (props) => isCronJob(props) && !isSuspended(props),
+  },
+  {
+    label: "Resume",
+    icon: CirclePlay,
+    dialog: SuspendDialog,
+    applies: (props) => isCronJob(props) && isSuspended(props),
+  },
   {
     label: "Scale",
     icon: Scaling,
@@ -42,16 +87,24 @@ const ACTIONS: Action[] = [
 ];
 
 function ActionButton({ action, ...props }: ObjectProps & { action: Action }) {
-  const { label, icon, dialog: Dialog, verb = "patch", subresource } = action;
-  const allowed = useCan(verb, props.resource, props.object.metadata, subresource);
+  const { label, icon, dialog: Dialog, verb = "patch", target = props.resource, subresource } = action;
+  const { namespace, name } = props.object.metadata;
+  const allowed = useCan(
+    verb,
+    target,
+    target.id === props.resource.id ? { namespace, name } : { namespace },
+    subresource,
+  );
   const [open, setOpen] = useState(false);
-  const denial = `You do not have permission to ${label.toLowerCase()} this ${props.resource.kind}`;
+  const denied = action.target
+    ? `${verb} ${[target.plural, subresource].filter(Boolean).join("/")}`
+    : `${label.toLowerCase()} this ${target.kind}`;
   return (
     <>
       <Button
         icon={icon}
         disabled={!allowed}
-        title={allowed === false ? denial : undefined}
+        title={allowed === false ? `You do not have permission to ${denied}` : undefined}
         onClick={() => setOpen(true)}
       >
         {label}
@@ -66,6 +119,7 @@ function ActionButton({ action, ...props }: ObjectProps & { action: Action }) {
 }
 
 export function Actions(props: ObjectProps) {
+  useStore(session);
   return ACTIONS.filter(({ applies }) => applies(props)).map((action) => (
     <ActionButton key={action.label} action={action} {...props} />
   ));

@@ -4,20 +4,11 @@ import { requestText } from "../api/http";
 import { ConfirmDialog } from "../components/ConfirmDialog";
 import { Notice } from "../components/states";
 import { useNamespace } from "../hooks/url";
+import { CONSEQUENCES, deleteOptions } from "../model/actions";
 import { field } from "../model/json";
 import { controllerOf } from "../model/objects";
 import { listRoute, withQuery } from "../model/routes";
 import type { ActionProps } from "../object/props";
-
-/** Deleting these kinds requires typing the name. */
-const CONSEQUENCES: Record<string, string> = {
-  Namespace: "Everything in the namespace is deleted too.",
-  CustomResourceDefinition: "All objects of this kind are deleted too.",
-  Secret: "A Secret cannot be restored from the history.",
-  Node: "The node's pods are deleted without being drained.",
-  PersistentVolume: "The data on the volume may be deleted too.",
-  PersistentVolumeClaim: "The data on the volume may be deleted too.",
-};
 
 export function DeleteDialog({ resource, object, path, route, onClose }: ActionProps) {
   const { name, namespace, uid } = object.metadata;
@@ -30,10 +21,7 @@ export function DeleteDialog({ resource, object, path, route, onClose }: ActionP
   const owner = controllerOf(object);
 
   async function remove() {
-    await requestText(path, {
-      method: "DELETE",
-      body: { apiVersion: "v1", kind: "DeleteOptions", propagationPolicy: "Background", preconditions: { uid } },
-    });
+    await requestText(path, { method: "DELETE", body: deleteOptions(uid) });
     if (location.pathname === route) navigate(withQuery(listRoute(resource), { ns }));
   }
 

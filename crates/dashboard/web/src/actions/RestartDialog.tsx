@@ -1,16 +1,14 @@
 import { patch } from "../api/http";
 import { ConfirmDialog } from "../components/ConfirmDialog";
 import { Notice } from "../components/states";
+import { restartSpec } from "../model/actions";
 import { field } from "../model/json";
 import type { ActionProps } from "../object/props";
 
 export function RestartDialog({ object, path, onClose }: ActionProps) {
   const { name } = object.metadata;
   const paused = field(object, "spec", "paused") === true;
-  function restart() {
-    const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString() };
-    return patch(path, { spec: { template: { metadata: { annotations } } } });
-  }
+  const restart = () => patch(path, { spec: restartSpec(new Date()) });
   return (
     <ConfirmDialog
       title={`Restart ${name}`}

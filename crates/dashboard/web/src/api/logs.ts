@@ -4,7 +4,6 @@ import { withQuery } from "../model/routes";
 import { backoff, pause } from "./connection";
 import { streamLines } from "./stream";
 
-const TAIL_LINES = 500;
 const MAX_LINE_LENGTH = 16_384;
 const MAX_BACKOFF_MS = 10_000;
 
@@ -13,24 +12,30 @@ interface LogRequest {
   container: string;
   previous: boolean;
   follow: boolean;
+  /** The default is the whole log. */
+  tailLines?: number;
   cursor: LogCursor;
   signal: AbortSignal;
   onEntry: (entry: LogEntry) => void;
+  /** Called when the existing lines have been read. */
+  onLoaded: () => void;
   /** Called without an error when a request succeeds. */
   onStatus: (error?: Error) => void;
 }
 
-/** Reads a container's log, and resumes at the cursor after an interruption. */
-export async function readLog({ path, container, previous, follow, cursor, signal, onEntry, onStatus }: LogRequest) {
+/** Reads a container's existing lines and then follows it. It resumes at the cursor after an interruption. */
+export async function readLog(request: LogRequest) {
+  const { path, container, previous, follow, tailLines, cursor, signal, onEntry, onLoaded, onStatus } = request;
+  let loaded = false;
   for (let failures = 1; !signal.aborted; failures++) {
     const sinceTime = cursor.resume();
     const query = {
       container,
       previous,
-      follow,
+      follow: loaded,
       timestamps: true,
       sinceTime,
-      tailLines: sinceTime ? undefined : TAIL_LINES,
+      tailLines: sinceTime ? undefined : tailLines,
     };
     try {
       await streamLines(withQuery(path, query), {
@@ -44,6 +49,11 @@ export async function readLog({ path, container, previous, follow, cursor, signa
           onEntry(entry);
         },
       });
+      if (!loaded && !signal.aborted) {
+        loaded = true;
+        onLoaded();
+        if (follow) continue;
+      }
       if (!follow) return;
     } catch (error) {
       onStatus(toError(error));

@@ -1,10 +1,13 @@
 import { ApiError, toError } from "../model/errors";
+import { isCallback, leaveForIssuer, takeCallback, type Attempt } from "./oidc";
 import { load, save } from "./storage";
 import { Store } from "./store";
 
 export interface Session {
   mode?: "local" | "token";
   authenticated: boolean;
+  /** Whether single sign-on is configured. */
+  oidc?: boolean;
   context?: string;
   namespace?: string;
   /** Why the one-time link or the session check failed. */
@@ -14,7 +17,7 @@ export interface Session {
 let id = load("session");
 
 /** A stored session is assumed valid, so that the first requests do not wait for the check. */
-export const session = new Store<Session>({ authenticated: id !== "" && !linkToken() });
+export const session = new Store<Session>({ authenticated: id !== "" && !linkToken() && !isCallback() });
 
 export const authorization = (): Record<string, string> => (id ? { Authorization: `Bearer ${id}` } : {});
 export const sessionProtocol = () => `session.${id}`;
@@ -23,8 +26,8 @@ function linkToken() {
   return new URLSearchParams(location.hash.slice(1)).get("token");
 }
 
-async function call(method: string, body?: string): Promise<Response> {
-  const response = await fetch("/dashboard/session", {
+async function call(method: string, body?: string, path = "/dashboard/session"): Promise<Response> {
+  const response = await fetch(path, {
     method,
     body,
     headers: { ...authorization(), "Content-Type": "application/json" },
@@ -48,8 +51,22 @@ export async function checkSession() {
   }
 }
 
-export async function signIn(token: string) {
-  const response = await call("POST", JSON.stringify({ token }));
+export const signIn = async (token: string) => adopt(await call("POST", JSON.stringify({ token })));
+
+export async function startOidc() {
+  leaveForIssuer((await (await call("POST", undefined, "/dashboard/oidc")).json()) as Attempt);
+}
+
+async function finishOidc() {
+  try {
+    await adopt(await call("PUT", JSON.stringify(takeCallback()), "/dashboard/oidc"));
+  } catch (error) {
+    await checkSession();
+    session.set({ ...session.get(), error: toError(error) });
+  }
+}
+
+async function adopt(response: Response) {
   const { session: created, ...state } = (await response.json()) as Session & { session: string };
   id = created;
   save("session", id);
@@ -57,15 +74,16 @@ export async function signIn(token: string) {
 }
 
 export async function signOut() {
-  await call("DELETE");
+  const state = (await (await call("DELETE")).json()) as Session;
   id = "";
   save("session", "");
   save("namespace", "");
-  session.set({ mode: session.get().mode, authenticated: false });
+  session.set(state);
 }
 
-/** Redeems the one-time token in the URL, or checks the stored session. */
+/** Redeems the one-time token or the OIDC response in the URL, or checks the stored session. */
 export async function startSession() {
+  if (isCallback()) return finishOidc();
   const token = linkToken();
   if (token) history.replaceState(null, "", location.pathname + location.search);
   if (!token) return checkSession();

@@ -2,6 +2,7 @@ import type { Resource } from "../model/resources";
 import { withQuery } from "../model/routes";
 import type { Ref } from "../model/types";
 import { request } from "./http";
+import { limiter } from "./limit";
 
 export interface Finding {
   cause: string;
@@ -13,17 +14,27 @@ export interface Finding {
   fix: string;
   command: string;
   alsoAffects: Ref[];
+  /** In a scan, the top-level objects that this cause affects. */
+  affects: Ref[];
+  change: { object: Ref; summary: string; fields: string[] } | null;
+  undo: string;
 }
 
 export interface Report {
   verdict: "Healthy" | "Problem" | "Unknown";
   summary: string;
   findings: Finding[];
+  suspicions: Finding[];
+  notExamined: string[];
   notes: string[];
   unchecked: { what: string; reason: string }[];
 }
 
-let queue: Promise<unknown> = Promise.resolve();
+const limited = limiter(1);
+
+/** Scans a namespace, or all if it is empty. */
+export const scan = (namespace: string, signal: AbortSignal) =>
+  request<Report>(withQuery("/dashboard/scan", { namespace }), { signal });
 
 /** Requests a diagnosis. They run one at a time, which leaves the browser's other connections free. */
 export function diagnose(
@@ -33,7 +44,5 @@ export function diagnose(
   signal: AbortSignal,
 ): Promise<Report> {
   const path = withQuery("/dashboard/why", { target: `${resource.id}/${name}`, namespace, to });
-  const report = queue.then(() => request<Report>(path, { signal }));
-  queue = Promise.allSettled([report]);
-  return report;
+  return limited(() => request<Report>(path, { signal }));
 }

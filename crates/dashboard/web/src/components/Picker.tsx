@@ -14,13 +14,16 @@ interface Props {
   placeholder: string;
   query: string;
   choices: Choice[];
+  /** Whether more choices are being loaded. */
+  busy?: boolean;
+  note?: string;
   onQuery: (query: string) => void;
   onClose: () => void;
 }
 
 const reveal = (element: HTMLElement | null) => void element?.scrollIntoView({ block: "nearest" });
 
-export function Picker({ title, placeholder, query, choices, onQuery, onClose }: Props) {
+export function Picker({ title, placeholder, query, choices, busy, note, onQuery, onClose }: Props) {
   const id = useId();
   const [position, setPosition] = useState(0);
   const shown = choices.slice(0, MAX_CHOICES);
@@ -73,7 +76,8 @@ export function Picker({ title, placeholder, query, choices, onQuery, onClose }:
             </li>
           ))}
         </ul>
-        {shown.length === 0 && <p className="muted">No matches.</p>}
+        {shown.length === 0 && !busy && <p className="muted">No matches.</p>}
+        {(busy || note) && <small role="status">{busy ? "Searching…" : note}</small>}
         {shown.length < choices.length && <small>Type to search {choices.length - shown.length} more.</small>}
       </div>
     </Dialog>

@@ -1,14 +1,13 @@
 import { useMemo } from "react";
 import { BUILT_IN } from "../model/resources";
 import type { Ingress, Inventory, KubeNode, Pod, Pvc, Service } from "../model/types";
-import { named, useObjects } from "./lists";
+import { useObjects } from "./lists";
 
 /** Watches the objects of a namespace, or of all. `unlisted` names the kinds that could not be listed. */
 export function useInventory(namespace: string) {
   const scope = { namespace };
   const pods = useObjects<Pod>(BUILT_IN.pods, scope);
   const nodes = useObjects<KubeNode>(BUILT_IN.nodes, scope);
-  const namespaces = useObjects(BUILT_IN.namespaces, namespace ? named("", namespace) : {}).items;
   const deployments = useObjects(BUILT_IN.deployments, scope);
   const statefulSets = useObjects(BUILT_IN.statefulSets, scope);
   const daemonSets = useObjects(BUILT_IN.daemonSets, scope);
@@ -30,7 +29,6 @@ export function useInventory(namespace: string) {
       pvcs,
     });
     const inventory: Inventory = {
-      namespaces,
       pods: pods.items,
       nodes: nodes.items,
       services: services.items,
@@ -46,5 +44,5 @@ export function useInventory(namespace: string) {
         .map(([key]) => BUILT_IN[key as keyof typeof BUILT_IN]),
       error: pods.phase === "failed" ? pods.error : undefined,
     };
-  }, [namespaces, pods, nodes, deployments, statefulSets, daemonSets, jobs, services, ingresses, pvcs]);
+  }, [pods, nodes, deployments, statefulSets, daemonSets, jobs, services, ingresses, pvcs]);
 }

@@ -1,5 +1,5 @@
 import type { ContainerStatus } from "kubernetes-types/core/v1";
-import { textField } from "./json";
+import { field, textField } from "./json";
 import { builtInKind, conditionsOf } from "./objects";
 import { conditionTone, statusTone } from "./tone";
 import type { DaemonSet, KubeNode, KubeObject, Pod, Tone, Workload } from "./types";
@@ -83,6 +83,8 @@ export function healthOf(object: KubeObject): Health {
       return nodeHealth(object as KubeNode);
     case "Job":
       return jobHealth(object);
+    case "CronJob":
+      return { tone: "neutral", label: field(object, "spec", "suspend") ? "Suspended" : "" };
     case "DaemonSet": {
       const { status } = object as DaemonSet;
       return replicaHealth(object, status?.numberReady, status?.desiredNumberScheduled);

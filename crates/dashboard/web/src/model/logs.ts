@@ -1,6 +1,9 @@
 import { sortBy } from "./table";
 
+export const TAIL_LINES = 500;
 export const MAX_LOG_LINES = 10_000;
+/** The limit after the user has asked for older lines. */
+export const MAX_OLDER_LOG_LINES = 100_000;
 
 export interface LogEntry {
   /** UTC with nine fractional digits, so that times sort as text. */
@@ -56,6 +59,6 @@ export class LogCursor {
 }
 
 /** Interleaves lines by time and keeps the newest. */
-export function mergeLines<T extends LogEntry>(lines: T[], added: T[]): T[] {
-  return sortBy(lines.concat(added), ({ time }) => time).slice(-MAX_LOG_LINES);
+export function mergeLines<T extends LogEntry>(lines: T[], added: T[], capacity = MAX_LOG_LINES): T[] {
+  return sortBy(lines.concat(added), ({ time }) => time).slice(-capacity);
 }

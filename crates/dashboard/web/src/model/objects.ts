@@ -55,7 +55,7 @@ export function containerStatuses({ status }: Pod) {
   ];
 }
 
-function selectorText({ matchLabels = {}, matchExpressions = [] }: LabelSelector = {}): string {
+export function selectorText({ matchLabels = {}, matchExpressions = [] }: LabelSelector = {}): string {
   const expressions = matchExpressions.map(({ key, operator, values = [] }) => {
     if (operator === "Exists") return key;
     return operator === "DoesNotExist" ? `!${key}` : `${key} ${operator.toLowerCase()} (${values.join(",")})`;

@@ -2,8 +2,10 @@ import { segment, type Resource } from "./resources";
 
 export type Params = Record<string, string | number | boolean | undefined>;
 
+const PAGES = ["topology", "timeline", "forwards", "create", "kinds"] as const;
+
 export type Route =
-  | { page: "overview" | "topology" | "create" | "kinds" | "unknown" }
+  | { page: "overview" | (typeof PAGES)[number] | "unknown" }
   | { page: "list"; resource: string }
   | { page: "object"; resource: string; namespace: string; name: string };
 
@@ -13,7 +15,8 @@ export function parseRoute(path: string): Route {
   try {
     const [page, resource, namespace, name, extra] = path.split("/").filter(Boolean).map(decodeURIComponent);
     if (!page) return { page: "overview" };
-    if (!resource && (page === "topology" || page === "create" || page === "kinds")) return { page };
+    const known = PAGES.find((name) => name === page);
+    if (known && !resource) return { page: known };
     if (page === "r" && resource && !namespace) return { page: "list", resource };
     if (page === "r" && resource && namespace && name && !extra) {
       return { page: "object", resource, namespace: namespace === CLUSTER_SCOPE ? "" : namespace, name };

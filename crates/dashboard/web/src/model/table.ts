@@ -41,11 +41,11 @@ export function tableDecoder(now: () => number): Decoder<Row> {
     const rows = table.rows ?? table.items?.map((object) => ({ object, cells: [] })) ?? [];
     const received = now();
     return rows.map((row) => {
-      const { name, namespace, creationTimestamp, labels } = row.object.metadata;
+      const { name, namespace, uid, creationTimestamp, labels } = row.object.metadata;
       const cells = row.cells.map(cellText);
       const pairs = Object.entries(labels ?? {}).map(([key, value]) => `${key}=${value}`);
       const search = [name, namespace, ...cells, ...pairs].join(" ").toLowerCase();
-      return { metadata: { name, namespace, creationTimestamp }, columns, cells, search, received };
+      return { metadata: { name, namespace, uid, creationTimestamp }, columns, cells, search, received };
     });
   };
 }

@@ -47,7 +47,6 @@ export type Tone = "ok" | "warning" | "error" | "neutral";
 /** The objects that the overview and the topology are computed from. */
 export interface Inventory {
   nodes: KubeNode[];
-  namespaces: KubeObject[];
   workloads: KubeObject[];
   pods: Pod[];
   services: Service[];

@@ -1,68 +1,18 @@
-import { ChevronRight, RefreshCw } from "lucide-react";
-import { Fragment, useState } from "react";
-import type { Finding, Report } from "../api/why";
+import { RefreshCw } from "lucide-react";
+import { useState } from "react";
+import type { Report } from "../api/why";
 import { Badge } from "../components/Badge";
 import { Button } from "../components/Button";
-import { CopyButton } from "../components/CopyButton";
-import { Card, Facts } from "../components/layout";
-import { ObjectLink, ObjectLinks } from "../components/ObjectLink";
+import { FindingFacts, NotChecked } from "../components/diagnosis";
+import { Card } from "../components/layout";
 import { Failure, Loading, Notice } from "../components/states";
 import { setParam, useParam } from "../hooks/url";
 import { useWhy } from "../hooks/why";
-import { printable } from "../model/logs";
 import { refOf } from "../model/objects";
 import type { ObjectProps } from "./props";
 
 const REFRESH_INTERVAL_MS = 5000;
 const TONES = { Healthy: "ok", Problem: "error", Unknown: "warning" } as const;
-
-function FindingCard({
-  finding: { summary, cause, path, evidence, logs, fix, command, alsoAffects },
-}: {
-  finding: Finding;
-}) {
-  return (
-    <Card title={summary} aside={<Badge tone="error" label={cause} />}>
-      <Facts
-        facts={[
-          [
-            "Where",
-            <span className="row">
-              {path.map((ref, index) => (
-                <Fragment key={index}>
-                  {index > 0 && <ChevronRight />}
-                  <ObjectLink to={ref} />
-                </Fragment>
-              ))}
-            </span>,
-          ],
-          [
-            "Evidence",
-            evidence.length > 0 && (
-              <ul className="bullets">
-                {evidence.map((line, index) => (
-                  <li key={index}>{line}</li>
-                ))}
-              </ul>
-            ),
-          ],
-          ["Last log lines", logs.length > 0 && <pre className="code">{logs.map(printable).join("\n")}</pre>],
-          ["Suggested fix", fix],
-          [
-            "Next command",
-            command && (
-              <div className="value">
-                <pre className="code grow">{printable(command)}</pre>
-                <CopyButton text={printable(command)} label="Copy command" />
-              </div>
-            ),
-          ],
-          ["Also affects", alsoAffects.length > 0 && <ObjectLinks refs={alsoAffects} />],
-        ]}
-      />
-    </Card>
-  );
-}
 
 function Diagnosis({ report, onRefresh }: { report: Report; onRefresh: () => void }) {
   return (
@@ -78,7 +28,18 @@ function Diagnosis({ report, onRefresh }: { report: Report; onRefresh: () => voi
         <strong>{report.summary}</strong>
       </Notice>
       {report.findings.map((finding, index) => (
-        <FindingCard key={index} finding={finding} />
+        <Card key={index} title={finding.summary} aside={<Badge tone="error" label={finding.cause} />}>
+          <FindingFacts finding={finding} />
+        </Card>
+      ))}
+      {report.suspicions.map((finding, index) => (
+        <Card
+          key={index}
+          title={`Suspected: ${finding.summary}`}
+          aside={<Badge tone="warning" label={finding.cause} />}
+        >
+          <FindingFacts finding={finding} />
+        </Card>
       ))}
       {report.notes.map((note, index) => (
         <Notice key={index} tone="neutral">
@@ -90,6 +51,7 @@ function Diagnosis({ report, onRefresh }: { report: Report; onRefresh: () => voi
           Could not check {what}: {reason}
         </Notice>
       ))}
+      <NotChecked unchecked={[]} notExamined={report.notExamined} />
     </>
   );
 }

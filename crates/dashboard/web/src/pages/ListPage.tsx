@@ -1,5 +1,6 @@
 import { SearchX } from "lucide-react";
 import { useRef } from "react";
+import { BulkActions } from "../actions/BulkActions";
 import { Badge } from "../components/Badge";
 import { Button } from "../components/Button";
 import { Checkbox, FilterInput } from "../components/inputs";
@@ -8,6 +9,7 @@ import { Empty, Failure, Loading } from "../components/states";
 import { setParam, useFilter, useNamespace, useParam } from "../hooks/url";
 import { formatInteger } from "../model/quantity";
 import type { Resource } from "../model/resources";
+import { useSelection } from "../table/useSelection";
 import { useTable } from "../table/useTable";
 import { VirtualTable, type TableHandle } from "../table/VirtualTable";
 
@@ -24,10 +26,11 @@ export function ListPage({ resource }: { resource: Resource }) {
   const wide = useParam("wide") !== "";
   const handle = useRef<TableHandle>(null);
   const { list, table } = useTable(resource, { namespace }, filter, wide);
+  const selection = useSelection(table.rows);
   const total = formatInteger(list.items.length);
 
   function content() {
-    if (table.rows.length > 0) return <VirtualTable key={namespace} {...table} ref={handle} />;
+    if (table.rows.length > 0) return <VirtualTable key={namespace} {...table} selection={selection} ref={handle} />;
     if (list.phase === "loading") return <Loading />;
     if (list.items.length > 0)
       return (
@@ -62,6 +65,7 @@ export function ListPage({ resource }: { resource: Resource }) {
           )
         }
       >
+        <BulkActions resource={resource} selected={selection.selected} onClear={() => selection.select([])} />
         <Checkbox label="All columns" value={wide} onChange={(checked) => setParam("wide", checked ? "1" : "")} />
         <FilterInput label="Filter" value={filter} onChange={setFilter} onEnter={() => handle.current?.focusRow(0)} />
       </PageHeader>

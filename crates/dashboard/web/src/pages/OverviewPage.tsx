@@ -30,7 +30,7 @@ function Tile({ resource, objects = [] }: { resource: Resource; objects?: KubeOb
   const unhealthy = countOf("error") + countOf("warning");
   return (
     <Link className="card tile" href={withQuery(listRoute(resource), { ns })}>
-      <small>{pluralTitle(resource)}</small>
+      <small>{resource === BUILT_IN.pvcs ? "PVCs" : pluralTitle(resource)}</small>
       <div className="row">
         <strong>{formatInteger(objects.length)}</strong>
         {objects.length > 0 && <small>{unhealthy > 0 ? `${formatInteger(unhealthy)} to check` : "Healthy"}</small>}
@@ -56,7 +56,7 @@ function Overview({ namespace }: { namespace: string }) {
   const byKind = groupBy(Object.values(inventory).flat() as KubeObject[], ({ kind = "" }) => kind);
   return (
     <>
-      <Problems inventory={inventory} unlisted={unlisted} />
+      <Problems key={namespace} namespace={namespace} />
       <div className="tiles">
         {TILES.filter((resource) => !unlisted.includes(resource)).map((resource) => (
           <Tile key={resource.id} resource={resource} objects={byKind.get(resource.kind)} />

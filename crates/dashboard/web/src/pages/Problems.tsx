@@ -1,73 +1,129 @@
-import { ChevronRight, CircleCheck } from "lucide-react";
-import { useMemo, useState } from "react";
+import { useQuery } from "@tanstack/react-query";
+import { ChevronDown, ChevronRight, ChevronUp, CircleCheck, RefreshCw, TriangleAlert } from "lucide-react";
+import { useState } from "react";
+import { scan, type Finding, type Report } from "../api/why";
+import { Age } from "../components/Age";
 import { Badge } from "../components/Badge";
-import { Button } from "../components/Button";
+import { Button, IconButton } from "../components/Button";
+import { FindingFacts, NotChecked } from "../components/diagnosis";
 import { Card } from "../components/layout";
 import { ObjectLink } from "../components/ObjectLink";
-import { Empty } from "../components/states";
-import { clock, useStore } from "../hooks/store";
-import { useWhy } from "../hooks/why";
-import { refKey } from "../model/objects";
-import { findProblems, type Problem } from "../model/problems";
+import { Empty, Failure, Loading } from "../components/states";
+import { groupBy, refKey } from "../model/objects";
 import { count } from "../model/quantity";
-import { pluralTitle, type Resource } from "../model/resources";
-import type { Inventory } from "../model/types";
 import { kindIcon } from "../shell/navigation";
 
-/** This many problems are shown at first, each with its root cause. */
-const DIAGNOSED = 6;
+const FIRST_PAGE_SIZE = 6;
 const PAGE_SIZE = 50;
-const DIAGNOSIS_INTERVAL_MS = 30_000;
+const SCAN_INTERVAL_MS = 20_000;
 
-function ProblemRow({ problem, diagnose }: { problem: Problem; diagnose: boolean }) {
-  const { ref, pods, tone, label } = problem;
-  const cause = useWhy(diagnose ? ref : undefined, DIAGNOSIS_INTERVAL_MS).data?.findings[0]?.summary ?? problem.message;
+/** A cause in a pod or ReplicaSet is listed under its workload. */
+const subjectOf = ({ affects, object }: Finding) =>
+  (["Pod", "ReplicaSet"].includes(object.kind) && affects[0]) || object;
+
+function ProblemRow({ finding, suspected }: { finding: Finding; suspected: boolean }) {
+  const [open, setOpen] = useState(false);
+  const { affects, cause, summary } = finding;
+  const ref = subjectOf(finding);
+  const tone = suspected ? "warning" : "error";
   const Icon = kindIcon(ref.kind);
   return (
     <li>
-      <ObjectLink to={ref} tab="why" className={`problem ${tone}`}>
-        <Icon />
-        <div className="truncate">
-          <strong>{ref.name}</strong>
-          <br />
-          <small>{[ref.kind, ref.namespace, pods > 1 && count(pods, "pod")].filter(Boolean).join(" · ")}</small>
-        </div>
-        <div className="truncate">
-          <Badge tone={tone} label={label} />
-        </div>
-        <p title={cause}>{cause}</p>
-        <span className="more">
-          Why
-          <ChevronRight />
-        </span>
-      </ObjectLink>
+      <div className="problem-row">
+        <ObjectLink to={affects[0] ?? ref} tab="why" className={`problem grow ${tone}`}>
+          <Icon />
+          <div className="truncate">
+            <strong>{ref.name}</strong>
+            <br />
+            <small>{[ref.kind, ref.namespace].filter(Boolean).join(" · ")}</small>
+          </div>
+          <div className="truncate">
+            <Badge tone={tone} label={cause} />
+          </div>
+          <p title={summary}>
+            {suspected && <strong>Suspected: </strong>}
+            {summary} {affects.length > 1 && <small>(affects {count(affects.length, "object")})</small>}
+          </p>
+          <span className="more">
+            Why
+            <ChevronRight />
+          </span>
+        </ObjectLink>
+        <IconButton
+          icon={open ? ChevronUp : ChevronDown}
+          label="Evidence and fix"
+          aria-expanded={open}
+          onClick={() => setOpen(!open)}
+        />
+      </div>
+      {open && <FindingFacts finding={finding} />}
     </li>
   );
 }
 
-export function Problems({ inventory, unlisted }: { inventory: Inventory; unlisted: Resource[] }) {
-  const now = useStore(clock);
-  const problems = useMemo(() => findProblems(inventory, now), [inventory, now]);
-  const [limit, setLimit] = useState(DIAGNOSED);
-  const notes = [
-    problems.length > 0 && `${problems.length} found`,
-    unlisted.length > 0 && `Could not check ${unlisted.map(pluralTitle).join(", ")}`,
-  ];
+function Findings({ report }: { report: Report }) {
+  const [limit, setLimit] = useState(FIRST_PAGE_SIZE);
+  const all = [...report.findings, ...report.suspicions];
+  // The keys keep a row expanded across scans.
+  const rows = [...groupBy(all.slice(0, limit), (finding) => finding.cause + refKey(subjectOf(finding)))].flatMap(
+    ([key, group]) =>
+      group.map((finding, index) => (
+        <ProblemRow key={key + index} finding={finding} suspected={report.suspicions.includes(finding)} />
+      )),
+  );
+  const healthy = report.verdict === "Healthy";
   return (
-    <Card title="Problems" aside={<small>{notes.filter(Boolean).join(" · ")}</small>}>
-      {problems.length === 0 && <Empty icon={CircleCheck} title="No problems found" />}
-      <ul className="divided">
-        {problems.slice(0, limit).map((problem, index) => (
-          <ProblemRow key={refKey(problem.ref)} problem={problem} diagnose={index < DIAGNOSED} />
-        ))}
-      </ul>
-      {problems.length > limit && (
+    <>
+      {all.length === 0 && (
+        <Empty
+          icon={healthy ? CircleCheck : TriangleAlert}
+          title={healthy ? "No problems found" : "The scan is inconclusive"}
+        >
+          {!healthy && <p>{report.summary}</p>}
+        </Empty>
+      )}
+      <ul className="divided">{rows}</ul>
+      {all.length > limit && (
         <footer>
           <Button variant="quiet" onClick={() => setLimit(limit + PAGE_SIZE)}>
-            Show {Math.min(PAGE_SIZE, problems.length - limit)} more
+            Show {Math.min(PAGE_SIZE, all.length - limit)} more
           </Button>
         </footer>
       )}
+      <footer>
+        {report.notes.map((note, index) => (
+          <p key={index} className="padded muted">
+            {note}
+          </p>
+        ))}
+        <NotChecked {...report} />
+      </footer>
+    </>
+  );
+}
+
+/** Shows the scan of `coxswain why`. */
+export function Problems({ namespace }: { namespace: string }) {
+  const { data, error, refetch, isFetching, dataUpdatedAt } = useQuery({
+    queryKey: ["scan", namespace],
+    queryFn: ({ signal }) => scan(namespace, signal),
+    refetchInterval: SCAN_INTERVAL_MS,
+    gcTime: SCAN_INTERVAL_MS,
+  });
+  const aside = (
+    <div className="row">
+      {data && !error && (
+        <small>
+          {count(data.findings.length, "cause")} · {count(data.suspicions.length, "suspicion")} ·{" "}
+          <Age time={dataUpdatedAt} suffix=" ago" />
+        </small>
+      )}
+      <IconButton icon={RefreshCw} label="Scan again" disabled={isFetching} onClick={() => void refetch()} />
+    </div>
+  );
+  return (
+    <Card title="Problems" aside={aside}>
+      {error ? <Failure error={error} /> : data ? <Findings report={data} /> : <Loading />}
     </Card>
   );
 }

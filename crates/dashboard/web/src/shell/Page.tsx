@@ -10,6 +10,8 @@ const ObjectPage = lazy(() => import("../object/ObjectPage"));
 const PAGES = {
   overview: lazy(() => import("../pages/OverviewPage")),
   topology: lazy(() => import("../pages/TopologyPage")),
+  timeline: lazy(() => import("../pages/TimelinePage")),
+  forwards: lazy(() => import("../pages/ForwardsPage")),
   create: lazy(() => import("../pages/CreatePage")),
   kinds: lazy(() => import("../pages/KindsPage")),
   unknown: () => (

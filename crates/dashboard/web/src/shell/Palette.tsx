@@ -2,25 +2,32 @@ import { useState } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { Picker, type Choice } from "../components/Picker";
 import { useDiscovery, useResources } from "../hooks/discovery";
-import { useRows } from "../hooks/lists";
+import { useNames } from "../hooks/names";
 import { useNamespace } from "../hooks/url";
-import { BUILT_IN, pluralTitle, type Resource } from "../model/resources";
+import { count } from "../model/quantity";
+import { pluralTitle } from "../model/resources";
 import { listRoute, objectRoute, withQuery } from "../model/routes";
 import { matcher, sortBy } from "../model/table";
-import { DESTINATIONS } from "./navigation";
+import { DESTINATIONS, isAvailable } from "./navigation";
 
 const MIN_OBJECT_QUERY_LENGTH = 2;
 
-function useObjectChoices(resource: Resource, query: string): Choice[] {
-  const namespace = useNamespace();
-  const matches = matcher(query);
-  return useRows(resource, query.length >= MIN_OBJECT_QUERY_LENGTH ? { namespace } : undefined)
-    .items.filter(({ metadata }) => matches(metadata.name))
-    .map(({ metadata: { namespace, name } }) => ({
+/** Finds objects of any kind. With several words, as in `secret web` or `cm/web`, the kind is searched too. */
+function useObjectChoices(query: string) {
+  const { names, pending, incomplete } = useNames(useNamespace(), query.length >= MIN_OBJECT_QUERY_LENGTH);
+  const withKind = /[ /]/.test(query);
+  const matches = matcher(query.replace("/", " "));
+  const choices = names
+    .filter(({ name, resource: { kind, id, shortNames = [] } }) =>
+      matches((withKind ? [name, kind, id, ...shortNames].join(" ") : name).toLowerCase()),
+    )
+    .map(({ resource, namespace, name }) => ({
       label: name,
       detail: namespace ? `${resource.kind} in ${namespace}` : resource.kind,
       choose: () => navigate(objectRoute(resource, namespace, name)),
     }));
+  const note = incomplete > 0 ? `${count(incomplete, "kind")} could not be searched completely.` : "";
+  return { choices, busy: pending > 0, note };
 }
 
 /** Exact matches come first, then prefixes. */
@@ -34,13 +41,16 @@ export function Palette({ onClose }: { onClose: () => void }) {
   const ns = useNamespace();
   const [query, setQuery] = useState("");
   const word = query.trim().toLowerCase();
+  const { choices: objects, ...status } = useObjectChoices(word);
   const pages = [
-    ...DESTINATIONS.filter(({ kind }) => !kind).map(({ title, route }) => ({
-      label: title,
-      detail: "Page",
-      route,
-      names: [title.toLowerCase()],
-    })),
+    ...DESTINATIONS.filter(isAvailable)
+      .filter(({ kind }) => !kind)
+      .map(({ title, route }) => ({
+        label: title,
+        detail: "Page",
+        route,
+        names: [title.toLowerCase()],
+      })),
     ...useResources().map((resource) => ({
       label: pluralTitle(resource),
       detail: resource.apiVersion,
@@ -53,17 +63,13 @@ export function Palette({ onClose }: { onClose: () => void }) {
       ...page,
       choose: () => navigate(withQuery(page.route, { ns })),
     })),
-    ...useObjectChoices(BUILT_IN.deployments, word),
-    ...useObjectChoices(BUILT_IN.statefulSets, word),
-    ...useObjectChoices(BUILT_IN.daemonSets, word),
-    ...useObjectChoices(BUILT_IN.services, word),
-    ...useObjectChoices(BUILT_IN.nodes, word),
-    ...useObjectChoices(BUILT_IN.pods, word),
+    ...objects,
   ];
   return (
     <Picker
       title="Go to"
-      placeholder="Kind, workload, Service, node or pod"
+      placeholder="A kind, or the name of any object"
+      {...status}
       query={query}
       onQuery={setQuery}
       choices={sortBy(choices, ({ label, names = [label] }) => rank(names, word))}

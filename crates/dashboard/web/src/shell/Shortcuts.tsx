@@ -7,6 +7,7 @@ const SHORTCUTS = {
   Filter: "/",
   "Next or previous row": "j k",
   "Open the row": "Enter",
+  "Select the row": "x",
   "Switch between an object's tabs": "1–7",
   "Create from YAML": "c",
   "Switch the theme": "t",

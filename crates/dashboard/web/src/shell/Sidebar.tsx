@@ -1,13 +1,14 @@
 import { Navigation2, Pencil, Puzzle } from "lucide-react";
 import { memo } from "react";
 import { Link } from "wouter";
+import { session } from "../api/session";
 import { useResources } from "../hooks/discovery";
 import { CREATE_DRAFT, drafts } from "../hooks/drafts";
 import { useStore } from "../hooks/store";
 import { useNamespace } from "../hooks/url";
 import { isCustom } from "../model/resources";
 import { withQuery } from "../model/routes";
-import { listOf, SECTIONS } from "./navigation";
+import { isAvailable, listOf, SECTIONS } from "./navigation";
 
 export function Brand() {
   return (
@@ -36,6 +37,7 @@ function UnsavedEdits() {
 }
 
 export const Sidebar = memo(function Sidebar({ path }: { path: string }) {
+  useStore(session);
   const ns = useNamespace();
   const custom = useResources()
     .filter(isCustom)
@@ -48,7 +50,7 @@ export const Sidebar = memo(function Sidebar({ path }: { path: string }) {
         {sections.map(([section, links]) => (
           <div key={section} role="group" aria-label={section}>
             <small>{section}</small>
-            {links.map(({ title, route, icon: Icon }) => (
+            {links.filter(isAvailable).map(({ title, route, icon: Icon }) => (
               <Link
                 key={route}
                 href={withQuery(route, { ns })}

@@ -1,12 +1,25 @@
 import { useMutation } from "@tanstack/react-query";
 import { useState } from "react";
-import { checkSession, session, signIn } from "../api/session";
+import { checkSession, session, signIn, startOidc } from "../api/session";
 import { Button } from "../components/Button";
 import { ErrorNotice, Loading } from "../components/states";
 import { useStore } from "../hooks/store";
 import { Brand } from "./Sidebar";
 
-function TokenForm() {
+function SingleSignOn() {
+  const { mutate, error, isPending } = useMutation({ mutationFn: startOidc });
+  return (
+    <>
+      <Button variant="primary" autoFocus disabled={isPending} onClick={() => mutate()}>
+        Sign in with SSO
+      </Button>
+      <ErrorNotice error={error} />
+      <small>Or paste a token:</small>
+    </>
+  );
+}
+
+function TokenForm({ primary }: { primary: boolean }) {
   const [token, setToken] = useState("");
   const { mutate, error, isPending } = useMutation({ mutationFn: signIn, gcTime: 0 });
   return (
@@ -21,7 +34,7 @@ function TokenForm() {
         Bearer token
         <input
           type="password"
-          autoFocus
+          autoFocus={primary}
           autoComplete="off"
           required
           value={token}
@@ -29,7 +42,7 @@ function TokenForm() {
         />
       </label>
       <ErrorNotice error={error} />
-      <Button type="submit" variant="primary" disabled={isPending}>
+      <Button type="submit" variant={primary ? "primary" : undefined} disabled={isPending}>
         Sign in
       </Button>
       <p className="muted">
@@ -41,7 +54,7 @@ function TokenForm() {
 }
 
 export function SignIn() {
-  const { mode, error } = useStore(session);
+  const { mode, oidc, error } = useStore(session);
   if (!mode && !error)
     return (
       <main className="sign-in">
@@ -54,7 +67,8 @@ export function SignIn() {
         <Brand />
         <h1>Sign in</h1>
         <ErrorNotice error={error} />
-        {mode === "token" && <TokenForm />}
+        {oidc && <SingleSignOn />}
+        {mode === "token" && <TokenForm primary={!oidc} />}
         {mode === "local" && (
           <p>
             Each sign-in link works once. Press Enter in the terminal that runs <code>coxswain dashboard</code> for a

@@ -5,6 +5,7 @@ import { useKeys } from "../hooks/keys";
 import type { Row } from "../model/table";
 import { keyOf } from "../model/watch";
 import type { Column } from "./columns";
+import type { Selection } from "./useSelection";
 
 const ROW_HEIGHT = 38;
 
@@ -20,6 +21,7 @@ interface Props {
   /** A column name, prefixed with `-` for descending order. */
   sort: string;
   onSort: (sort: string) => void;
+  selection?: Selection;
   ref?: Ref<TableHandle>;
 }
 
@@ -44,7 +46,7 @@ function Heading({ name, sort, onSort }: { name: string } & Pick<Props, "sort" |
 }
 
 /** A table that renders only its visible rows. The keyboard moves the focus between the rows' links. */
-export function VirtualTable({ label, columns, tracks, rows, sort, onSort, ref }: Props) {
+export function VirtualTable({ label, columns, tracks, rows, sort, onSort, selection, ref }: Props) {
   const element = useRef<HTMLDivElement>(null);
   const pendingFocus = useRef<number>(undefined);
   const virtualizer = useVirtualizer({
@@ -85,13 +87,24 @@ export function VirtualTable({ label, columns, tracks, rows, sort, onSort, ref }
     Home: () => focusRow(0),
     End: () => focusRow(Infinity),
   };
-  useKeys({ j: () => move(1), k: () => move(-1), ...(ref && scrollingKeys) });
+  const toggleFocused = () => element.current?.querySelector<HTMLElement>("[data-index]:focus-within input")?.click();
+  useKeys({ x: toggleFocused, j: () => move(1), k: () => move(-1), ...(ref && scrollingKeys) });
 
-  const rowStyle = { gridTemplateColumns: tracks, height: ROW_HEIGHT };
+  const rowStyle = { gridTemplateColumns: selection ? `32px ${tracks}` : tracks, height: ROW_HEIGHT };
   return (
     <div ref={element} className="virtual-table" role="table" aria-label={label} aria-rowcount={rows.length + 1}>
       <div role="rowgroup" style={{ height: virtualizer.getTotalSize() }}>
         <div role="row" aria-rowindex={1} className="table-head" style={rowStyle}>
+          {selection && (
+            <div role="columnheader" className="select-row">
+              <input
+                type="checkbox"
+                aria-label="Select all"
+                checked={selection.selected.length === rows.length}
+                onChange={(event) => selection.select(event.target.checked ? rows : [])}
+              />
+            </div>
+          )}
           {columns.map(({ name }, index) => (
             <Heading key={index} name={name} sort={sort} onSort={onSort} />
           ))}
@@ -108,6 +121,16 @@ export function VirtualTable({ label, columns, tracks, rows, sort, onSort, ref }
                 className="table-row"
                 style={{ ...rowStyle, top: start }}
               >
+                {selection && (
+                  <div role="cell" className="select-row">
+                    <input
+                      type="checkbox"
+                      aria-label={`Select ${row.metadata.name}`}
+                      checked={selection.has(row)}
+                      onChange={() => selection.toggle(row)}
+                    />
+                  </div>
+                )}
                 <Cells row={row} columns={columns} />
               </div>
             )

@@ -1,6 +1,6 @@
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { ArrowDownToLine } from "lucide-react";
-import { useCallback, useLayoutEffect, useRef, useState } from "react";
+import { useCallback, useLayoutEffect, useMemo, useRef, useState } from "react";
 import { Button } from "../../components/Button";
 import type { LogLine } from "../../model/logs";
 
@@ -10,15 +10,18 @@ const HUE_STEP = 137.5;
 
 interface Props {
   lines: LogLine[];
+  /** The time of the line to show first, instead of following the end. */
+  startAt?: string;
   wrap: boolean;
   timestamps: boolean;
 }
 
 /** Follows the end of the log. Scrolling up freezes the view, so that the lines being read stay in place. */
-export function LogLines({ lines: live, wrap, timestamps }: Props) {
+export function LogLines({ lines: live, startAt, wrap, timestamps }: Props) {
   const element = useRef<HTMLDivElement>(null);
   const lastTop = useRef(0);
-  const [frozen, setFrozen] = useState<LogLine[]>();
+  const [frozen, setFrozen] = useState(startAt ? live : undefined);
+  const [startIndex] = useState(() => (startAt ? live.findIndex(({ time }) => time >= startAt) : -1));
   const lines = frozen ?? live;
   const virtualizer = useVirtualizer({
     count: lines.length,
@@ -28,7 +31,7 @@ export function LogLines({ lines: live, wrap, timestamps }: Props) {
     overscan: 20,
   });
   const height = virtualizer.getTotalSize();
-  const pods = [...new Set(lines.map(({ pod }) => pod))].sort();
+  const pods = useMemo(() => [...new Set(lines.map(({ pod }) => pod))].sort(), [lines]);
   const severalContainers = lines.some(({ container }) => container !== lines[0]?.container);
 
   useLayoutEffect(() => {
@@ -36,6 +39,10 @@ export function LogLines({ lines: live, wrap, timestamps }: Props) {
     element.current.scrollTop = element.current.scrollHeight;
     lastTop.current = element.current.scrollTop;
   }, [frozen, height, lines]);
+
+  useLayoutEffect(() => {
+    if (startIndex >= 0) virtualizer.scrollToIndex(startIndex, { align: "center" });
+  }, [startIndex, virtualizer]);
 
   function onScroll({ scrollTop, scrollHeight, clientHeight }: HTMLElement) {
     if (scrollHeight - scrollTop - clientHeight < 2) setFrozen(undefined);

@@ -12,16 +12,17 @@ import type { LogBuffer } from "./LogBuffer";
 
 /** Feeds one container's log into the buffer, across restarts. Renders only its errors. */
 export function LogSource({
+  id,
   pod,
   status,
-  previous,
   buffer,
 }: {
+  id: string;
   pod: Pod;
   status: ContainerStatus;
-  previous: boolean;
   buffer: LogBuffer;
 }) {
+  const { previous } = buffer.query;
   const [cursor] = useState(() => new LogCursor());
   const [error, setError] = useState<Error>();
   const connected = useStore(connection) === "connected";
@@ -36,13 +37,15 @@ export function LogSource({
       container,
       previous,
       follow,
+      tailLines: buffer.query.search ? undefined : buffer.query.tail,
       cursor,
       signal: controller.signal,
       onEntry: (entry) => buffer.add({ ...entry, pod: name, container }),
+      onLoaded: () => buffer.markLoaded(id),
       onStatus: setError,
     });
     return () => controller.abort();
-  }, [namespace, name, container, restartCount, previous, follow, cursor, buffer]);
+  }, [id, namespace, name, container, restartCount, previous, follow, cursor, buffer]);
 
   if (!error || !connected || (deletionTimestamp && hasCode(error, 400, 404))) return null;
   return (

@@ -1,13 +1,13 @@
 import { Download, Lock, ScrollText } from "lucide-react";
 import { useMemo, useState } from "react";
-import { IconButton } from "../../components/Button";
+import { Button, IconButton } from "../../components/Button";
 import { Checkbox, FilterInput, Select } from "../../components/inputs";
 import { Empty, Failure, Loading, Notice } from "../../components/states";
 import { useCan } from "../../hooks/access";
 import { usePods } from "../../hooks/lists";
 import { useStore } from "../../hooks/store";
-import { useFilter } from "../../hooks/url";
-import { MAX_LOG_LINES, type LogLine } from "../../model/logs";
+import { useFilter, useParam } from "../../hooks/url";
+import { MAX_OLDER_LOG_LINES, TAIL_LINES, type LogLine } from "../../model/logs";
 import { containerStatuses } from "../../model/objects";
 import { count } from "../../model/quantity";
 import { BUILT_IN } from "../../model/resources";
@@ -18,6 +18,8 @@ import { LogLines } from "./LogLines";
 import { LogSource } from "./LogSource";
 
 const MAX_CONTAINERS = 20;
+/** The API cannot page backwards, so each request for older lines reads a tail this many times longer. */
+const TAIL_GROWTH = 5;
 
 function download(name: string, lines: LogLine[]) {
   const link = document.createElement("a");
@@ -38,16 +40,20 @@ export function LogsTab({ resource, object }: ObjectProps) {
     isPod ? object.metadata : { namespace: object.metadata.namespace },
     "log",
   );
-  const [selection, setSelection] = useState(() => ({
+  const [selection, setSelection] = useState({
     pod: "",
     container: "",
     previous: false,
-    buffer: new LogBuffer([]),
-  }));
+    tail: TAIL_LINES,
+    startAt: "",
+  });
+  const search = useParam("q").trim();
+  const buffer = useMemo(() => new LogBuffer({ ...selection, search }), [selection, search]);
+  const loaded = useStore(buffer.loaded);
   const [filter, setFilter] = useFilter();
   const [wrap, setWrap] = useState(true);
   const [timestamps, setTimestamps] = useState(false);
-  const { previous, buffer } = selection;
+  const { previous, tail, startAt } = selection;
   const all = useStore(buffer);
   const lines = useMemo(() => {
     const matches = matcher(filter);
@@ -64,18 +70,42 @@ export function LogsTab({ resource, object }: ObjectProps) {
   if (phase === "loading") return <Loading />;
 
   const select = (change: Partial<typeof selection>) =>
-    setSelection({ ...selection, ...change, buffer: new LogBuffer([]) });
-  const selectionKey = [selection.pod, selection.container, previous].join();
-  const containers = pods.flatMap((pod) => containerStatuses(pod).map((status) => ({ pod, status })));
+    setSelection({ ...selection, tail: TAIL_LINES, startAt: "", ...change });
+  const selectionKey = JSON.stringify(buffer.query);
+  const containers = pods.flatMap((pod) =>
+    containerStatuses(pod).map((status) => ({ id: `${pod.metadata.uid}/${status.name}`, pod, status })),
+  );
   const sources = containers
     .filter(
       ({ pod, status }) =>
         ["", pod.metadata.name].includes(selection.pod) && ["", status.name].includes(selection.container),
     )
     .filter(({ status }) => status.lastState?.terminated || (!previous && !status.state?.waiting));
+  const followed = sources.slice(0, MAX_CONTAINERS);
+  const loading = followed.some(({ id }) => !loaded.has(id));
+  const oldest = all[0]?.time ?? "";
+  const anchor = loading || search ? "" : startAt;
+  const atLimit = tail >= MAX_OLDER_LOG_LINES || all.length >= MAX_OLDER_LOG_LINES;
+  const atStart = startAt !== "" && !loading && oldest >= startAt && all.length < tail;
+  const loadOlder = () =>
+    select({ tail: Math.min(MAX_OLDER_LOG_LINES, Math.max(tail, all.length) * TAIL_GROWTH), startAt: oldest });
+
+  function extent() {
+    if (loading) return search ? "Searching the whole log…" : "Loading…";
+    if (search) return "Searched the whole log since its last rotation.";
+    if (atStart) return "This is the start of the log since its last rotation.";
+    return atLimit ? (
+      "Use the search to find older lines."
+    ) : (
+      <Button variant="quiet" onClick={loadOlder}>
+        Load older lines
+      </Button>
+    );
+  }
 
   function emptyReason() {
-    if (all.length > 0) return "No line matches the filter.";
+    if (loading || filter.trim() !== search) return "Reading the log…";
+    if (search && sources.length > 0) return "No line matches in the whole log since its last rotation.";
     if (sources.length > 0) return "New output appears here automatically.";
     return previous ? "No container has restarted." : "No container has started yet.";
   }
@@ -104,10 +134,10 @@ export function LogsTab({ resource, object }: ObjectProps) {
         <Checkbox label="Wrap" value={wrap} onChange={setWrap} />
         <span className="grow" />
         <small>
-          {all.length === MAX_LOG_LINES && "Last "}
+          {all.length === buffer.capacity && "Last "}
           {count(lines.length, "line")}
         </small>
-        <FilterInput label="Filter lines" value={filter} onChange={setFilter} />
+        <FilterInput label="Search the log" value={filter} onChange={setFilter} />
         <IconButton
           icon={Download}
           label="Download these lines"
@@ -120,18 +150,19 @@ export function LogsTab({ resource, object }: ObjectProps) {
           Following {MAX_CONTAINERS} of {sources.length} containers. Choose a pod to see the others.
         </Notice>
       )}
-      {sources.slice(0, MAX_CONTAINERS).map(({ pod, status }) => (
-        <LogSource
-          key={[selectionKey, pod.metadata.uid, status.name].join()}
-          pod={pod}
-          status={status}
-          previous={previous}
-          buffer={buffer}
-        />
+      {followed.map((source) => (
+        <LogSource key={selectionKey + source.id} {...source} buffer={buffer} />
       ))}
       <div className="card fill">
+        {lines.length > 0 && <div className="log-extent muted">{extent()}</div>}
         {lines.length > 0 ? (
-          <LogLines key={filter} lines={lines} wrap={wrap} timestamps={timestamps} />
+          <LogLines
+            key={[selectionKey, filter, anchor].join()}
+            startAt={anchor}
+            lines={lines}
+            wrap={wrap}
+            timestamps={timestamps}
+          />
         ) : (
           <Empty icon={ScrollText} title="No log lines">
             <p>{emptyReason()}</p>

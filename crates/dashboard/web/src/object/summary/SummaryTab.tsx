@@ -1,3 +1,4 @@
+import type { ComponentType } from "react";
 import type { Scope } from "../../api/lists";
 import { Age } from "../../components/Age";
 import { Badge } from "../../components/Badge";
@@ -10,6 +11,7 @@ import { setParam } from "../../hooks/url";
 import { useWhy } from "../../hooks/why";
 import { healthOf } from "../../model/health";
 import { conditionsOf, podSpecOf, refOf } from "../../model/objects";
+import { RBAC } from "../../model/rbac";
 import { BUILT_IN } from "../../model/resources";
 import { conditionTone } from "../../model/tone";
 import type { KubeNode, KubeObject } from "../../model/types";
@@ -17,9 +19,27 @@ import { useTable } from "../../table/useTable";
 import { VirtualTable } from "../../table/VirtualTable";
 import type { ObjectProps } from "../props";
 import { Containers } from "./Containers";
+import { CronJobCards } from "./CronJobCards";
 import { Data } from "./Data";
 import { Details, Metadata } from "./Details";
 import { FieldCards } from "./FieldCards";
+import { IngressCards } from "./IngressCards";
+import { NodeCards } from "./NodeCards";
+import { BindingCards, RoleCards, ServiceAccountCards } from "./RbacCards";
+
+/** The kinds that have their own cards instead of a list of fields. */
+const CARDS: Record<string, ComponentType<ObjectProps>> = {
+  [BUILT_IN.configMaps.id]: Data,
+  [BUILT_IN.secrets.id]: Data,
+  [BUILT_IN.cronJobs.id]: CronJobCards,
+  [BUILT_IN.ingresses.id]: IngressCards,
+  [BUILT_IN.nodes.id]: NodeCards,
+  [RBAC.roles.id]: RoleCards,
+  [RBAC.clusterRoles.id]: RoleCards,
+  [RBAC.roleBindings.id]: BindingCards,
+  [RBAC.clusterRoleBindings.id]: BindingCards,
+  [RBAC.serviceAccounts.id]: ServiceAccountCards,
+};
 
 const DIAGNOSIS_INTERVAL_MS = 10_000;
 
@@ -77,7 +97,7 @@ export function SummaryTab(props: ObjectProps) {
   const { resource, object } = props;
   const pods = podScope(object);
   const spec = podSpecOf(object);
-  const hasData = resource.id === "secrets" || resource.id === "configmaps";
+  const Cards = CARDS[resource.id];
   return (
     <>
       <RootCause object={object} />
@@ -85,6 +105,7 @@ export function SummaryTab(props: ObjectProps) {
         <Details {...props} />
         <Metadata {...props} />
       </div>
+      {Cards && <Cards {...props} />}
       {resource.id === "nodes" && (
         <UsageCharts resource={resource} scope={named("", object.metadata.name)} nodes={[object as KubeNode]} />
       )}
@@ -92,7 +113,7 @@ export function SummaryTab(props: ObjectProps) {
       {spec && <Containers object={object} spec={spec} />}
       {spec && pods && <UsageCharts resource={BUILT_IN.pods} scope={pods} />}
       <Conditions object={object} />
-      {hasData ? <Data {...props} /> : !spec && <FieldCards object={object} />}
+      {!Cards && !spec && <FieldCards object={object} />}
     </>
   );
 }
