@@ -15,4 +15,6 @@ awk '/^```/ { inside = $0 == "```sh"; next } inside' "$checkout/docs/quick-start
 . ./commands >output
 prints 'Welcome to nginx!' cat output
 prints 'Insufficient cpu' cat output
+prints 'exit code 3' cat output
+prints 'resources.requests.cpu: (none) -> 1k' cat output
 [ "$(coxswain list -o json)" = '[]' ]
