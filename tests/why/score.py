@@ -1,7 +1,8 @@
 """Applies broken workloads to the cluster of $KUBECONFIG, each in its own namespace, and scores `coxswain why`.
 
-The scenarios are model-written and model-labelled. Their ideas come from SREGym (github.com/SREGym/SREGym) and
-K8sQuest (github.com/Manoj-engineer/k8squest). Each is a manifest that starts with these comments:
+The scenarios are model-written and model-labelled. Their ideas come from SREGym (github.com/SREGym/SREGym),
+K8sQuest (github.com/Manoj-engineer/k8squest) and the page titles of
+github.com/devopsaitoolkit/kubernetes-troubleshooting. Each is a manifest that starts with these comments:
 
   ask:     the arguments of `coxswain why`
   expect:  a case-insensitive pattern for the root cause; the findings and suspicions must match all of them

@@ -1,6 +1,6 @@
 # ask: deployment/shop
 # expect: liveness
-# expect: initialDelay|startup ?Probe|failureThreshold|too (early|soon)|time to start
+# expect: (raise|increase).{0,20}(initialDelay|failureThreshold)|startup ?Probe|too (early|soon)|time to start
 # source: SREGym liveness_probe_too_aggressive (idea only)
 # cause: The liveness probe kills the container before it has started.
 apiVersion: apps/v1

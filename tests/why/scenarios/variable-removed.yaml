@@ -20,7 +20,7 @@ spec:
       containers:
       - name: main
         image: busybox:1.36
-        command: [sh, -c, 'printenv | grep -q ^BASKET_ || { echo "TypeError: value is undefined"; exit 1; }; exec
+        command: [sh, -c, 'env | grep -q ^BASKET_ || { echo "TypeError: value is undefined"; exit 1; }; exec
             sleep 9999']
         env:
         - {name: BASKET_MODE, value: shared}
