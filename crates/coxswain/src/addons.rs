@@ -48,8 +48,11 @@ pub fn apply(cluster: &Cluster, extra: Option<&Path>) -> anyhow::Result<()> {
     }
     let disabled = Disabled { dns: !cluster.has(BuiltIn::Dns), metrics: !cluster.has(BuiltIn::Metrics) };
     built_ins::apply(&api, &objects, disabled)?;
+    ingress(cluster)?;
     let files = extra.into_iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
     let mut files = Vec::from_iter(files.filter(|file| file.extension().is_some_and(|extension| extension == "yaml")));
+    // Only `ingress` applies this manifest, after completing it.
+    files.retain(|file| !file.ends_with("traefik.yaml"));
     files.sort();
     for file in files.iter().filter(|file| !BUILT_IN.iter().any(|(name, _)| file.ends_with(name))) {
         let (filled, kubeconfig) = (cluster.dir.join("addons.yaml"), cluster.kubeconfig());
@@ -58,6 +61,18 @@ pub fn apply(cluster: &Cluster, extra: Option<&Path>) -> anyhow::Result<()> {
             "kubectl",
             &["--kubeconfig", &kubeconfig.to_string_lossy(), "apply", "-f", &filled.to_string_lossy()],
         )?;
+    }
+    Ok(())
+}
+
+/// Installs or removes Traefik. It does not wait for the pods, because an offline host loads their image afterwards.
+pub fn ingress(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api()?;
+    if !cluster.has_ingress() {
+        return kubeadm::ingress::remove(&api);
+    }
+    if let Some(warning) = kubeadm::ingress::apply(&api, &cluster.dir.join("images/gateway-api"))? {
+        eprintln!("warning: {warning}");
     }
     Ok(())
 }

@@ -42,7 +42,21 @@ impl Selector {
     /// Reads the selected cluster's record. Fails if there is no such cluster.
     pub fn load(&self) -> anyhow::Result<Cluster> {
         let dir = self.directory()?;
-        Cluster::load(&dir)?.with_context(|| not_found(&dir))
+        Cluster::load(&dir)?.with_context(|| self.not_found(&dir))
+    }
+
+    /// The message for a selected cluster that does not exist in its directory `dir`.
+    pub(crate) fn not_found(&self, dir: &Path) -> String {
+        if self.dir.is_some() {
+            return not_found(dir);
+        }
+        let others = Vec::from_iter(Catalog::open().iter().flat_map(Catalog::clusters).map(|cluster| cluster.name));
+        let fix = match &self.name {
+            _ if !others.is_empty() => format!("pass --name with one of: {}", others.join(", ")),
+            Some(name) => format!("create it with `coxswain up --name {name}`"),
+            None => "create it with `coxswain up`".to_owned(),
+        };
+        format!("there is no cluster named {}; {fix}{}", self.name.as_deref().unwrap_or(DEFAULT_NAME), sudo_hint())
     }
 
     /// Like [`Self::load`], and locks the cluster until the returned file is dropped.
@@ -54,8 +68,11 @@ impl Selector {
 
 /// The message for a directory that holds no cluster.
 pub(crate) fn not_found(dir: &Path) -> String {
-    let sudo = if host::is_root() { "" } else { " (use sudo for clusters that were created with sudo)" };
-    format!("there is no cluster in {}; see `coxswain list`{sudo}", dir.display())
+    format!("there is no cluster in {}; see `coxswain list`{}", dir.display(), sudo_hint())
+}
+
+fn sudo_hint() -> &'static str {
+    if host::is_root() { "" } else { " (use sudo for clusters that were created with sudo)" }
 }
 
 /// The current user's directory of clusters.

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
@@ -13,7 +14,10 @@ use serde_json::{Value, json};
 use crate::catalog::{Catalog, Selector};
 use crate::cluster::Cluster;
 use crate::status::{self, State, Status};
-use crate::{api_commands, config, down, forward, host, images, kubeconfig, node_root, nodes, supervisor, up};
+use crate::{
+    api_commands, config, down, forward, host, image_list, images, kubeconfig, log_export, node_root, nodes, publish,
+    supervisor, up,
+};
 
 /// The exit code of `status` for a cluster that is not fully running. `systemctl status` uses the same.
 const NOT_RUNNING: u8 = 3;
@@ -24,7 +28,7 @@ const INCONCLUSIVE: u8 = 4;
 
 /// Run local Kubernetes clusters, and inspect any cluster
 #[derive(Debug, Parser)]
-#[command(name = "coxswain", version = daemon::VERSION)]
+#[command(name = "coxswain", version = daemon::build_info::version())]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -45,8 +49,10 @@ enum Format {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create a cluster, or resume an existing one with its data and settings
+    #[command(visible_alias = "start")]
     Up(Box<config::UpFlags>),
     /// Stop a cluster and its pods gracefully, and keep its data
+    #[command(visible_alias = "stop")]
     Down {
         /// Also delete the cluster's data and its merged kubeconfig context. Mounted host directories are never deleted.
         /// Pods are not waited for, unless --grace-period is set
@@ -56,13 +62,19 @@ enum Command {
         grace: down::Grace,
     },
     /// List the current user's clusters
+    #[command(visible_alias = "ls")]
     List,
     /// Show a cluster's nodes and components. Exits with 3 if the cluster is stopped or degraded
     Status,
-    /// Print the log of a component
+    /// Print the log of a component, or export all logs
     Logs {
         /// Component as `status` lists it, for example kube-apiserver or node-1.kubelet
-        component: String,
+        #[arg(required_unless_present = "export")]
+        component: Option<String>,
+        /// Write the logs of all components and containers, the cluster's state and its events to a new directory. Keys,
+        /// tokens and the values of Secrets are masked
+        #[arg(long, value_name = "DIR", conflicts_with_all = ["component", "follow", "tail"])]
+        export: Option<PathBuf>,
         /// Keep printing new lines
         #[arg(short, long)]
         follow: bool,
@@ -76,22 +88,36 @@ enum Command {
         /// the calling user's file
         #[arg(long)]
         merge: bool,
+        #[command(flatten)]
+        access: kubeconfig::Access,
     },
     /// Add, remove, stop, start or enter nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Load container images into the nodes
+    /// Publish node ports on the host, also while the cluster is running
+    #[command(subcommand)]
+    Port(PortCommand),
+    /// Load and list the nodes' container images
     #[command(subcommand)]
     Image(ImageCommand),
     /// List the volumes of the default StorageClass, and adopt or remove orphaned ones
     Volumes(kubeadm::cli::Volumes),
-    /// Explain why an object is broken
+    /// Explain why an object is broken, or scan a namespace or cluster for problems
     #[command(after_help = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.")]
     Why(api_commands::Why),
     /// Show earlier versions of an object as diffs, or print one version as a manifest
     History(api_commands::History),
     /// Serve the web dashboard on loopback with your kubeconfig, and print a one-time link
     Dashboard(api_commands::Dashboard),
+    /// Run a cluster as the main process of a container, until SIGTERM. This is the entry point of the image
+    Container {
+        #[command(flatten)]
+        up: Box<config::UpFlags>,
+        #[command(flatten)]
+        grace: down::Grace,
+    },
+    /// Print the release and commit of this program
+    Version,
     /// Print a shell completion script
     Completion {
         /// Shell to print the script for
@@ -139,7 +165,29 @@ enum NodeCommand {
 }
 
 #[derive(Debug, Subcommand)]
+enum PortCommand {
+    /// Forward host ports to NodePorts or hostPorts
+    Add {
+        /// [ADDRESS:]HOST_PORT:NODE_PORT[/udp][@NODE]. The defaults are 127.0.0.1, TCP and node-1
+        #[arg(required = true, value_name = "PORT")]
+        ports: Vec<config::Port>,
+    },
+    /// Stop forwarding host ports
+    Remove {
+        /// Port number on the host. It is removed for every address and protocol
+        #[arg(required = true, value_name = "HOST_PORT")]
+        ports: Vec<u16>,
+    },
+    /// List the published ports
+    #[command(visible_alias = "ls")]
+    List,
+}
+
+#[derive(Debug, Subcommand)]
 enum ImageCommand {
+    /// List the loaded and pulled images of the running nodes
+    #[command(visible_alias = "ls")]
+    List,
     /// Load images into every node, including nodes that are added later
     Load {
         /// OCI or `docker save` archive (plain or gzip), `-` for standard input, or an image in Docker or Podman
@@ -152,19 +200,41 @@ enum ImageCommand {
 }
 
 impl Cli {
+    /// Parses the arguments of this process, or exits with help or an error that names no hidden command.
+    pub fn from_args() -> Self {
+        Self::try_parse().unwrap_or_else(|error| match error.kind() {
+            clap::error::ErrorKind::InvalidSubcommand => {
+                Self::visible().try_get_matches().err().unwrap_or(error).exit()
+            }
+            _ => error.exit(),
+        })
+    }
+
+    /// The command line without hidden commands, which clap would suggest and complete.
+    fn visible() -> clap::Command {
+        let all = Self::command();
+        let command = clap::Command::new("coxswain").version(daemon::build_info::version()).subcommand_required(true);
+        command.args(all.get_arguments()).subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()))
+    }
+
     /// Runs the command and returns the exit code of the process.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let Self { command, selector, output } = self;
         host::set_umask();
         match command {
             Command::Up(args) => {
-                let cluster = up::run_with(&selector, &args.flags, args.switches, None)?;
+                let cluster = up::run_with(&selector, &args, None)?;
                 output.print(&json!(Status::of(&cluster)), &next_steps(&cluster))?;
             }
             Command::Down { wipe, grace } => {
                 let dir = selector.directory()?;
-                let config = Cluster::load(&dir)?.and_then(|cluster| kubeconfig::of(&cluster).ok());
-                let warnings = down::run_with(&dir, wipe, grace)?;
+                let (config, warnings) = match Cluster::load(&dir)? {
+                    Some(cluster) => (kubeconfig::of(&cluster).ok(), down::run_with(&dir, wipe, grace)?),
+                    None => {
+                        eprintln!("{}", selector.not_found(&dir));
+                        (None, None)
+                    }
+                };
                 let (found, warnings) = (warnings.is_some(), warnings.unwrap_or_default());
                 if let Some(config) = config.filter(|_| wipe) {
                     up::undo(kubeconfig::remove(&config));
@@ -181,28 +251,42 @@ impl Cli {
                 output.print(&json!(status), &status.details())?;
                 return Ok(if status.state == State::Running { ExitCode::SUCCESS } else { NOT_RUNNING.into() });
             }
-            Command::Logs { component, follow, tail } => {
+            Command::Logs { export: Some(dir), .. } => {
+                let warnings = log_export::run(&selector.load()?, &dir)?;
+                warnings.iter().for_each(|warning| eprintln!("warning: {}", inspect::escape(warning)));
+                let result = json!({"dir": dir.to_string_lossy(), "warnings": warnings});
+                output.print(&result, &format!("Exported the logs to {}\n", dir.display()))?;
+            }
+            Command::Logs { component, follow, tail, export: None } => {
                 anyhow::ensure!(
                     matches!(output, Format::Text),
                     "logs are printed as they were written; omit -o json or -o yaml"
                 );
-                let log = status::find_log(&selector.load()?, &component)?;
+                let log = status::find_log(&selector.load()?, &component.unwrap_or_default())?;
                 let lines = tail.map_or_else(|| "+1".to_owned(), |lines| lines.to_string());
                 let mut tail = std::process::Command::new("tail");
                 tail.args(["-n", &lines]).args(follow.then_some("-F")).arg(log);
                 return Err(tail.exec()).context("failed to run tail");
             }
-            Command::Kubeconfig { merge: false } => {
-                let config = kubeconfig::of(&selector.load()?)?;
+            Command::Kubeconfig { merge: false, access } => {
+                let config = access.kubeconfig(&selector)?;
                 output.print(&config, &serde_saphyr::to_string(&config)?)?;
             }
-            Command::Kubeconfig { merge: true } => {
-                let config = kubeconfig::of(&selector.load()?)?;
+            Command::Kubeconfig { merge: true, access } => {
+                let config = access.kubeconfig(&selector)?;
                 let (file, context) = (kubeconfig::merge(&config)?, &config["current-context"]);
                 let text = format!("Switched to context {context} in {}.\n", file.display());
                 output.print(&json!({"context": context, "kubeconfig": file}), &text)?;
             }
             Command::Node(command) => return command.run(&selector, output),
+            Command::Port(command) => {
+                let ports = command.run(&selector)?.settings.ports;
+                output.print(&json!(ports), &status::port_table(&ports))?;
+            }
+            Command::Image(ImageCommand::List) => {
+                let all = image_list::list(&selector.load()?)?;
+                output.print(&json!(all), &image_list::table(&all))?;
+            }
             Command::Image(ImageCommand::Load { sources, tag }) => {
                 let (cluster, _lock) = selector.lock()?;
                 let names = images::load(&cluster, &sources, tag.as_deref())?;
@@ -229,9 +313,16 @@ impl Cli {
             }
             // JSON is also valid YAML.
             Command::Dashboard(dashboard) => dashboard.exec(&selector, !matches!(output, Format::Text))?,
+            Command::Container { up, grace } => crate::container::run(&selector, *up, grace)?,
+            Command::Version => {
+                use daemon::build_info::{RELEASE, commit, version};
+                let json = json!({"version": version(), "release": RELEASE, "commit": commit()});
+                let commit = commit().unwrap_or("unknown (not a packaged build)");
+                output.print(&json, &format!("coxswain {}\nRelease: {RELEASE}\nCommit: {commit}\n", version()))?;
+            }
             Command::Completion { shell } => {
                 let mut script = Vec::new();
-                clap_complete::generate(shell, &mut Self::command(), "coxswain", &mut script);
+                clap_complete::generate(shell, &mut Self::visible(), "coxswain", &mut script);
                 write_stdout(&script)?;
             }
             Command::InternalSupervise => supervisor::run(&selector.load()?),
@@ -255,6 +346,16 @@ impl NodeCommand {
         let result = json!({"name": node.name, "address": node.address, "result": result, "warnings": warnings});
         output.print(&result, &text)?;
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl PortCommand {
+    fn run(self, selector: &Selector) -> anyhow::Result<Cluster> {
+        match self {
+            Self::Add { ports } => selector.lock().and_then(|(cluster, _lock)| publish::add(&cluster, &ports)),
+            Self::Remove { ports } => selector.lock().and_then(|(cluster, _lock)| publish::remove(&cluster, &ports)),
+            Self::List => selector.load(),
+        }
     }
 }
 
@@ -289,5 +390,10 @@ fn next_steps(cluster: &Cluster) -> String {
         None => format!("export KUBECONFIG={}", host::shell_quote(&cluster.kubeconfig().to_string_lossy())),
     };
     let resource = if cluster.has_nodes() { "nodes" } else { "namespaces" };
-    format!("To use the cluster, run:\n  {connect}\n  kubectl get {resource}\n")
+    let ingress = match cluster.settings.ports.iter().find(|port| port.node_port == 80) {
+        _ if !cluster.has_ingress() => String::new(),
+        Some(port) => format!("Once its pod is Ready, Traefik serves Ingresses at http://{}\n", port.host),
+        None => format!("To reach Ingresses on localhost, run:\n  {}\n", cluster.command("port add 8080:80")),
+    };
+    format!("To use the cluster, run:\n  {connect}\n  kubectl get {resource}\n{ingress}")
 }

@@ -18,10 +18,9 @@ use serde::{Deserialize, Serialize};
 use crate::config::{BuiltIn, Config, Proxy};
 use crate::ports::Ports;
 use crate::switches::Switches;
-pub use crate::topology::{MAX_NODES, Store};
+pub use crate::topology::{MAX_NODES, SERVICE_CIDR, Store};
 use crate::{host, names};
 
-pub const SERVICE_CIDR: &str = "10.96.0.0/12";
 pub const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 pub const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 pub const DOMAIN: &str = "cluster.local";
@@ -195,6 +194,11 @@ impl Cluster {
     /// Whether nodes run kube-proxy.
     pub(crate) fn has_kube_proxy(&self) -> bool {
         !Switches::load(&self.dir).no_proxy
+    }
+
+    /// Whether Traefik serves Ingresses and the Gateway API.
+    pub(crate) fn has_ingress(&self) -> bool {
+        Switches::load(&self.dir).ingress
     }
 
     /// Whether cluster DNS runs as pods.

@@ -1,7 +1,10 @@
 //! The settings of `coxswain up`: the configuration file, and its validation.
 
+mod file;
 mod flags;
+mod kind;
 mod mount;
+mod node_settings;
 mod port;
 mod up_flags;
 
@@ -9,20 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use file::File;
 pub use flags::Flags;
 pub use mount::Mount;
+pub(crate) use node_settings::NodeSettings;
 pub use port::{Port, Protocol};
-pub(crate) use up_flags::UpFlags;
+pub use up_flags::UpFlags;
 
 pub use crate::registries::{Proxy, Registry};
 use crate::topology::{MAX_NODES, Store};
 
-const API_VERSION: &str = "coxswain.io/v1alpha1";
-const KIND: &str = "Cluster";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_HOLLOW_NODES: u16 = 5_000;
 /// The programs that accept extra flags.
@@ -75,39 +78,9 @@ pub enum BuiltIn {
 }
 
 impl Config {
-    /// Reads a configuration file. Relative paths in it are relative to the file's directory.
+    /// Reads a configuration file. Relative paths in it are relative to the file's directory, except in a kind config.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        Self::from_file(path, &read_text(path)?)
-    }
-
-    fn from_file(path: &Path, text: &str) -> anyhow::Result<Self> {
-        let invalid = || format!("invalid configuration file {}", path.display());
-        let mut config = Self::parse(text).with_context(invalid)?;
-        let file = std::path::absolute(path)?;
-        let sources = config.mounts.iter_mut().map(|mount| &mut mount.source);
-        for path in sources.chain(config.registries.values_mut().filter_map(|registry| registry.ca_file.as_mut())) {
-            *path = std::path::absolute(file.with_file_name(&*path))?;
-        }
-        config.validate().with_context(invalid)?;
-        Ok(config)
-    }
-
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut documents = Vec::new();
-        for document in kubeadm::yaml_documents(text) {
-            // The parser's snippet is left out, because it could show a password.
-            let parsed = daemon::config::yaml::<Option<Self>>(&document);
-            let pasted = document.lines().position(|line| line.contains(":\u{a0}") || line.contains("-\u{a0}"));
-            let hint =
-                pasted.map(|at| format!("; line {} has a non-breaking space (U+00A0), use an ordinary one", at + 1));
-            documents
-                .extend(parsed.map_err(|error| anyhow!("{}{}", error.without_snippet(), hint.unwrap_or_default()))?);
-        }
-        ensure!(documents.len() <= 1, "it has {} YAML documents; describe one cluster per file", documents.len());
-        let mut config = documents.pop().unwrap_or_default();
-        ensure!(config.api_version.take().is_none_or(|given| given == API_VERSION), "apiVersion must be {API_VERSION}");
-        ensure!(config.kind.take().is_none_or(|given| given == KIND), "kind must be {KIND}");
-        Ok(config)
+        Ok(File::read(path)?.config)
     }
 
     /// Checks everything that does not depend on the host or on an existing cluster.

@@ -14,7 +14,7 @@ const MAX_SOCKET_PATH: usize = 104;
 const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 /// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
 /// deletion can be repeated.
-const ENTRIES: [&str; 21] = [
+const ENTRIES: [&str; 23] = [
     "nodes",
     "volumes",
     "images",
@@ -34,6 +34,8 @@ const ENTRIES: [&str; 21] = [
     "kube-scheduler.identity",
     crate::switches::NO_PROXY,
     crate::switches::DNS_PODS,
+    crate::switches::INGRESS,
+    crate::config::NodeSettings::FILE,
     "lock",
     RECORD,
 ];

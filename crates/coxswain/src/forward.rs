@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
 use crate::cluster::{Cluster, Node};
 use crate::config::{Port, Protocol};
@@ -37,32 +38,59 @@ pub fn is_needed(cluster: &Cluster, node: &Node) -> bool {
     !published(cluster, node).is_empty() || !host_services(cluster).is_empty()
 }
 
-/// Forwards until the process is stopped.
+/// Forwards until the process is stopped. SIGHUP reloads the published ports, and keeps open connections.
 pub fn run(cluster: &Cluster, node: &str) -> anyhow::Result<()> {
     use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
     let _ = getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard));
     let node = cluster.find_node(node)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut tasks = JoinSet::new();
-        for port in published(cluster, &node) {
-            let target = SocketAddr::from((node.address, port.node_port));
-            let failed = || format!("failed to listen on {}", port.host);
-            match port.protocol {
-                Protocol::Tcp => tasks.spawn(tcp(TcpListener::bind(port.host).await.with_context(failed)?, target)),
-                Protocol::Udp => tasks.spawn(udp(UdpSocket::bind(port.host).await.with_context(failed)?, target)),
-            };
-        }
+        let (mut tasks, mut open, mut hangups) = (JoinSet::new(), Vec::new(), signal(SignalKind::hangup())?);
+        listen(cluster, &node, &mut tasks, &mut open).await?;
         for address in host_services(cluster) {
             let listener = namespaces::in_network(&node.netns, || Ok(std::net::TcpListener::bind(address)?));
             let listener = listener.with_context(|| format!("failed to listen on {address} in {}", node.name))?;
             listener.set_nonblocking(true)?;
             tasks.spawn(tcp(TcpListener::from_std(listener)?, address));
         }
-        tasks.join_next().await.context("no port is configured")??
+        loop {
+            tokio::select! {
+                Some(ended) = tasks.join_next() => match ended {
+                    Err(error) if error.is_cancelled() => {}
+                    ended => return ended?,
+                },
+                _ = hangups.recv() => {
+                    let cluster = Cluster::load(&cluster.dir)?.context("the cluster was deleted")?;
+                    listen(&cluster, &node, &mut tasks, &mut open).await?;
+                }
+            }
+        }
     })
 }
 
-async fn tcp(listener: TcpListener, target: SocketAddr) -> anyhow::Result<()> {
+/// Opens and closes listeners until `open` has the node's published ports.
+async fn listen(
+    cluster: &Cluster,
+    node: &Node,
+    tasks: &mut JoinSet<anyhow::Result<()>>,
+    open: &mut Vec<(Port, AbortHandle)>,
+) -> anyhow::Result<()> {
+    let mut wanted = published(cluster, node);
+    open.extract_if(.., |(port, _)| !wanted.contains(&&*port)).for_each(|(_, task)| task.abort());
+    wanted.retain(|port| open.iter().all(|(other, _)| other != *port));
+    for port in wanted {
+        let target = SocketAddr::from((node.address, port.node_port));
+        let failed = || format!("failed to listen on {}", port.host);
+        let task = match port.protocol {
+            Protocol::Tcp => tasks.spawn(tcp(TcpListener::bind(port.host).await.with_context(failed)?, target)),
+            Protocol::Udp => tasks.spawn(udp(UdpSocket::bind(port.host).await.with_context(failed)?, target)),
+        };
+        open.push((port.clone(), task));
+    }
+    Ok(())
+}
+
+/// Forwards each connection of a listener to `target`.
+pub async fn tcp(listener: TcpListener, target: SocketAddr) -> anyhow::Result<()> {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     loop {
         let slot = slots.clone().acquire_owned().await?;

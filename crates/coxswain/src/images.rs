@@ -91,13 +91,19 @@ fn checkpoint(node: &Node) -> PathBuf {
     node.dir.join("last-loaded-image")
 }
 
-/// Loads archives or local images into all nodes, and returns the image names.
-pub(crate) fn load(cluster: &Cluster, sources: &[String], tag: Option<&str>) -> anyhow::Result<Vec<String>> {
+/// The nodes whose containerd is running. Fails if there is none.
+pub(crate) fn running_nodes(cluster: &Cluster) -> anyhow::Result<Vec<Node>> {
     ensure!(cluster.has_nodes(), "cluster {} is control-plane-only, so it runs no images", cluster.name);
-    ensure!(tag.is_none() || sources.len() == 1, "--tag names one image; load the sources one at a time");
     let mut nodes = cluster.nodes();
     nodes.retain(|node| unit::running(cluster, &node.unit("containerd")).is_some());
     ensure!(!nodes.is_empty(), "no node is running; start the cluster with `{}`", cluster.command("up"));
+    Ok(nodes)
+}
+
+/// Loads archives or local images into all nodes, and returns the image names.
+pub(crate) fn load(cluster: &Cluster, sources: &[String], tag: Option<&str>) -> anyhow::Result<Vec<String>> {
+    ensure!(tag.is_none() || sources.len() == 1, "--tag names one image; load the sources one at a time");
+    let nodes = running_nodes(cluster)?;
     let (mut steps, mut all) = (Steps::new(2 * sources.len()), Vec::new());
     let incoming = cluster.dir.join(LOADED).join("incoming");
     for source in sources {

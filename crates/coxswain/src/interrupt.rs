@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+static CATCHING: AtomicBool = AtomicBool::new(false);
 
 extern "C" fn handle(_: nix::libc::c_int) {
     INTERRUPTED.store(true, Ordering::Relaxed);
@@ -16,8 +17,11 @@ fn install(signal: Signal, action: &SigAction) -> Option<(Signal, SigAction)> {
     Some((signal, unsafe { sigaction(signal, action) }.ok()?))
 }
 
-/// Runs `work`, during which a signal makes [`check`] fail.
+/// Runs `work`, during which a signal makes [`check`] fail. Calls can be nested.
 pub fn catching<T>(work: impl FnOnce() -> T) -> T {
+    if CATCHING.swap(true, Ordering::Relaxed) {
+        return work();
+    }
     let action =
         SigAction::new(SigHandler::Handler(handle), SaFlags::SA_RESTART | SaFlags::SA_RESETHAND, SigSet::empty());
     let previous = [Signal::SIGINT, Signal::SIGTERM].map(|signal| install(signal, &action));
@@ -26,6 +30,7 @@ pub fn catching<T>(work: impl FnOnce() -> T) -> T {
         install(signal, &action);
     }
     INTERRUPTED.store(false, Ordering::Relaxed);
+    CATCHING.store(false, Ordering::Relaxed);
     result
 }
 

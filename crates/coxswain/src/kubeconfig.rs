@@ -5,14 +5,17 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
 
+use crate::catalog::Selector;
 use crate::cluster::Cluster;
-use crate::host;
+use crate::{host, start, unit};
 
 const SECTIONS: [&str; 3] = ["clusters", "users", "contexts"];
+const WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The kubeconfig of a cluster. Its cluster, user and context are named `coxswain-NAME`.
 pub fn of(cluster: &Cluster) -> anyhow::Result<Value> {
@@ -26,6 +29,44 @@ pub fn of(cluster: &Cluster) -> anyhow::Result<Value> {
         "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
         "current-context": name,
     }))
+}
+
+// The flags of `coxswain kubeconfig` for a cluster in a container.
+#[derive(Debug, clap::Args)]
+pub struct Access {
+    /// URL at which the API server is reached, for example a container's published port [default: $COXSWAIN_SERVER,
+    /// or the cluster's own address]
+    #[arg(long, value_name = "URL", env = "COXSWAIN_SERVER", hide_env = true, value_parser = parse_server)]
+    server: Option<String>,
+    /// Wait this long for a cluster that is starting [default without a value: 300]
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "300")]
+    wait: Option<u64>,
+}
+
+fn parse_server(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.starts_with("https://") && url::Url::parse(text).is_ok();
+    is_valid.then(|| text.to_owned()).ok_or("expected an HTTPS URL, such as https://127.0.0.1:6443")
+}
+
+impl Access {
+    /// Like [`of`], for the selected cluster and with these flags applied.
+    pub fn kubeconfig(self, selector: &Selector) -> anyhow::Result<Value> {
+        let (started, is_ready) = (Instant::now(), |it: Cluster| unit::any_running(&it) && start::has_finished(&it));
+        while let Some(seconds) = self.wait
+            && !Cluster::load(&selector.directory()?)?.is_some_and(is_ready)
+        {
+            ensure!(started.elapsed().as_secs() < seconds, "the cluster did not start within {seconds} s");
+            std::thread::sleep(WAIT_INTERVAL);
+        }
+        let mut config = of(&selector.load()?)?;
+        if let Some(server) = self.server {
+            let cluster = &mut config["clusters"][0]["cluster"];
+            cluster["server"] = server.into();
+            // The certificate has this name, whichever address leads to the server.
+            cluster["tls-server-name"] = "kubernetes".into();
+        }
+        Ok(config)
+    }
 }
 
 fn parse(text: &str) -> anyhow::Result<Value> {

@@ -4,9 +4,13 @@
 //! nodes. The node's own processes run in a child, because a v2 cgroup with processes cannot delegate controllers.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
+use kubeadm::files::text;
+use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 pub const MOUNT_POINT: &str = "/sys/fs/cgroup";
@@ -14,6 +18,14 @@ pub const MOUNT_POINT: &str = "/sys/fs/cgroup";
 pub const DAEMONS: &str = "node-daemons";
 /// On cgroups v1, a cgroup competes with single processes of the host. This is the CPU weight of four.
 const CPU_SHARES: &str = "4096";
+/// The v2 controllers that pods need. `memory` is first, because it keeps new processes out of the parent cgroup.
+const REQUIRED: [&str; 3] = ["memory", "cpu", "pids"];
+const OPTIONAL: [&str; 3] = ["cpuset", "io", "hugetlb"];
+/// The cgroup to which a container's processes move, so that its root cgroup can delegate controllers.
+const CONTAINER_PROCESSES: &str = "init";
+/// `docker exec` may add a process to the root cgroup while it is being emptied.
+const MAX_RETRIES: u32 = 100;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The hierarchies at a mount point: itself on cgroups v2, and its directories on v1.
 pub fn hierarchies(mount_point: &Path) -> Vec<PathBuf> {
@@ -25,17 +37,85 @@ pub fn hierarchies(mount_point: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|dir| is_hierarchy(dir)).collect()
 }
 
-/// Moves this process into a new cgroup namespace, whose root is the cgroup `name` in every writable hierarchy.
-pub fn create_namespace(name: &str) -> anyhow::Result<()> {
+/// The mounted hierarchies in which this process may create cgroups.
+pub fn writable_hierarchies() -> Vec<PathBuf> {
     let mut all = hierarchies(MOUNT_POINT.as_ref());
     all.retain(|hierarchy| nix::unistd::access(hierarchy, nix::unistd::AccessFlags::W_OK).is_ok());
-    for hierarchy in &all {
-        for controller in ["+cpu", "+memory", "+pids", "+cpuset", "+io", "+hugetlb"] {
-            // This fails on cgroups v1, and for controllers that the kernel lacks.
-            let _ = fs::write(hierarchy.join("cgroup.subtree_control"), controller);
-        }
-        enter(hierarchy, name)?;
+    all
+}
+
+/// Mounts this process's cgroup over each hierarchy that shows more, as in a container without a cgroup namespace.
+///
+/// Otherwise nodes would escape the container's limits, and share their cgroups with the nodes of other containers.
+pub fn confine_to_own_cgroup() -> anyhow::Result<()> {
+    let (memberships, pid) = (text("/proc/self/cgroup")?, std::process::id().to_string());
+    let is_own = |dir: &PathBuf| text(dir.join("cgroup.procs")).is_ok_and(|all| all.lines().any(|line| line == pid));
+    for hierarchy in writable_hierarchies().into_iter().filter(|hierarchy| !is_own(hierarchy)) {
+        let mut candidates = memberships.lines().filter_map(|line| Some(hierarchy.join(line.split_once(":/")?.1)));
+        let own = candidates.find(is_own).with_context(|| format!("no own cgroup in {}", hierarchy.display()))?;
+        mount(None::<&str>, &hierarchy, None::<&str>, MsFlags::MS_PRIVATE, None::<&str>)?;
+        mount(Some(&own), &hierarchy, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     }
+    Ok(())
+}
+
+/// Makes the controllers of cgroups v2 available to nodes. The caller must be outside the node's PID namespace.
+pub fn delegate_controllers() -> anyhow::Result<()> {
+    for root in writable_hierarchies().into_iter().filter(|root| root.join("cgroup.controllers").exists()) {
+        let (available, enabled) = (text(root.join("cgroup.controllers"))?, text(root.join("cgroup.subtree_control"))?);
+        for controller in REQUIRED.into_iter().chain(OPTIONAL) {
+            let is_in = |list: &str| list.split_whitespace().any(|name| name == controller);
+            let is_required = REQUIRED.contains(&controller) && root == Path::new(MOUNT_POINT);
+            if is_in(&available) && !is_in(&enabled) {
+                let failed = || format!("failed to enable the {controller} controller in {}", root.display());
+                match enable(&root, controller).with_context(failed) {
+                    Err(error) if !is_required => eprintln!("warning: {error:#}"),
+                    result => result?,
+                }
+            } else if is_required && !is_in(&available) {
+                eprintln!(
+                    "warning: the {controller} cgroup controller is missing, so pods may not start; enable it in the \
+                     kernel, or delegate it to this container"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Enables a controller for the children of a v2 cgroup.
+fn enable(root: &Path, controller: &str) -> std::io::Result<()> {
+    let attempt = || {
+        // Only the host's root cgroup, which has no type, can have both processes and controllers.
+        if root.join("cgroup.type").exists() {
+            move_processes(root, &root.join(CONTAINER_PROCESSES))?;
+        }
+        fs::write(root.join("cgroup.subtree_control"), format!("+{controller}"))
+    };
+    for _ in 0..MAX_RETRIES {
+        match attempt() {
+            Err(error) if error.kind() == ErrorKind::ResourceBusy => std::thread::sleep(RETRY_DELAY),
+            result => return result,
+        }
+    }
+    attempt()
+}
+
+fn move_processes(from: &Path, to: &Path) -> std::io::Result<()> {
+    for pid in fs::read_to_string(from.join("cgroup.procs"))?.lines() {
+        fs::create_dir_all(to)?;
+        match fs::write(to.join("cgroup.procs"), pid) {
+            Err(error) if error.raw_os_error() == Some(nix::libc::ESRCH) => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Moves this process into a new cgroup namespace, whose root is the cgroup `name` in every writable hierarchy.
+pub fn create_namespace(name: &str) -> anyhow::Result<()> {
+    let all = writable_hierarchies();
+    all.iter().try_for_each(|hierarchy| enter(hierarchy, name))?;
     unshare(CloneFlags::CLONE_NEWCGROUP).context("failed to create the node's cgroup namespace")?;
     all.iter().try_for_each(|hierarchy| enter(&hierarchy.join(name), DAEMONS))
 }

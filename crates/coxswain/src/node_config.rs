@@ -8,7 +8,7 @@ use anyhow::Context;
 use kubeadm::files::{self, PRIVATE, PUBLIC};
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, DOMAIN, Node, REGISTRY};
-use crate::config::BuiltIn;
+use crate::config::{BuiltIn, NodeSettings};
 pub use crate::node_layout::Layout;
 use crate::{node_programs, registries};
 
@@ -59,7 +59,13 @@ pub fn write(cluster: &Cluster, node: &Node, layout: &Layout) -> anyhow::Result<
     write_registries(cluster, &on_host.registries)?;
     let config = containerd(node, layout) + &registries::auth_toml(&cluster.settings.registries);
     files::ensure(&node.dir.join("containerd/config.toml"), &config, PRIVATE)?;
-    files::ensure(&node.dir.join("kubelet.yaml"), &kubelet(cluster, node, layout), PUBLIC).map(drop)
+    let (mut config, overrides) = (kubelet(cluster, node, layout), NodeSettings::load(&cluster.dir)?.kubelet_config);
+    if !overrides.is_empty() {
+        let mut fields: serde_json::Map<_, _> = daemon::config::yaml(&config)?;
+        fields.extend(overrides);
+        config = serde_json::to_string_pretty(&fields)?;
+    }
+    files::ensure(&node.dir.join("kubelet.yaml"), &config, PUBLIC).map(drop)
 }
 
 /// Writes containerd's `certs.d`. Entries that the user added by hand stay.

@@ -16,6 +16,7 @@ use nix::sched::{CloneFlags, unshare};
 use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
+use crate::config::NodeSettings;
 use crate::node_config::{self, Layout};
 pub use crate::node_layout::is_reserved;
 use crate::node_layout::{HOST, READY, SYSTEM};
@@ -198,7 +199,7 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
     for path in cluster.legacy_host_paths.iter().filter(|path| path.exists()) {
         mounts.push((path.clone(), bind(path, MsFlags::MS_REC)?));
     }
-    for mount in &cluster.settings.mounts {
+    for mount in cluster.settings.mounts.iter().chain(&NodeSettings::of(&cluster.dir, &node.name)?.mounts) {
         let access = if mount.is_read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
         mounts.push((mount.target.clone(), bind(&mount.source, MsFlags::MS_REC | access)?));
     }

@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::catalog::Selector;
 use crate::cluster::{Cluster, Node};
+use crate::config::NodeSettings;
 use crate::down::Grace;
 use crate::steps::Steps;
 use crate::{data_dir, down, namespaces, node_data, node_programs, preflight, start, unit, up};
@@ -114,6 +115,9 @@ fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
     }
     cluster.removed_nodes.insert(node.number());
     cluster.save()?;
+    let mut settings = NodeSettings::load(&cluster.dir)?;
+    settings.nodes.remove(name);
+    settings.save(&cluster.dir)?;
     for path in &volumes {
         let path = inspect::escape(&removed.join(path).to_string_lossy());
         eprintln!("Kept the files of {name}, because {path} holds the data of a PersistentVolume.");

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 
 use crate::cluster::{Cluster, Store};
-use crate::config::Protocol;
+use crate::config::{NodeSettings, Port, Protocol};
 use crate::ports::ADDON_PORTS;
 use crate::subnets::{self, Used};
 use crate::{data_dir, forward, host, network, unit, units};
@@ -26,10 +26,16 @@ const PROGRAMS: [(&str, &str); 8] = [
 
 /// Fails with a list of everything that would keep the cluster from starting.
 pub fn check(cluster: &Cluster) -> anyhow::Result<()> {
+    check_with(cluster, &NodeSettings::load(&cluster.dir)?)
+}
+
+/// Like [`check`], with node settings that are not saved yet.
+pub fn check_with(cluster: &Cluster, nodes: &NodeSettings) -> anyhow::Result<()> {
     let mut problems = binaries(cluster);
     if cluster.has_nodes() {
-        problems
-            .extend([prerequisites(), kernel(&cluster.dir), host_files(cluster), published_ports(cluster)].concat());
+        problems.extend(
+            [prerequisites(), kernel(&cluster.dir), host_files(cluster, nodes), published_ports(cluster)].concat(),
+        );
         problems.extend(cluster.dual_stack.then(ipv6).flatten());
     }
     report(&problems)
@@ -105,9 +111,10 @@ fn ipv6() -> Option<String> {
     Some(format!("--dual-stack needs IPv6 NAT ({error:#}): install ip6tables and its kernel modules"))
 }
 
-fn host_files(cluster: &Cluster) -> Vec<String> {
+fn host_files(cluster: &Cluster, nodes: &NodeSettings) -> Vec<String> {
     let (settings, own) = (&cluster.settings, data_dir::entries(&cluster.dir));
-    let mounts = settings.mounts.iter().map(|mount| ("mount source", &mount.source));
+    let all = settings.mounts.iter().chain(nodes.nodes.values().flat_map(|node| &node.mounts));
+    let mounts = all.clone().map(|mount| ("mount source", &mount.source));
     let authorities = settings.registries.values().filter_map(|registry| Some(("caFile", registry.ca_file.as_ref()?)));
     let sources = mounts.chain(authorities).filter_map(|(what, path)| match path.canonicalize() {
         Err(error) => Some(format!("{what} {}: {error}: create it, or correct the path", path.display())),
@@ -116,7 +123,7 @@ fn host_files(cluster: &Cluster) -> Vec<String> {
         }),
     });
     // Deleting a PersistentVolume would delete the host's files there.
-    let targets = settings.mounts.iter().map(|mount| &mount.target);
+    let targets = all.map(|mount| &mount.target);
     let inside = targets.filter(|target| **target == cluster.dir || own.iter().any(|entry| target.starts_with(entry)));
     let inside =
         inside.map(|target| format!("mount target {} is the cluster's own: use a path below /mnt", target.display()));
@@ -128,6 +135,11 @@ fn published_ports(cluster: &Cluster) -> Vec<String> {
         cluster.nodes().into_iter().filter(|node| unit::running(cluster, &node.unit("port-forward")).is_none());
     let ports = stopped.flat_map(|node| forward::published(cluster, &node));
     ports.filter_map(|port| Some(unavailable(port.host, port.protocol)? + ", or choose another --port")).collect()
+}
+
+/// Fails if the host cannot listen on a port.
+pub fn check_port(port: &Port) -> anyhow::Result<()> {
+    unavailable(port.host, port.protocol).map_or(Ok(()), |problem| bail!("{problem}, or choose another port"))
 }
 
 fn unavailable(address: SocketAddr, protocol: Protocol) -> Option<String> {

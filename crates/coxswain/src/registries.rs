@@ -152,7 +152,8 @@ pub fn loopback_endpoints(registries: &Registries, proxy: &Proxy) -> BTreeSet<So
     registries.keys().chain(mirrors).chain(proxy.urls()).filter_map(|url| loopback(url)).collect()
 }
 
-fn loopback(url: &str) -> Option<SocketAddr> {
+/// The address of a URL, if it is on a loopback interface.
+pub fn loopback(url: &str) -> Option<SocketAddr> {
     let url = parse_url(url)?;
     let address: IpAddr = match url.host()? {
         Host::Domain("localhost") => Ipv4Addr::LOCALHOST.into(),

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kubeadm::certs::{self, Renew};
 
 use crate::cluster::{Cluster, Node};
-use crate::config::BuiltIn;
+use crate::config::{BuiltIn, NodeSettings};
 use crate::node_config::{self, Layout};
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
@@ -143,11 +143,23 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
     let name = if cluster.has(BuiltIn::Podnet) { "wait for the nodes to be Ready" } else { "wait for the kubelets" };
     let pressures = steps.step(name, cluster, &logs, || {
         let ready = |node: &Node| readiness::node(cluster, node, booted.contains(&node).then_some(started));
-        nodes.iter().map(ready).collect::<anyhow::Result<Vec<_>>>()
+        let pressures = nodes.iter().map(ready).collect::<anyhow::Result<Vec<_>>>()?;
+        nodes.iter().try_for_each(|node| label(cluster, node))?;
+        Ok(pressures)
     })?;
     for (node, pressures) in nodes.iter().zip(pressures).filter(|(_, pressures)| !pressures.is_empty()) {
         let (name, pressures) = (&node.name, pressures.join(", "));
         eprintln!("warning: {name} reports {pressures}, so pods may stay Pending; see `kubectl describe node {name}`");
     }
     Ok(())
+}
+
+/// Sets a node's configured labels. A kubelet could not: it may not give its own Node a role.
+fn label(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    let labels = NodeSettings::of(&cluster.dir, &node.name)?.labels;
+    if labels.is_empty() {
+        return Ok(());
+    }
+    let patch = serde_json::json!({"metadata": {"labels": labels}});
+    cluster.api()?.merge(&format!("/api/v1/nodes/{}", node.name), &patch).map(drop)
 }

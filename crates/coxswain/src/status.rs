@@ -28,6 +28,7 @@ pub struct Status {
     kubeconfig: PathBuf,
     control_plane_only: bool,
     hollow_nodes: u16,
+    ingress: bool,
     ports: Vec<Port>,
     nodes: Vec<NodeStatus>,
     components: Vec<Component>,
@@ -86,6 +87,7 @@ impl Status {
             kubeconfig: cluster.kubeconfig(),
             control_plane_only: !cluster.has_nodes(),
             hollow_nodes: cluster.hollow_nodes,
+            ingress: cluster.has_ingress(),
             ports: cluster.settings.ports.clone(),
             components: components.collect(),
             nodes,
@@ -95,14 +97,12 @@ impl Status {
     /// The text of `coxswain status`.
     pub fn details(&self) -> String {
         let nodes = self.nodes.iter().map(|node| [node.name.clone(), node.state.into(), node.address.to_string()]);
-        let ports =
-            self.ports.iter().map(|p| [format!("{}/{}", p.host, p.protocol), format!("{}:{}", p.node, p.node_port)]);
         let pid = |pid: Option<i32>| pid.map(|pid| pid.to_string()).unwrap_or_default();
         let components = self.components.iter().map(|unit| [unit.name.clone(), unit.state.into(), pid(unit.pid)]);
         let tables = [
             summary(std::slice::from_ref(self)),
             table(["NODE", "STATE", "ADDRESS"], nodes),
-            table(["HOST PORT", "TARGET"], ports),
+            port_table(&self.ports),
             table(["COMPONENT", "STATE", "PID"], components),
         ];
         Vec::from_iter(tables.into_iter().filter(|table| table.lines().count() > 1)).join("\n")
@@ -128,7 +128,14 @@ pub fn summary(all: &[Status]) -> String {
     table(["NAME", "STATE", "NODES", "SERVER", "DIRECTORY"], all.iter().map(row))
 }
 
-fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+/// The text of `coxswain port list`.
+pub fn port_table(ports: &[Port]) -> String {
+    let row = |port: &Port| [format!("{}/{}", port.host, port.protocol), format!("{}:{}", port.node, port.node_port)];
+    table(["HOST PORT", "TARGET"], ports.iter().map(row))
+}
+
+/// Aligns rows below their headings.
+pub fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let rows = Vec::from_iter([headings.map(String::from)].into_iter().chain(rows));
     let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
     let line =

@@ -8,6 +8,7 @@ use kubeadm::files;
 
 pub const NO_PROXY: &str = "kube-proxy.disabled";
 pub const DNS_PODS: &str = "kube-dns.pods";
+pub const INGRESS: &str = "ingress.enabled";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switches {
@@ -15,6 +16,8 @@ pub struct Switches {
     pub no_proxy: bool,
     /// Whether cluster DNS runs as pods.
     pub dns_pods: bool,
+    /// Whether the Traefik add-on is installed.
+    pub ingress: bool,
 }
 
 /// The values that the user asked for. `None` keeps the saved value.
@@ -22,15 +25,21 @@ pub struct Switches {
 pub struct Requested {
     pub no_proxy: Option<bool>,
     pub dns_pods: Option<bool>,
+    pub ingress: Option<bool>,
 }
 
 impl Switches {
     pub fn load(dir: &Path) -> Self {
-        Self { no_proxy: dir.join(NO_PROXY).exists(), dns_pods: dir.join(DNS_PODS).exists() }
+        Self {
+            no_proxy: dir.join(NO_PROXY).exists(),
+            dns_pods: dir.join(DNS_PODS).exists(),
+            ingress: dir.join(INGRESS).exists(),
+        }
     }
 
     pub fn save(self, dir: &Path) -> anyhow::Result<()> {
-        [(NO_PROXY, self.no_proxy), (DNS_PODS, self.dns_pods)].into_iter().try_for_each(|(name, is_on)| {
+        let all = [(NO_PROXY, self.no_proxy), (DNS_PODS, self.dns_pods), (INGRESS, self.ingress)];
+        all.into_iter().try_for_each(|(name, is_on)| {
             if is_on { files::write(&dir.join(name), "", files::PUBLIC) } else { files::remove(dir.join(name)) }
         })
     }
@@ -39,6 +48,7 @@ impl Switches {
         Self {
             no_proxy: requested.no_proxy.unwrap_or(self.no_proxy),
             dns_pods: requested.dns_pods.unwrap_or(self.dns_pods),
+            ingress: requested.ingress.unwrap_or(self.ingress),
         }
     }
 }

@@ -1,7 +1,9 @@
-//! The limits on the size of a cluster: its nodes and its store members.
+//! The limits of every cluster: its Service network, its nodes and its store members.
 
 use serde::{Deserialize, Serialize};
 
+/// The IPv4 network of Services.
+pub const SERVICE_CIDR: &str = "10.96.0.0/12";
 /// The highest node number. Node addresses start at .11 in a /24.
 pub const MAX_NODES: u8 = 100;
 

@@ -16,6 +16,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::setsid;
 
 use crate::cluster::{Cluster, Node};
+use crate::config::{NodeSettings, Protocol};
 use crate::node_layout::READY;
 pub use crate::process::signal;
 use crate::process::{reap, start_time};
@@ -106,7 +107,11 @@ impl Unit {
         ["log", "run"].iter().try_for_each(|dir| fs::create_dir_all(cluster.dir.join(dir)))?;
         let log = fs::File::options().create(true).append(true).mode(0o644).open(cluster.log(&self.name))?;
         let mut command = Command::new(&self.program);
-        command.args(&self.args).args(self.extra_args(cluster).into_iter().flatten());
+        command.args(&self.args);
+        if let Some(node) = self.name.strip_suffix(".kubelet") {
+            command.args(NodeSettings::of(&cluster.dir, node)?.kubelet_args);
+        }
+        command.args(self.extra_args(cluster).into_iter().flatten());
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).current_dir("/");
         // A backtrace would push an error message out of the last lines of the log. Panics still print theirs.
         command.env("RUST_LIB_BACKTRACE", "0").env_remove("NOTIFY_SOCKET").envs(self.env.iter().cloned());
@@ -121,6 +126,7 @@ impl Unit {
             Place::NodeInit(node) => {
                 // After a crash, the node's v2 cgroup still delegates controllers, so init could not enter it.
                 crate::sweep::cgroups(std::slice::from_ref(node))?;
+                node_cgroup::delegate_controllers()?;
                 namespaces::spawn_init(&node.netns, &mut command)?
             }
             Place::Node(node) => {
@@ -192,8 +198,14 @@ pub fn crashed(cluster: &Cluster) -> Vec<String> {
 
 /// Whether a unit, and not somebody else on the host, listens on a TCP port.
 pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
-    const LISTEN: &str = "0A";
-    let Some(pid) = running(cluster, unit) else { return false };
+    listeners(cluster, unit, Protocol::Tcp, port) > 0
+}
+
+/// The number of sockets with which a unit listens on a port.
+pub(crate) fn listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port: u16) -> usize {
+    // The kernel's codes for a listening and for an unconnected socket.
+    let listening = if protocol == Protocol::Tcp { "0A" } else { "07" };
+    let Some(pid) = running(cluster, unit) else { return 0 };
     let own: BTreeSet<String> = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
         .flatten()
@@ -202,14 +214,12 @@ pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
         .filter_map(|target| Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
         .collect();
     let suffix = format!(":{port:04X}");
-    ["tcp", "tcp6"].iter().any(|table| {
-        let text = fs::read_to_string(format!("/proc/{pid}/net/{table}")).unwrap_or_default();
-        text.lines().skip(1).any(|line| {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            matches!(words.as_slice(), [_, local, _, LISTEN, _, _, _, _, _, inode, ..]
-                if local.ends_with(&suffix) && own.contains(*inode))
-        })
-    })
+    let tables = ["", "6"].map(|family| fs::read_to_string(format!("/proc/{pid}/net/{protocol}{family}")));
+    let is_listener = |line: &&str| {
+        matches!(Vec::from_iter(line.split_whitespace()).as_slice(), [_, local, _, state, _, _, _, _, _, inode, ..]
+            if *state == listening && local.ends_with(&suffix) && own.contains(*inode))
+    };
+    tables.iter().flatten().flat_map(|table| table.lines()).filter(is_listener).count()
 }
 
 /// SIGTERM to all, SIGKILL to those that are still there after the deadline.

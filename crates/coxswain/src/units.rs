@@ -60,11 +60,16 @@ pub fn addons(cluster: &Cluster) -> Vec<Unit> {
 
 /// The units of a node that must run before its kubelet, in start order.
 pub fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
-    let own = |name: &str, subcommand: &str| own_unit(cluster, &node.unit(name), subcommand).arg(&node.name);
-    let mut all = vec![own("init", "internal-init").at(Place::NodeInit(node.clone())), containerd(cluster, node)];
-    all.extend(forward::is_needed(cluster, node).then(|| own("port-forward", "internal-forward")));
+    let init = own_unit(cluster, &node.unit("init"), "internal-init").arg(&node.name);
+    let mut all = vec![init.at(Place::NodeInit(node.clone())), containerd(cluster, node)];
+    all.extend(forward::is_needed(cluster, node).then(|| forwarder(cluster, node)));
     all.extend(cluster.test_registry.then(|| registry(cluster, node)));
     all
+}
+
+/// The port forwarder of a node.
+pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
+    own_unit(cluster, &node.unit("port-forward"), "internal-forward").arg(&node.name)
 }
 
 /// The Kubernetes daemons of a node.

@@ -2,47 +2,69 @@
 
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 
 use crate::catalog::{Catalog, Selector};
 use crate::cluster::{Cluster, FORMAT_VERSION, Store};
-use crate::config::{BuiltIn, Config, Flags, Proxy};
+use crate::config::{BuiltIn, Config, File, Flags, NodeSettings, Proxy, UpFlags};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
 pub use crate::start::Development;
-use crate::switches::{Requested, Switches};
-use crate::{data_dir, down, host, interrupt, names, network, preflight, start, supervisor, unit, units};
+use crate::switches::Switches;
+use crate::{
+    addons, data_dir, down, host, interrupt, names, network, preflight, publish, start, supervisor, unit, units,
+};
+
+/// The settings that are saved beside the cluster's record.
+struct Extras {
+    switches: Switches,
+    nodes: NodeSettings,
+}
+
+impl Extras {
+    fn load(dir: &Path) -> anyhow::Result<Self> {
+        Ok(Self { switches: Switches::load(dir), nodes: NodeSettings::load(dir)? })
+    }
+
+    fn save(&self, dir: &Path) -> anyhow::Result<()> {
+        self.switches.save(dir).and(self.nodes.save(dir))
+    }
+}
 
 /// Creates or resumes the selected cluster, and returns when it is ready.
 ///
 /// If this fails, a new cluster is deleted, and a cluster that was stopped is stopped again with its old settings.
 pub fn run(selector: &Selector, flags: &Flags, development: Option<&Development<'_>>) -> anyhow::Result<Cluster> {
-    run_with(selector, flags, Requested::default(), development)
+    run_with(selector, &flags.clone().into(), development)
 }
 
 /// Like [`run`], with the settings that [`Flags`] does not hold.
-pub(crate) fn run_with(
-    selector: &Selector,
-    flags: &Flags,
-    mut requested: Requested,
-    development: Option<&Development<'_>>,
-) -> anyhow::Result<Cluster> {
+pub fn run_with(selector: &Selector, args: &UpFlags, development: Option<&Development<'_>>) -> anyhow::Result<Cluster> {
+    let flags = &args.flags;
+    let mut file = flags.config.as_deref().map(File::read).transpose()?;
+    let selector = &select(selector, file.as_ref())?;
     let dir = selector.directory()?;
     let lock = Cluster::load(&dir)?.map(|_| Cluster::lock(&dir)).transpose()?;
     let previous = Cluster::load(&dir)?;
-    let config = flags.resolve_with(previous.as_ref().map(|cluster| cluster.settings.clone()), &mut requested)?;
+    if file.is_none() && previous.is_none() {
+        file = Flags::default_file().as_deref().map(File::read).transpose()?;
+    }
+    let base = file.as_ref().map(|file| &file.config).or(previous.as_ref().map(|cluster| &cluster.settings));
+    let config = flags.apply(base.cloned().unwrap_or_default())?;
     let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config)?;
-    let defaults = Switches { no_proxy: false, dns_pods: !cluster.has(BuiltIn::Podnet) };
-    let switches = if previous.is_some() { Switches::load(&dir) } else { defaults }.with(requested);
+    if selector.name.is_none() && file.iter().flat_map(|file| &file.name).any(|name| *name != cluster.name) {
+        eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
+    }
+    let extras = &plan_extras(&cluster, previous.is_none(), args, file)?;
     cluster.test_registry = development.is_some_and(|development| development.serve_images);
     if cluster.is_legacy() || !unit::any_running(&cluster) {
         (cluster.bin, cluster.environment_proxy) = (host::bin_dir()?, Proxy::from_environment());
     }
     data_dir::check_path(&dir, cluster.has_nodes())?;
-    preflight::check(&cluster)?;
+    preflight::check_with(&cluster, &extras.nodes)?;
     let _lock = interrupt::catching(|| match &previous {
-        Some(previous) => resume(&mut cluster, previous, switches, development).map(|()| lock),
-        None => create(&mut cluster, switches, development).map(Some),
+        Some(previous) => resume(&mut cluster, previous, extras, development).map(|()| lock),
+        None => create(&mut cluster, extras, development).map(Some),
     })?;
     if flags.no_restart || cluster.is_legacy() {
         down::stop_units(&cluster, |name| name == supervisor::UNIT);
@@ -50,6 +72,31 @@ pub(crate) fn run_with(
         units::supervisor(&cluster).ensure(&cluster)?;
     }
     Ok(cluster)
+}
+
+/// Selects the cluster that a kind config names, unless a flag selects one.
+fn select(selector: &Selector, file: Option<&File>) -> anyhow::Result<Selector> {
+    let (Selector { name: None, dir: None }, Some(name)) = (selector, file.and_then(|file| file.name.as_ref())) else {
+        return Ok(selector.clone());
+    };
+    let valid = names::parse_name(name).map_err(|rule| anyhow!("invalid name {name:?}: pass --name, or {rule}"))?;
+    Ok(Selector { name: Some(valid), dir: None })
+}
+
+/// Applies the file and then the flags to the saved extras, or to the defaults of a new cluster.
+fn plan_extras(cluster: &Cluster, is_new: bool, args: &UpFlags, file: Option<File>) -> anyhow::Result<Extras> {
+    let switches = Switches { no_proxy: false, dns_pods: !cluster.has(BuiltIn::Podnet), ingress: false };
+    let mut extras =
+        if is_new { Extras { switches, nodes: NodeSettings::default() } } else { Extras::load(&cluster.dir)? };
+    if let Some(file) = file {
+        let described = file.nodes.nodes.len();
+        ensure!(described <= cluster.nodes().len(), "the file describes {described} nodes; omit --nodes");
+        file.nodes.nodes.keys().try_for_each(|name| cluster.find_node(name).map(drop))?;
+        extras = Extras { switches: extras.switches.with(file.switches), nodes: file.nodes };
+    }
+    extras.switches = extras.switches.with(args.switches);
+    ensure!(cluster.has_nodes() || !extras.switches.ingress, "--ingress needs nodes; omit --control-plane-only");
+    Ok(extras)
 }
 
 fn name(selector: &Selector, dir: &Path) -> String {
@@ -113,7 +160,7 @@ fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) 
 /// Creates and starts a new cluster, and returns its lock.
 fn create(
     cluster: &mut Cluster,
-    switches: Switches,
+    extras: &Extras,
     development: Option<&Development<'_>>,
 ) -> anyhow::Result<std::fs::File> {
     if let Ok(catalog) = Catalog::open() {
@@ -126,7 +173,7 @@ fn create(
     ensure!(Cluster::load(&cluster.dir)?.is_none(), "another command has just created this cluster; run `up` again");
     let allocated = if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) };
     let was_allocated = allocated.is_ok();
-    let Err(error) = allocated.and_then(|()| cold_start(cluster, switches, development)) else { return Ok(lock) };
+    let Err(error) = allocated.and_then(|()| cold_start(cluster, extras, development)) else { return Ok(lock) };
     undo(if was_allocated { down::stop(cluster) } else { Ok(()) }.and_then(|()| down::delete(cluster)));
     for dir in created {
         let _ = std::fs::remove_dir(dir);
@@ -137,7 +184,7 @@ fn create(
 fn resume(
     cluster: &mut Cluster,
     previous: &Cluster,
-    switches: Switches,
+    extras: &Extras,
     development: Option<&Development<'_>>,
 ) -> anyhow::Result<()> {
     data_dir::restrict(cluster)?;
@@ -151,15 +198,12 @@ fn resume(
         }
         Reservations::default().retake(cluster)?;
     }
-    let (is_running, name, stop) = (unit::any_running(previous), &previous.name, previous.command("down"));
-    let saved = Switches::load(&cluster.dir);
-    let is_unchanged = cluster.settings == previous.settings && switches == saved;
-    ensure!(
-        !is_running || is_unchanged,
-        "cluster {name} is running with other settings; run `{stop}` first, which keeps its data"
-    );
+    let (is_running, name, saved) = (unit::any_running(previous), &previous.name, Extras::load(&cluster.dir)?);
+    if is_running {
+        check_live_change(previous, &saved, cluster, extras)?;
+    }
     if is_running && !previous.is_legacy() {
-        return complete(cluster, previous, development);
+        return change_running(cluster, previous, extras, development);
     }
     if is_running && unit::crashed(previous).is_empty() && cluster.nodes == previous.nodes {
         eprintln!("Cluster {name} is running an earlier release. To upgrade it, stop it and start it again.");
@@ -173,28 +217,64 @@ fn resume(
         preflight::check_routes(cluster)?;
         cluster.ip_forward = network::original_forwarding()?;
     }
-    cold_start(cluster, switches, development).inspect_err(|_| {
+    cold_start(cluster, extras, development).inspect_err(|_| {
         cluster.settings = previous.settings.clone();
         undo(cluster.save().and(saved.save(&cluster.dir)).and(down::stop_gracefully(cluster)));
     })
 }
 
-/// Starts whatever is missing from a running cluster.
-fn complete(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+/// Fails for a change that needs a restart. A running cluster can gain ports, and switch the Ingress add-on.
+fn check_live_change(previous: &Cluster, saved: &Extras, cluster: &Cluster, extras: &Extras) -> anyhow::Result<()> {
+    let (mut settings, mut switches) = (cluster.settings.clone(), extras.switches);
+    if !previous.is_legacy() {
+        (settings.ports, switches.ingress) = (previous.settings.ports.clone(), saved.switches.ingress);
+    }
+    let refusal = format!("cluster {} is running with other settings", previous.name);
+    let is_same = settings == previous.settings && switches == saved.switches && extras.nodes == saved.nodes;
+    ensure!(is_same, "{refusal}; run `{}` first, which keeps its data", previous.command("down"));
+    if let Some(dropped) = previous.settings.ports.iter().find(|port| !cluster.settings.ports.contains(port)) {
+        let [add, remove] = ["port add", "port remove"].map(|verb| previous.command(verb));
+        bail!("{refusal}, and would lose the port {dropped}; use `{add}` or `{remove}`");
+    }
+    Ok(())
+}
+
+fn change_running(
+    cluster: &mut Cluster,
+    previous: &Cluster,
+    extras: &Extras,
+    development: Option<&Development<'_>>,
+) -> anyhow::Result<()> {
+    let mut previous = previous.clone();
+    if cluster.settings.ports != previous.settings.ports {
+        // New nodes get their ports when they start.
+        let ports = cluster.settings.ports.iter().filter(|port| previous.find_node(&port.node).is_ok());
+        previous = publish::set(&previous, ports.cloned().collect())?;
+    }
+    let had_ingress = previous.has_ingress();
+    extras.save(&cluster.dir)?;
+    if !complete(cluster, &previous, development)? && (had_ingress || extras.switches.ingress) {
+        addons::ingress(cluster)?;
+    }
+    Ok(())
+}
+
+/// Starts whatever is missing from a running cluster. Returns false if nothing was.
+fn complete(cluster: &mut Cluster, previous: &Cluster, development: Option<&Development<'_>>) -> anyhow::Result<bool> {
     let is_up = |name: &str| unit::running(previous, name).is_some();
     if cluster == previous && units::all(cluster).iter().all(|unit| is_up(&unit.name)) && start::has_finished(cluster) {
         eprintln!("Cluster {} is running in {}.", cluster.name, cluster.dir.display());
-        return Ok(());
+        return Ok(false);
     }
     down::stop_units(cluster, |name| {
         (name == "hollow" && cluster.hollow_nodes != previous.hollow_nodes)
             || (name.ends_with(".registry") && !cluster.test_registry)
     });
     cluster.save()?;
-    start::cluster(cluster, development)
+    start::cluster(cluster, development).map(|()| true)
 }
 
-fn cold_start(cluster: &mut Cluster, switches: Switches, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+fn cold_start(cluster: &mut Cluster, extras: &Extras, development: Option<&Development<'_>>) -> anyhow::Result<()> {
     let mut held = Vec::new();
     if !cluster.has_nodes() {
         let (ports, sockets) = Ports::reserve(cluster.store.members(), cluster.free_ports.clone())?;
@@ -202,7 +282,7 @@ fn cold_start(cluster: &mut Cluster, switches: Switches, development: Option<&De
         held.extend(sockets);
     }
     cluster.save()?;
-    switches.save(&cluster.dir)?;
+    extras.save(&cluster.dir)?;
     if let Err(error) = Catalog::open().and_then(|catalog| catalog.register(cluster)) {
         eprintln!("warning: `coxswain list` will not show this cluster, so select it with --dir: {error:#}");
     }

@@ -34,6 +34,11 @@ fn support(name: &str) -> Option<Support> {
     table().find(|(gate, _)| *gate == name).map(|(_, support)| support)
 }
 
+/// Whether daemons accept either value of a gate and ignore it.
+pub fn has_no_effect(name: &str) -> bool {
+    support(name) == Some(Support::Ignored)
+}
+
 /// Splits `Name=true,Other=false`. The last value of a gate wins.
 fn pairs(text: &str) -> Result<BTreeMap<&str, bool>, String> {
     let mut values = BTreeMap::new();

@@ -18,7 +18,7 @@ enum Command {
     /// Create or resume a local cluster with the stand-in test images
     Up {
         #[command(flatten)]
-        flags: Box<coxswain::config::Flags>,
+        flags: Box<coxswain::config::UpFlags>,
         /// Data directory of the cluster
         #[arg(long, default_value = "/var/lib/coxswain")]
         dir: PathBuf,
@@ -82,7 +82,8 @@ enum Command {
 fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Up { flags, dir, bench, no_registry, root } => {
-            up::run_with(&up::Options { dir, nodes: None, store: None, bench, registry: !no_registry, root }, *flags)
+            let options = up::Options { dir, nodes: None, store: None, bench, registry: !no_registry, root };
+            up::run_with_switches(&options, *flags)
         }
         Command::Down { dir, wipe, grace } => coxswain::down::run_with(&dir, wipe, grace).map(drop),
         Command::Flags { dir, check } => flag_reference::run(&coxswain::host::bin_dir()?, &dir, check),

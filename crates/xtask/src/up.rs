@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, bail};
 use coxswain::catalog::Selector;
-use coxswain::config::Flags;
+use coxswain::config::{Flags, UpFlags};
 use coxswain::host;
 use coxswain::up::Development;
 
@@ -31,16 +31,22 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 
 /// Like [`run`], with further flags of `coxswain up`.
 pub fn run_with(options: &Options, flags: Flags) -> anyhow::Result<()> {
+    run_with_switches(options, flags.into())
+}
+
+/// Like [`run_with`], and also accepts `--disable proxy`, `--dns-pods` and `--ingress`.
+pub fn run_with_switches(options: &Options, mut args: UpFlags) -> anyhow::Result<()> {
+    let flags = args.flags;
     let store =
         options.store.map(|store| if store == Store::Etcd { "etcd".to_owned() } else { store.members().to_string() });
-    let flags = Flags { nodes: options.nodes.or(flags.nodes), store: store.or(flags.store), ..flags };
+    args.flags = Flags { nodes: options.nodes.or(flags.nodes), store: store.or(flags.store), ..flags };
     let development = Development {
         build_images: &|out: &Path| images::ensure(&options.root, &host::bin_dir()?, out),
         serve_images: options.registry,
         addons: &options.root.join("deploy/addons"),
     };
     let (selector, started) = (Selector { name: None, dir: Some(options.dir.clone()) }, Instant::now());
-    let cluster = Cluster::from(coxswain::up::run(&selector, &flags, Some(&development))?);
+    let cluster = Cluster::from(coxswain::up::run_with(&selector, &args, Some(&development))?);
     if options.bench {
         bench::run(&cluster, started.elapsed())?;
     }

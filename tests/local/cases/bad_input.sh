@@ -17,6 +17,11 @@ up_refuses "overlaps 172.30.0.0/16 (the host's route on office)" --node-subnet 1
 up_refuses 'line 2' --config bad.yaml
 up_refuses 'mount source /no/such/directory' --mount /no/such/directory
 up_refuses "unexpected argument '--no-such-flag'" --extra-arg kubelet=--no-such-flag
+up_refuses '--ingress needs nodes' --ingress --control-plane-only
+prints 'there is no cluster named absent' coxswain down --name absent
+refuses "'status'" coxswain statsu
+[[ $(coxswain internal 2>&1 || coxswain completion bash) != *internal-* ]]
+prints "$(coxswain --version)" coxswain version
 # `up` waits for the API server on the usual port, until it is interrupted.
 coxswain up --dir new/cluster --extra-arg kube-apiserver=--secure-port=6444 2>output &
 eventually test -e new/cluster/run/kube-apiserver.pid

@@ -31,6 +31,19 @@ kubectl create service nodeport web --tcp=80 --node-port=30080
 kubectl patch service web -p '{"spec": {"externalTrafficPolicy": "Local"}}'
 eventually both_nodes_serve
 
+prints node-1,node-2 grep library/nginx:debian <(coxswain image list)
+
+# Changing the ports keeps open connections.
+exec 3<>/dev/tcp/127.0.0.1/8080
+coxswain port add 8082:30080 8082:30080/udp
+prints nginx get localhost:8082
+refuses 'published twice' coxswain port add 8082:80
+coxswain port remove 8082
+[ -z "$(ss -Hlntu sport = :8082)" ]
+printf 'GET / HTTP/1.0\r\n\r\n' >&3
+prints nginx cat <&3
+exec 3<&-
+
 # Nodes have the standard paths, and see neither each other nor the host.
 pod one node-1 'hostPath: {path: /}' 'hostPID: true, dnsPolicy: Default'
 claim data && pod two node-2 'persistentVolumeClaim: {claimName: data}'
@@ -46,6 +59,16 @@ refuses Read-only kubectl exec one -- touch /v/etc/passwd
 prints node-2 coxswain node exec node-2 uname -n
 prints 10.96.0.1 kubectl exec one -- nslookup -type=A kubernetes.default.svc.cluster.local
 kubectl exec two -- sh -c 'echo kept >/v/file'
+
+kubectl create secret generic db --from-literal=key=opensesame
+kubectl exec two -- sh -c '{ cat /var/run/secrets/kubernetes.io/*/token; echo " opensesame leaked"; } >/proc/1/fd/1'
+cat c/default/{admin.conf,pki/sa.key} >>c/default/log/kube-dns.log
+eventually prints leaked kubectl logs two
+coxswain logs --export export
+prints '[REDACTED] [REDACTED] leaked' cat export/containers/node-2/default_two_*/c/0.log
+[[ -s export/components/node-2.kubelet.log && $(jq length export/nodes.json) == 2 ]]
+refuses '' grep -rF -e opensesame -e eyJhbG -e LS0tLS1 -e "$(sed -n 2p c/default/pki/sa.key)" export
+refuses 'not an empty directory' coxswain logs --export export
 
 victims=("$(pid kube-scheduler)" "$(pid node-1.kubelet)" "$(pid node-2.init)")
 kill -KILL "${victims[@]}"
@@ -63,9 +86,24 @@ eventually kubectl exec three -- true
 coxswain node remove node-3
 refuses NotFound kubectl get node node-3
 
-coxswain up --name second
+prints 'cannot honor nodes[0].image' coxswain start --config - <<'END'
+kind: Cluster
+apiVersion: kind.x-k8s.io/v1alpha4
+name: second
+kubeadmConfigPatches: ['{kind: KubeletConfiguration, maxPods: 7}']
+nodes:
+- image: another
+  labels: {tier: edge}
+  extraMounts: [{hostPath: site, containerPath: /site}]
+  kubeadmConfigPatches:
+  - '{kind: InitConfiguration, nodeRegistration: {kubeletExtraArgs: {provider-id: own, no-such-flag: a}}}'
+END
+prints '7 edge own' kubectl --kubeconfig c/second/admin.conf get nodes -o 'jsonpath={..capacity.pods} {..tier} {..providerID}'
+prints mine coxswain node exec --name second node-1 cat /site/file
+refuses 'no cluster named third; pass --name with one of: default, second' coxswain status --name third
 [ "$(coxswain list -o json | jq -c 'map([.name, .state])')" = '[["default","Running"],["second","Running"]]' ]
-coxswain down --name second --wipe
+coxswain stop --name second --wipe
+[ ! -e c/second ]
 both_nodes_serve
 
 refuses 'running with other settings' coxswain up --port 9090:30080

@@ -26,3 +26,5 @@ ln -s /usr/bin/env path/busybox && touch /opt/coxswain-busybox/bin/busybox
 prints /opt/coxswain-busybox/bin/busybox on_host 'need_busybox; declare -p COXSWAIN_BUSYBOX'
 
 refuses 'must be a number' "$checkout/hack/up" --nodes=two
+prints usage: "$checkout/hack/up" --ingress --disable podnet,proxy --dns-pods=false --port 8080:80 --disable --help
+refuses 'unknown built-in' "$checkout/hack/up" --disable kube-proxy

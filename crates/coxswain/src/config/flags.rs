@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use ipnet::Ipv4Net;
 
-use super::{BuiltIn, Config, Mount, Port, Proxy};
-use crate::switches::Requested;
+use super::{BuiltIn, Config, File, Mount, Port, Proxy};
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Flags {
-    /// Configuration file. It replaces the cluster's saved settings; other flags override it [default:
-    /// $COXSWAIN_CONFIG for a new cluster]
+    /// Configuration file or kind config, or `-` for standard input. It replaces the cluster's saved settings; other
+    /// flags override it [default: $COXSWAIN_CONFIG for a new cluster]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Number of nodes, 1 to 100 [default: 1 for a new cluster]
@@ -78,23 +77,19 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 impl Flags {
     /// Applies the flags to the configuration file or, without one, to `saved`. A repeatable flag replaces its list.
     pub fn resolve(&self, saved: Option<Config>) -> anyhow::Result<Config> {
-        self.resolve_with(saved, &mut Requested::default())
+        let path = self.config.clone().or_else(|| Self::default_file().filter(|_| saved.is_none()));
+        let file = path.as_deref().map(File::read).transpose()?;
+        self.apply(file.map(|file| file.config).or(saved).unwrap_or_default())
     }
 
-    /// Like [`Self::resolve`], and fills unset `switches` from the configuration file.
-    pub(crate) fn resolve_with(&self, saved: Option<Config>, switches: &mut Requested) -> anyhow::Result<Config> {
-        let default = std::env::var_os("COXSWAIN_CONFIG").filter(|file| saved.is_none() && !file.is_empty());
+    /// The configuration file of a new cluster without `--config`.
+    pub(crate) fn default_file() -> Option<PathBuf> {
+        std::env::var_os("COXSWAIN_CONFIG").filter(|file| !file.is_empty()).map(PathBuf::from)
+    }
+
+    /// Applies every flag but `--config`, and validates the result.
+    pub(crate) fn apply(&self, mut config: Config) -> anyhow::Result<Config> {
         let flags = self.clone();
-        let file = flags.config.or(default.map(PathBuf::from));
-        let mut config = saved.unwrap_or_default();
-        if flags.disable.is_some() {
-            switches.no_proxy.get_or_insert(false);
-        }
-        if let Some(file) = file {
-            let text = super::read_text(&file)?;
-            config = Config::from_file(&file, &text)?;
-            switches.no_proxy.get_or_insert(super::up_flags::disables_proxy(&text));
-        }
         config.nodes = flags.nodes.or(config.nodes);
         config.store = flags.store.or(config.store);
         config.control_plane_only = flags.control_plane_only.then_some(true).or(config.control_plane_only);

@@ -1,4 +1,4 @@
-//! Extends the public [`Flags`] and [`BuiltIn`], which cannot grow, with `--dns-pods` and `--disable proxy`.
+//! Extends the public [`Flags`] and [`BuiltIn`], which cannot grow, with `--dns-pods`, `--ingress` and `--disable proxy`.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::switches::Requested;
 /// A value of `--disable`, or of `disable` in the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-enum Disable {
+pub enum Disable {
     Dns,
     Metrics,
     Podnet,
@@ -20,7 +20,7 @@ enum Disable {
 }
 
 impl Disable {
-    fn built_in(self) -> Option<BuiltIn> {
+    pub fn built_in(self) -> Option<BuiltIn> {
         match self {
             Self::Dns => Some(BuiltIn::Dns),
             Self::Metrics => Some(BuiltIn::Metrics),
@@ -31,42 +31,42 @@ impl Disable {
     }
 }
 
-/// Reads the `disable` list without `proxy`, which [`disables_proxy`] reports.
+/// Reads the `disable` list without `proxy`, which is saved as a switch.
 pub fn built_ins<'de, D: Deserializer<'de>>(list: D) -> Result<BTreeSet<BuiltIn>, D::Error> {
     Ok(Vec::<Disable>::deserialize(list)?.into_iter().filter_map(Disable::built_in).collect())
-}
-
-/// Whether a valid configuration file lists `proxy` under `disable`.
-pub fn disables_proxy(text: &str) -> bool {
-    #[derive(Deserialize)]
-    struct File {
-        disable: Vec<Disable>,
-    }
-    let mut files = kubeadm::yaml_documents(text).into_iter().filter_map(|one| daemon::config::yaml::<File>(&one).ok());
-    files.any(|file| file.disable.contains(&Disable::Proxy))
 }
 
 /// All flags of `coxswain up`.
 #[derive(Debug)]
 pub struct UpFlags {
     pub flags: Flags,
-    pub switches: Requested,
+    pub(crate) switches: Requested,
+}
+
+impl From<Flags> for UpFlags {
+    fn from(flags: Flags) -> Self {
+        let no_proxy = flags.disable.as_ref().map(|_| false);
+        Self { flags, switches: Requested { no_proxy, ..Requested::default() } }
+    }
+}
+
+fn switch(name: &'static str) -> Arg {
+    let flag = Arg::new(name).long(name).value_name("BOOL").value_parser(clap::value_parser!(bool));
+    flag.num_args(0..=1).default_missing_value("true")
 }
 
 impl Args for UpFlags {
     fn augment_args(command: Command) -> Command {
-        let dns_pods = Arg::new("dns_pods")
-            .long("dns-pods")
-            .value_name("BOOL")
-            .value_parser(clap::value_parser!(bool))
-            .num_args(0..=1)
-            .default_missing_value("true")
-            .help(
-                "Run cluster DNS as pods, which another CNI plugin's NetworkPolicies can select [default: true for a \
+        let dns_pods = switch("dns-pods").help(
+            "Run cluster DNS as pods, which another CNI plugin's NetworkPolicies can select [default: true for a \
                  new cluster without podnet]",
-            );
+        );
+        let ingress = switch("ingress").help(
+            "Serve Ingresses and the Gateway API with Traefik, on ports 80 and 443 of every node. Reach it with \
+             --port 8080:80",
+        );
         let command = Flags::augment_args(command);
-        command.mut_arg("disable", |arg| arg.value_parser(clap::value_parser!(Disable))).arg(dns_pods)
+        command.mut_arg("disable", |arg| arg.value_parser(clap::value_parser!(Disable))).args([dns_pods, ingress])
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -79,7 +79,8 @@ impl FromArgMatches for UpFlags {
         let mut matches = matches.clone();
         let disable = matches.remove_many::<Disable>("disable").map(Vec::from_iter);
         let no_proxy = disable.as_ref().map(|list| list.contains(&Disable::Proxy));
-        let switches = Requested { no_proxy, dns_pods: matches.remove_one("dns_pods") };
+        let switches =
+            Requested { no_proxy, dns_pods: matches.remove_one("dns-pods"), ingress: matches.remove_one("ingress") };
         let disable = disable.map(|list| list.into_iter().filter_map(Disable::built_in).collect());
         Ok(Self { flags: Flags { disable, ..Flags::from_arg_matches(&matches)? }, switches })
     }
@@ -102,11 +103,14 @@ mod tests {
         ] {
             let matches = UpFlags::augment_args(Command::new("up")).try_get_matches_from(line.split(' '))?;
             let UpFlags { flags, switches } = UpFlags::from_arg_matches(&matches)?;
-            assert_eq!((flags.disable, switches), (disable, Requested { no_proxy, dns_pods }), "{line}");
+            assert_eq!((flags.disable, switches), (disable, Requested { no_proxy, dns_pods, ingress: None }), "{line}");
         }
         let file = "---\r\nnodes: 2\r\ndisable: [proxy, dns]\r\n---\r\n";
-        assert_eq!(crate::config::Config::parse(file)?.disable, [BuiltIn::Dns].into());
-        assert_eq!([file, "disable: [dns]", "disable:", ""].map(disables_proxy), [true, false, false, false]);
+        let parse = |text| crate::config::File::parse(text, "/a.yaml".as_ref()).expect("valid");
+        assert_eq!(parse(file).config.disable, [BuiltIn::Dns].into());
+        let no_proxy = [file, "disable: [dns]", "disable:", ""].map(|text| parse(text).switches.no_proxy);
+        assert_eq!(no_proxy, [true, false, false, false].map(Some));
+        assert_eq!(["ingress: true", ""].map(|text| parse(text).switches.ingress), [true, false].map(Some));
         Ok(())
     }
 }

@@ -1,0 +1,138 @@
+//! Reads a configuration file, in Coxswain's format or in kind's.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, ensure};
+use ipnet::Ipv4Net;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::up_flags::Disable;
+use super::{Config, Mount, NodeSettings, Port, Proxy, Registry, kind};
+use crate::switches::Requested;
+
+const API_VERSION: &str = "coxswain.io/v1alpha1";
+const KIND: &str = "Cluster";
+
+/// Everything that a configuration file asks for.
+#[derive(Debug, Default)]
+pub struct File {
+    pub config: Config,
+    pub switches: Requested,
+    pub nodes: NodeSettings,
+    pub name: Option<String>,
+    /// The settings that cannot be honored, each as `PATH: REASON`.
+    pub ignored: Vec<String>,
+}
+
+/// Coxswain's format: the fields of [`Config`], which cannot grow, and later additions.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct Native {
+    api_version: Option<String>,
+    kind: Option<String>,
+    nodes: Option<u8>,
+    store: Option<String>,
+    control_plane_only: Option<bool>,
+    hollow_nodes: Option<u16>,
+    node_subnet: Option<Ipv4Net>,
+    pod_subnet: Option<Ipv4Net>,
+    dual_stack: Option<bool>,
+    ports: Vec<Port>,
+    mounts: Vec<Mount>,
+    registries: BTreeMap<String, Registry>,
+    proxy: Proxy,
+    extra_args: BTreeMap<String, Vec<String>>,
+    disable: Vec<Disable>,
+    ingress: Option<bool>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Header {
+    api_version: Option<String>,
+}
+
+impl File {
+    /// Reads a file, or standard input for `-`, and warns about each setting that cannot be honored.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let text = super::read_text(if path == "-" && !path.exists() { "/dev/stdin".as_ref() } else { path })?;
+        let file = Self::parse(&text, &std::path::absolute(path)?)
+            .with_context(|| format!("invalid configuration file {}", path.display()))?;
+        for setting in &file.ignored {
+            eprintln!("warning: cannot honor {}", inspect::escape(setting));
+        }
+        Ok(file)
+    }
+
+    pub(super) fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
+        let version = document::<Header>(text)?.and_then(|header| header.api_version);
+        let file = if version.is_some_and(|version| version.starts_with("kind.")) {
+            kind::translate(document(text)?.unwrap_or_default(), &std::env::current_dir()?, check_flag)?
+        } else {
+            document::<Native>(text)?.unwrap_or_default().into_file(path)?
+        };
+        file.config.validate()?;
+        Ok(file)
+    }
+}
+
+impl Native {
+    fn into_file(mut self, file: &Path) -> anyhow::Result<File> {
+        let is_known = self.api_version.is_none_or(|given| given == API_VERSION);
+        ensure!(is_known, "apiVersion must be {API_VERSION} or {}", kind::API_VERSION);
+        ensure!(self.kind.is_none_or(|given| given == KIND), "kind must be {KIND}");
+        let sources = self.mounts.iter_mut().map(|mount| &mut mount.source);
+        for path in sources.chain(self.registries.values_mut().filter_map(|registry| registry.ca_file.as_mut())) {
+            *path = std::path::absolute(file.with_file_name(&*path))?;
+        }
+        let no_proxy = Some(self.disable.contains(&Disable::Proxy));
+        let switches = Requested { no_proxy, dns_pods: None, ingress: Some(self.ingress == Some(true)) };
+        let config = Config {
+            api_version: None,
+            kind: None,
+            nodes: self.nodes,
+            store: self.store,
+            control_plane_only: self.control_plane_only,
+            hollow_nodes: self.hollow_nodes,
+            node_subnet: self.node_subnet,
+            pod_subnet: self.pod_subnet,
+            dual_stack: self.dual_stack,
+            ports: self.ports,
+            mounts: self.mounts,
+            registries: self.registries,
+            proxy: self.proxy,
+            extra_args: self.extra_args,
+            disable: self.disable.into_iter().filter_map(Disable::built_in).collect(),
+        };
+        Ok(File { config, switches, ..File::default() })
+    }
+}
+
+/// Parses the only YAML document that is not empty, if there is one.
+fn document<T: DeserializeOwned>(text: &str) -> anyhow::Result<Option<T>> {
+    let mut documents = Vec::new();
+    for document in kubeadm::yaml_documents(text) {
+        // The parser's snippet is left out, because it could show a password.
+        let parsed = daemon::config::yaml::<Option<T>>(&document);
+        let pasted = document.lines().position(|line| line.contains(":\u{a0}") || line.contains("-\u{a0}"));
+        let hint = pasted.map(|at| format!("; line {} has a non-breaking space (U+00A0), use an ordinary one", at + 1));
+        documents.extend(parsed.map_err(|error| anyhow!("{}{}", error.without_snippet(), hint.unwrap_or_default()))?);
+    }
+    ensure!(documents.len() <= 1, "it has {} YAML documents; describe one cluster per file", documents.len());
+    Ok(documents.pop())
+}
+
+/// Has a daemon parse one flag, without starting it. Preflight reports a daemon that is missing.
+fn check_flag(program: &str, flag: &str) -> Result<(), String> {
+    let run =
+        |dir: std::path::PathBuf| std::process::Command::new(dir.join(program)).args([flag, "--version"]).output();
+    match crate::host::bin_dir().map(run) {
+        Ok(Ok(output)) if !output.status.success() => {
+            let error = String::from_utf8_lossy(&output.stderr);
+            Err(format!("{program}: {}", error.lines().next().unwrap_or_default().trim_start_matches("error: ")))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,73 @@
+//! Translates the registry settings in kind's `containerdConfigPatches`.
+
+use anyhow::anyhow;
+use kubeadm::rest::each;
+use serde_json::Value;
+use url::Host;
+
+use super::translation::{NOT_MOUNTED, Translation, source_of, take, text};
+use crate::node_layout::Layout;
+use crate::registries::{self, Registry};
+
+/// The plugins that pull images in versions 2 and 3 of containerd's configuration.
+const PLUGINS: [&str; 2] = ["io.containerd.grpc.v1.cri", "io.containerd.cri.v1.images"];
+
+pub fn apply(out: &mut Translation, path: &str, patch: &str) -> anyhow::Result<()> {
+    // The parser's snippet is left out, because it could show a password.
+    let mut patch: Value =
+        toml::from_str(patch).map_err(|error| anyhow!("{path} is not valid TOML: {}", error.message()))?;
+    take(&mut patch, "/version");
+    for plugin in PLUGINS {
+        let Some(section) = patch.pointer_mut(&format!("/plugins/{plugin}/registry")) else { continue };
+        if section["config_path"].as_str() == Layout::standard().registries.to_str() {
+            take(section, "/config_path");
+        }
+        for (host, entry) in hosts(section, "mirrors") {
+            mirrors(out, path, host, entry);
+        }
+        for (host, entry) in hosts(section, "configs") {
+            access(out, path, host, entry);
+        }
+    }
+    out.ignore_rest(path, &patch);
+    Ok(())
+}
+
+/// The entries of a table that name one registry. Wildcards stay in the patch.
+fn hosts<'a>(section: &'a mut Value, table: &str) -> Vec<(&'a String, &'a mut Value)> {
+    let entries = section.get_mut(table).and_then(Value::as_object_mut).into_iter().flatten();
+    entries.filter(|(host, _)| registries::validate(host, &Registry::default()).is_ok()).collect()
+}
+
+fn mirrors(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
+    let mut urls = Vec::new();
+    for (index, url) in each(&take(entry, "/endpoint")).map(text).enumerate() {
+        let path = format!("{path} endpoint[{index}] of {host}");
+        let is_container = registries::parse_url(&url)
+            .is_some_and(|url| matches!(url.host(), Some(Host::Domain(name)) if !name.contains('.')));
+        if registries::loopback(&url).is_some() {
+            out.ignore(&path, "a mirror cannot be on the node's own loopback interface");
+        } else if is_container {
+            out.ignore(
+                &path,
+                &format!("nodes cannot resolve Docker's container names, and reach {host} as the host does"),
+            );
+        } else {
+            urls.push(if url.contains("://") { url } else { format!("https://{url}") });
+        }
+    }
+    out.file.config.registries.entry(host.to_owned()).or_default().mirrors = urls;
+}
+
+fn access(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
+    let is_insecure = take(entry, "/tls/insecure_skip_verify") == true;
+    let [ca, username, password] = ["/tls/ca_file", "/auth/username", "/auth/password"]
+        .map(|pointer| take(entry, pointer).as_str().map(str::to_owned));
+    let ca_file = ca.as_ref().and_then(|ca| source_of(ca.as_ref(), &out.control_plane_mounts));
+    out.ignore_if(ca.is_some() && ca_file.is_none(), &format!("{path} ca_file of {host}"), NOT_MOUNTED);
+    let registry = out.file.config.registries.entry(host.to_owned()).or_default();
+    registry.insecure |= is_insecure;
+    registry.ca_file = ca_file.or(registry.ca_file.take());
+    registry.username = username.or(registry.username.take());
+    registry.password = password.or(registry.password.take());
+}

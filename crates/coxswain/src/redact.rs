@@ -1,0 +1,129 @@
+//! Removes credentials from logs: known values, and text that has the form of a key, token or password.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, Write};
+
+use aho_corasick::{AhoCorasick, MatchKind};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use regex::Regex;
+use serde_json::Value;
+
+const MASK: &str = "[REDACTED]";
+/// Shorter values, such as `true` or `admin`, occur in ordinary text.
+const MIN_VALUE_BYTES: usize = 6;
+/// Longer lines, such as Helm's release records, would make the search too large.
+const MAX_VALUE_BYTES: usize = 4096;
+/// The lines that are masked after the start of a private key without an end. An 8192-bit RSA key has 100.
+const MAX_KEY_LINES: usize = 128;
+/// The first and second group of each pattern are kept, before and after the mask.
+const PATTERNS: [&str; 6] = [
+    // JSON web tokens.
+    r"eyJ[[:word:]-]+\.[[:word:]-]+\.[[:word:]-]*",
+    // Bootstrap tokens.
+    r"(?-u:\b)[a-z0-9]{6}\.[a-z0-9]{16}(?-u:\b)",
+    // PEM in base64, as in a kubeconfig.
+    r"LS0tLS1CRUdJTi[[:alnum:]+/=]+",
+    r"((?i-u:bearer|basic) )[[:word:].~+/=-]{8,}",
+    r#"(://)[^[:space:]/"]+(@)"#,
+    r#"((?i-u:password|passwd|token|secret[-_]?key|access[-_]?key|api[-_]?key|client[-_]?secret)\\?["']? ?[:=] *)(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^[:space:]]+)"#,
+];
+
+pub struct Redactor {
+    values: AhoCorasick,
+    patterns: Vec<Regex>,
+}
+
+impl Redactor {
+    /// Besides the patterns, the redactor masks each line of the `secrets`, and their base64 and JSON encodings.
+    pub fn new(secrets: &[Vec<u8>]) -> anyhow::Result<Self> {
+        let mut values = BTreeSet::new();
+        for secret in secrets.iter().filter(|secret| secret.len() >= MIN_VALUE_BYTES) {
+            values.insert(BASE64_STANDARD.encode(secret));
+            for line in str::from_utf8(secret).unwrap_or_default().lines().map(str::trim) {
+                let quoted = Value::from(line).to_string();
+                values.extend([line, &quoted[1..quoted.len() - 1]].map(str::to_owned));
+            }
+        }
+        values.retain(|value| (MIN_VALUE_BYTES..=MAX_VALUE_BYTES).contains(&value.len()));
+        let values = AhoCorasick::builder().match_kind(MatchKind::LeftmostLongest).build(values)?;
+        Ok(Self { values, patterns: PATTERNS.into_iter().map(Regex::new).collect::<Result<_, _>>()? })
+    }
+
+    fn line(&self, line: &str) -> String {
+        // All searches read the original, because a mask in the middle of a match would hide it from the next.
+        let mut ranges = Vec::from_iter(self.values.find_iter(line).map(|found| (found.start(), found.end())));
+        for found in self.patterns.iter().flat_map(|pattern| pattern.captures_iter(line)) {
+            let [before, after] = [1, 2].map(|group| found.get(group).map_or(0, |kept| kept.len()));
+            ranges.extend(found.get(0).map(|all| (all.start() + before, all.end() - after)));
+        }
+        ranges.sort_unstable();
+        let (mut masked, mut copied) = (String::new(), 0);
+        for (start, end) in ranges {
+            if start >= copied {
+                masked.extend([&line[copied..start], MASK]);
+            }
+            copied = copied.max(end);
+        }
+        masked + &line[copied..]
+    }
+
+    /// Copies a log line by line.
+    pub fn copy(&self, input: impl BufRead, output: &mut impl Write) -> std::io::Result<()> {
+        let mut key_lines = 0;
+        for line in input.split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            let boundary = is_key_boundary(&line);
+            let masked = if boundary || key_lines > 0 { MASK.to_owned() } else { self.line(&line) };
+            key_lines = match boundary {
+                true if line.rfind("-----BEGIN") > line.rfind("-----END") => MAX_KEY_LINES,
+                true => 0,
+                false => usize::saturating_sub(key_lines, 1),
+            };
+            writeln!(output, "{masked}")?;
+        }
+        Ok(())
+    }
+
+    /// Redacts every string in a JSON value.
+    pub fn json(&self, value: &mut Value) {
+        match value {
+            Value::String(text) if is_key_boundary(text) => *text = MASK.to_owned(),
+            Value::String(text) => *text = self.line(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.json(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.json(field)),
+            _ => {}
+        }
+    }
+}
+
+fn is_key_boundary(text: &str) -> bool {
+    text.contains("PRIVATE KEY") && text.contains("-----")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_masked_and_other_text_stays() -> anyhow::Result<()> {
+        let redactor = Redactor::new(&["hunter22".into(), "one\"line\ntwo-line\n".into(), "true".into()])?;
+        for (log, expected) in [
+            ("é hunter22 aHVudGVyMjI= true", "é # # true"),
+            (r#"one\"line, two-line"#, "#, #"),
+            ("got eyJhbGc.eyJhunter22dWI.c2ln.", "got #."),
+            ("join abcdef.0123456789abcdef now", "join # now"),
+            ("Authorization: Bearer 0123456789", "Authorization: Bearer #"),
+            ("via http://me:p@ss@proxy.example/a@b", "via http://#@proxy.example/a@b"),
+            (r#"{"Password": "a \" b", "n": 1} DB_TOKEN=x y"#, r#"{"Password": #, "n": 1} DB_TOKEN=# y"#),
+            ("client-key-data: LS0tLS1CRUdJTiBQUkl=", "client-key-data: #"),
+            ("a\nF -----BEGIN EC PRIVATE KEY-----\nF MHc\nF -----END EC PRIVATE KEY-----\nb", "a\n#\n#\n#\nb"),
+            ("-----BEGIN PRIVATE KEY-----\\nMHc\\n-----END PRIVATE KEY-----\nb", "#\nb"),
+            ("token controller started for secret default/db", "token controller started for secret default/db"),
+        ] {
+            let mut output = Vec::new();
+            redactor.copy(log.as_bytes(), &mut output)?;
+            assert_eq!(String::from_utf8(output)?.trim_end().replace(MASK, "#"), expected);
+        }
+        Ok(())
+    }
+}
