@@ -128,12 +128,27 @@ fn is_container_cgroup(name: &str, id: &str) -> bool {
     name.contains(id) && !name.starts_with("crio-conmon")
 }
 
+/// The wanted controllers that a cgroup has, but does not yet delegate to its children. None on cgroups v1.
+fn disabled_controllers<'a>(dir: &Path, wanted: &[&'a str]) -> Vec<&'a str> {
+    let [available, enabled] = ["cgroup.controllers", "cgroup.subtree_control"]
+        .map(|file| std::fs::read_to_string(dir.join(file)).unwrap_or_default());
+    let has = |list: &str, name: &str| list.split_whitespace().any(|listed| listed == name);
+    wanted.iter().copied().filter(|name| has(&available, name) && !has(&enabled, name)).collect()
+}
+
+fn enable_controller(dir: &Path, controller: &str) -> std::io::Result<()> {
+    std::fs::write(dir.join("cgroup.subtree_control"), format!("+{controller}"))
+}
+
 fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()> {
     let mut dir = root.to_owned();
     for part in path.split('/').filter(|part| !part.is_empty()) {
         // A controller must be handed down at every level before a child can use it.
-        for controller in ["+cpu", "+memory", "+pids", "+cpuset", "+io", "+hugetlb"] {
-            let _ = std::fs::write(dir.join("cgroup.subtree_control"), controller);
+        for controller in disabled_controllers(&dir, &["memory", "cpu", "pids", "cpuset", "io", "hugetlb"]) {
+            // A pod that sets no limit for this controller can still run.
+            if let Err(error) = enable_controller(&dir, controller) {
+                tracing::warn!(controller, cgroup = %dir.display(), %error, "failed to enable cgroup controller");
+            }
         }
         dir.push(part);
         std::fs::create_dir_all(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
@@ -163,8 +178,7 @@ fn limit_huge_pages(root: &Path, path: &str, size: &str, bytes: u64) -> std::io:
     }
     let mut dir = root.to_owned();
     for part in path.split('/').filter(|part| !part.is_empty()) {
-        // Fails on cgroups v1, which does not need it.
-        let _ = std::fs::write(dir.join("cgroup.subtree_control"), "+hugetlb");
+        disabled_controllers(&dir, &["hugetlb"]).into_iter().try_for_each(|name| enable_controller(&dir, name))?;
         dir.push(part);
         std::fs::create_dir_all(&dir)?;
     }
@@ -249,6 +263,15 @@ fn remove_tree(dir: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_available_controllers_are_enabled() {
+        let (dir, wanted) = (tempfile::tempdir().expect("a temporary directory"), ["cpu", "cpuset", "hugetlb"]);
+        assert!(disabled_controllers(dir.path(), &wanted).is_empty(), "cgroups v1");
+        std::fs::write(dir.path().join("cgroup.controllers"), "cpuset cpu io\n").expect("writable");
+        std::fs::write(dir.path().join("cgroup.subtree_control"), "cpuset\n").expect("writable");
+        assert_eq!(disabled_controllers(dir.path(), &wanted), ["cpu"]);
+    }
 
     #[test]
     fn a_limit_leaves_room() {
