@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
 # Makes the disk of a machine: Debian 12 from its packages, and ours with what that depends on.
-#   disk.sh PACKAGE DIR
+#   disk.sh PACKAGE DIR    PACKAGE may be empty
 # Leaves disk, vmlinuz and initrd.img in DIR.
 set -euo pipefail
-package="$(realpath "$1")" dir="$2" root="$2/root"
+package="${1:+$(realpath "$1")}" dir="$2" root="$2/root"
 
 mirror="$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -m1 '/debian/$')"
 mmdebstrap --quiet --variant=apt --hook-dir=/usr/share/mmdebstrap/hooks/file-mirror-automount \
-    --include="linux-image-amd64,systemd-sysv,udev,dbus,kmod,apparmor,procps,nfs-kernel-server,docker.io,systemd-resolved,busybox-static" --include="$package" \
+    --include="linux-image-amd64,systemd-sysv,udev,dbus,kmod,apparmor,procps,nfs-kernel-server,docker.io,systemd-resolved,busybox-static" ${package:+"--include=$package"} \
     bookworm "$root" "deb $mirror bookworm main"
 cd "$root"
 cp "$(realpath "$(command -v kubectl)")" usr/local/bin/kubectl
 echo node-1 >etc/hostname
 printf '127.0.0.1 localhost node-1\n' >etc/hosts
 rm -f etc/resolv.conf && : >etc/resolv.conf
-cp "$dir"/coxswain-*.tar.gz* root
+[ -z "$package" ] || cp "$dir"/coxswain-*.tar.gz* root
 # Only the local-cluster case starts these.
 chroot . systemctl --quiet disable docker.service docker.socket
 chroot . systemctl --quiet mask systemd-resolved

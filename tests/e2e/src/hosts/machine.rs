@@ -81,16 +81,21 @@ const LOCAL_UP: &str = "coxswain up --nodes 2 --port 8080:30080 --extra-arg kube
 /// The pod runs on the second node, so requests to the first one cross the host's FORWARD chain.
 const LOCAL_APP: &str = r#"export KUBECONFIG=/var/lib/coxswain/admin.conf
 coxswain image load site:1
+kubectl create -f - <<<'{"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "memory"},
+    "spec": {"limits": [{"type": "Container", "default": {"memory": "64Mi"}}]}}'
 kubectl run site -l app=site --image=site:1 --overrides='{"spec": {"nodeName": "node-2", "dnsPolicy": "Default"}}' \
     -- busybox httpd -f -h /
 kubectl create service nodeport site --tcp=80 --node-port=30080"#;
 
 const LOCAL_SERVES: &str = "timeout 5 busybox wget -qO- 127.0.0.1:8080 | grep served
+kubectl --kubeconfig /var/lib/coxswain/admin.conf exec site -- busybox grep -x 67108864 /sys/fs/cgroup/memory.max
 kubectl --kubeconfig /var/lib/coxswain/admin.conf exec site -- busybox nslookup -type=A only-here.test | grep 192.0.2.7";
 
 pub fn a_local_cluster_runs_beside_docker_and_resolved(h: &Hosts) -> anyhow::Result<()> {
     h.boot_emulated()?;
     [WORKSTATION, LOCAL_UP, LOCAL_APP].iter().try_for_each(|script| h.sh(NAME, script).map(drop))?;
+    h.awaits(NAME, LOCAL_SERVES)?;
+    h.sh(NAME, "coxswain down --grace-period 1; test ! -e /sys/fs/cgroup/cox0-node-2; coxswain up")?;
     h.awaits(NAME, LOCAL_SERVES)?;
     h.sh(NAME, "sync")?;
     h.power_off(NAME)?;
