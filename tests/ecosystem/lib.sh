@@ -24,10 +24,14 @@ start_cluster() {
     coxswain image load "$shared/docker.tar"
 }
 
-# finds_no_problem: a scan of the cluster has the verdict Healthy, once errors from the start have stopped.
+# finds_no_problem [ERROR]: a scan of the cluster has the verdict Healthy, once errors from the start have stopped.
+# If a program is known to keep logging ERROR, the scan may have that suspicion and nothing else.
+# shellcheck disable=SC2120 # The argument is optional.
 finds_no_problem() {
     for _ in {1..24}; do
         if coxswain why -A; then return; fi
+        if [ $# = 1 ] && jq -en --arg error "$1" 'input | .findings + .notes + .unchecked == [] and
+            all(.suspicions[]; .evidence[0] | contains($error))' <(coxswain why -A -o json || true); then return; fi
         sleep 5
     done
     fail 'coxswain why -A reports a problem on a healthy cluster'

@@ -25,6 +25,26 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
     }
     conditions::check(cx, autoscaler);
     let (name, most) = (autoscaler.name(), autoscaler.int("/spec/maxReplicas"));
+    for (direction, certainty) in [("scaleUp", Certainty::Latent), ("scaleDown", Certainty::Advice)] {
+        if autoscaler.at("/spec/behavior")[direction]["selectPolicy"] == "Disabled" {
+            cx.suspect(
+                certainty,
+                Cause::Misconfigured,
+                &format!("Autoscaler {name} sets behavior.{direction}.selectPolicy: Disabled"),
+            )
+            .fix("Remove the setting to let it scale in that direction.");
+        }
+    }
+    let is_held = |it: &&Value| matches!(it.text("/reason"), "ScalingDisabled" | "ScaleUpLimit" | "ScaleUpStabilized");
+    if let Some(condition) = autoscaler.items("/status/conditions").find(is_held).filter(|_| !cx.is_scan()) {
+        cx.suspect(
+            Certainty::Advice,
+            Cause::Misconfigured,
+            &format!("Autoscaler {name} is held back from adding pods"),
+        )
+        .fact(text::condition(condition))
+        .fix("Check spec.behavior. A target with zero replicas is never scaled up.");
+    }
     if let Some(condition) =
         autoscaler.condition("ScalingLimited", "True").filter(|it| it["reason"] == "TooManyReplicas")
     {
@@ -61,6 +81,7 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
         .fix("Keep one autoscaler, and give it all the metrics.");
     }
     let pod = target.at("/spec/template/spec");
+    autoscaler.items("/spec/metrics").for_each(|metric| _ = check_reachable(cx, &metric["resource"], pod));
     // A LimitRange can add the requests that the template lacks.
     if autoscaler.condition("ScalingActive", "True").is_some() {
         return None;
@@ -77,6 +98,28 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
                 .blame([reference.clone()])
                 .fix(&format!("Set resources.requests.{resource} in every container."));
         }
+    }
+    Some(())
+}
+
+/// Finds a target that the pods' limits keep them from exceeding.
+fn check_reachable(cx: &mut Investigation<'_>, metric: &Value, pod: &Value) -> Option<()> {
+    let resource = metric["name"].as_str()?;
+    let total = |field: &str| {
+        pod.items("/containers").map(|it| it["resources"][field][resource].quantity("")).sum::<Option<f64>>()
+    };
+    let limit = total("limits")?;
+    let share = metric
+        .quantity("/target/averageUtilization")
+        .map(|percent| percent / 100.0 * total("requests").unwrap_or(limit));
+    if share.or(metric.quantity("/target/averageValue"))? >= limit {
+        cx.suspect(
+            Certainty::Latent,
+            Cause::Misconfigured,
+            &format!("The pods' {resource} limit keeps them from exceeding the autoscaler's target"),
+        )
+        .fact(format!("Target: {}", metric["target"]))
+        .fix("Lower the target, or raise the limit.");
     }
     Some(())
 }

@@ -5,15 +5,19 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::events::Events;
 use crate::investigation::Investigation;
 use crate::object::{Object as _, elapsed};
 use crate::problem::{Certainty, Change, Problem};
 use crate::report::{Cause, Reference};
+use crate::table::Key;
 use crate::text;
 
 const MAX_FIELDS: usize = 5;
 /// Allows for a controller that acts before the change's time is recorded.
 const SLACK_SECONDS: i64 = 5;
+/// A crash loop repeats its event at least this often.
+const BACK_OFF_SECONDS: i64 = 300;
 /// Creating one of these can break what worked before.
 const RESTRICTIONS: [&str; 5] =
     ["NetworkPolicy", "ResourceQuota", "LimitRange", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"];
@@ -53,7 +57,8 @@ pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
         deleted.retain(|position| !obsolete.contains(position));
         deleted.extend(is_deletion(change).then_some(position));
     }
-    for problem in cx.findings.iter_mut().filter(|problem| is_wanted(problem)) {
+    let mut problems = std::mem::take(&mut cx.findings);
+    for problem in problems.iter_mut().filter(|problem| is_wanted(problem)) {
         let latest = |objects: &[Reference]| {
             let known =
                 objects.iter().filter_map(|it| index.get(&(it.kind.clone(), it.namespace.clone(), it.name.clone())));
@@ -61,9 +66,33 @@ pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
         };
         let inputs = || latest(&problem.path).max(latest(&problem.trace.inputs));
         if let Some(position) = latest(&problem.trace.blamed).or_else(inputs) {
-            describe(problem, &changes[position], cx.now);
+            if problem.cause == Cause::CrashLoop && crashed_before(cx, &changes[position], &changes[..position]) {
+                problem.fact(format!("The pods also crashed before the last change of {}", object(&changes[position])));
+            } else {
+                describe(problem, &changes[position], cx.now);
+            }
         }
     }
+    cx.findings = problems;
+}
+
+/// Whether the pods of the Deployment's previous version were in a crash loop too, so that an undo would not help.
+fn crashed_before(cx: &mut Investigation<'_>, change: &Value, earlier: &[Value]) -> bool {
+    if change["kind"] != "Deployment" {
+        return false;
+    }
+    let previous = earlier.iter().rfind(|other| other["uid"] == change["uid"]);
+    let ages = cx.age(change, "/time") + 1..previous.map_or(i64::MAX, |previous| cx.age(previous, "/time"));
+    let mut has_crashed = false;
+    cx.optional(&mut |cx| {
+        has_crashed = Events::notable(cx, change.text("/namespace"), Key::Any).iter().any(|event| {
+            event.message.starts_with("Back-off restarting")
+                && event.name.rsplitn(3, '-').last() == change["name"].as_str()
+                && ages.contains(&(event.age + event.span))
+                && event.age <= ages.start + BACK_OFF_SECONDS
+        });
+    });
+    has_crashed
 }
 
 fn could_cause(change: &Value, problem: &Problem) -> bool {
@@ -102,10 +131,19 @@ fn describe(problem: &mut Problem, change: &Value, now: Timestamp) {
     let mut summary = format!("{object} was {} {ago} ago{by}{author}", operation.to_lowercase());
     let history = text::command("coxswain history", &object.to_string(), &object.namespace);
     let earlier = format!("{history} --before {}", text::shell_word(change.text("/resourceVersion")));
+    if is_deletion(change)
+        && let Some(hint) = problem.trace.hint.take()
+    {
+        problem.evidence.retain(|line| *line != hint);
+    }
     match operation {
         _ if change.flag("/redacted") => summary += ". The history cannot restore Secret values",
         "Created" => problem.undo = object.kubectl("delete"),
-        "Updated" => problem.undo = format!("{earlier} | kubectl replace -f -"),
+        "Updated" => {
+            problem.undo = format!("{earlier} | kubectl replace -f -");
+            problem.finding.fix =
+                format!("Review or undo the change of {object}. {}", problem.fix).trim_end().to_owned();
+        }
         _ => {
             problem.undo = format!("{earlier} | kubectl apply -f -");
             problem.fix(&format!("Restore {object} with the undo command, unless it was deleted on purpose."));

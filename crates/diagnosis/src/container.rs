@@ -50,6 +50,16 @@ const PULL_ERRORS: [(&[&str], &str, &str); 7] = [
     ),
 ];
 
+/// Fragments of lowercase probe failures, and the fix.
+const PROBE_ERRORS: [(&[&str], &str); 6] = [
+    (&["statuscode: 404"], "Correct the probe's path, which the program does not serve."),
+    (&["statuscode: 401", "statuscode: 403"], "Probe a path that needs no credentials."),
+    (&["refused"], "Check the probe's port. A slow start needs a longer startupProbe or initialDelaySeconds."),
+    (&["timeout", "timed out", "deadline"], "Raise timeoutSeconds, or find out why the program is slow to answer."),
+    (&["response to https", "tls"], "Correct the probe's scheme."),
+    (&["executable file not found"], "Probe with a command that the image has."),
+];
+
 pub fn note_restarts(cx: &mut Investigation<'_>, status: &Value) {
     let last = status.at("/lastState/terminated");
     if last.has("/finishedAt") {
@@ -215,7 +225,7 @@ impl Container<'_> {
                     .report(cause, &format!("{title} is killed because its {kind} probe fails"))
                     .fact(describe_probe(&self.spec[format!("{kind}Probe")]))
                     .facts(self.event(&format!("{probe} probe ")).map(Event::describe))
-                    .fix("Correct the probe, or raise its failureThreshold if the program is only slow.");
+                    .fix(probe_fix(self.event(&format!("{probe} probe "))));
             }
         }
         let finding = if self.pod.is_finished() || self.restart_policy() == "Never" {
@@ -266,11 +276,17 @@ impl Container<'_> {
             cx.report(Cause::ReadinessProbe, &format!("{title} is running, but its readiness probe fails"))
                 .fact(describe_probe(probe))
                 .facts(event.map(Event::describe))
-                .fix("Correct the probe, or find out why the program does not pass it.")
+                .fix(probe_fix(event))
         };
         finding.fact(format!("The container started {} ago", text::duration(uptime)));
         output::attach(cx, self.pod, self.name, false);
     }
+}
+
+fn probe_fix(failure: Option<&Event>) -> &'static str {
+    let message = failure.map(|event| event.message.to_lowercase()).unwrap_or_default();
+    let known = PROBE_ERRORS.iter().find(|(fragments, _)| fragments.iter().any(|part| message.contains(part)));
+    known.map_or("Correct the probe, or find out why the program does not pass it.", |(_, fix)| fix)
 }
 
 pub fn describe_probe(probe: &Value) -> String {

@@ -11,7 +11,7 @@ use crate::problem::Certainty;
 use crate::program::{self, Program, Setting};
 use crate::report::{Cause, Reference};
 use crate::source::{NAMESPACE, POD, SERVICE};
-use crate::{connection, missing, policy, text};
+use crate::{connection, missing, peer, policy, text};
 
 const MAX_ADDRESSES: usize = 8;
 
@@ -24,9 +24,14 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let network_error = program.error(&[Failure::Network, Failure::Lookup]);
     // An error such as "download timed out" can be about any of the addresses.
     let is_named = all.iter().any(|(address, _)| logged(&address.host).is_some() && address.service("").is_some());
+    // If DNS explains the error, it is no evidence against the destination.
+    let own = &cx.findings[program.symptom.unwrap_or(cx.findings.len())..];
+    let lacks_dns = own
+        .iter()
+        .any(|it| it.certainty == Certainty::Certain && matches!(it.cause, Cause::DNSBlocked | Cause::DNSFailure));
     let mut seen = Vec::new();
     for (address, setting) in &all {
-        let error = logged(&address.host).or(network_error.filter(|_| !is_named && address.is_certain));
+        let error = logged(&address.host).or(network_error.filter(|line| !is_named && could_mean(line, address)));
         let is_speculative = error.is_none() && cx.is_scan() && setting.is_some_and(Setting::is_file);
         if seen.contains(&&address.host) || is_speculative {
             continue;
@@ -36,7 +41,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         }
         seen.push(&address.host);
         let first = cx.findings.len();
-        follow(cx, program, address, error.is_some());
+        follow(cx, program, address, error.is_some() && !lacks_dns);
         let origin = setting.map_or("its log", |setting| &setting.origin);
         for problem in &mut cx.findings[first..] {
             problem
@@ -44,6 +49,11 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
                 .facts(error.map(|line| format!("It logged: {line}")));
         }
     }
+}
+
+/// An error about a loopback address shows that address.
+fn could_mean(error: &str, address: &Address) -> bool {
+    address.is_certain && (!address.is_loopback() || error.contains("127.0.0.1") || error.contains("::1"))
 }
 
 fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, has_failed: bool) {
@@ -66,7 +76,7 @@ fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, 
         Target::Service(service) => {
             cx.doubt(certainty, &mut |cx| {
                 connection::check_service(cx, pod, &service, address.port);
-                check_pod_name(cx, &service, host);
+                peer::check(cx, pod, &service, host);
             });
         }
         Target::Missing(namespace, name) if name != pod.name() => {
@@ -81,7 +91,11 @@ fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, 
                 (false, false) => return,
                 _ => program.certainty(Certainty::Advice),
             };
-            cx.doubt(certainty, &mut |cx| _ = missing::report(cx, Cause::MissingService, SERVICE, namespace, name));
+            cx.doubt(certainty, &mut |cx| {
+                missing::report(cx, Cause::MissingService, SERVICE, namespace, name).fix(&format!(
+                    "Create the Service, or correct the address. In another namespace, it is {name}.NAMESPACE."
+                ));
+            });
         }
         Target::External if is_unreachable && address.is_loopback() => check_loopback(cx, pod, address),
         Target::External if is_unreachable && address.port != Some(53) => check_external(cx, pod, address),
@@ -124,26 +138,6 @@ fn resolve<'a>(cx: &mut Investigation<'_>, pod: &'a Value, address: &'a Address)
         },
         _ => Target::Unknown,
     }
-}
-
-/// `POD.SERVICE` resolves only if the pod names that Service as its subdomain.
-fn check_pod_name(cx: &mut Investigation<'_>, service: &Value, host: &str) {
-    let Some((name, _)) =
-        host.split_once('.').filter(|(name, _)| *name != service.name() && name.parse::<u8>().is_err())
-    else {
-        return;
-    };
-    let Some(pod) = cx.get(POD, service.namespace(), name).found() else { return };
-    let subdomain = pod.text("/spec/subdomain");
-    let (certainty, reason) = if subdomain != service.name() {
-        (Certainty::Certain, format!("its subdomain (the StatefulSet's serviceName) is {subdomain:?}"))
-    } else if service.text("/spec/clusterIP") != "None" {
-        (Certainty::Advice, format!("Service {subdomain} is not headless"))
-    } else {
-        return;
-    };
-    cx.suspect(certainty, Cause::DNSFailure, &format!("Pod {name} lacks the DNS name {host}: {reason}"))
-        .fix("Set serviceName to a Service with clusterIP: None that selects the pods.");
 }
 
 fn check_loopback(cx: &mut Investigation<'_>, pod: &Value, address: &Address) {

@@ -78,7 +78,8 @@ impl Events {
             Key::Parent(uid) => event.uid == uid,
             _ => true,
         };
-        cx.list_by(EVENT.within(namespace).fields(fields), &[key], &mut |event| {
+        let indexed = Some(key).filter(|key| !matches!(key, Key::Any));
+        cx.list_by(EVENT.within(namespace).fields(fields), indexed.as_slice(), &mut |event| {
             events.extend(Some(Event::new(&event, now)).filter(|event| event.age < STALE_SECONDS && is_wanted(event)));
             events.sort_by_key(|event| (event.age, Reverse(event.is_warning)));
             events.truncate(MAX_EVENTS);

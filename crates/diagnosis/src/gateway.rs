@@ -7,7 +7,7 @@ use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::report::{Cause, Reference};
 use crate::source::{GATEWAY, GATEWAY_CLASS, NAMESPACE, REFERENCE_GRANT};
-use crate::{backend, certificate, conditions, missing, text};
+use crate::{backend, certificate, conditions, missing, route_rules, text};
 
 /// The namespace and name of a reference whose kind is, or defaults to, `kind`.
 fn target<'a>(from: &'a Value, reference: &'a Value, kind: &str) -> Option<(&'a str, &'a str)> {
@@ -73,8 +73,6 @@ fn check_status(cx: &mut Investigation<'_>, object: &Value, parts: &str) {
 }
 
 fn check_attachment(cx: &mut Investigation<'_>, route: &Value, parent: &Value, gateway: &Value) {
-    let covers =
-        |pattern: &str, host: &str| pattern.strip_prefix('*').map_or(pattern == host, |end| host.ends_with(end));
     let mut reasons = Vec::new();
     for listener in gateway.items("/spec/listeners") {
         let (host, allowed) = (listener.text("/hostname"), listener.at("/allowedRoutes/namespaces"));
@@ -91,7 +89,7 @@ fn check_attachment(cx: &mut Investigation<'_>, route: &Value, parent: &Value, g
             format!("is not on port {}", parent["port"])
         } else if !is_allowed {
             format!("has allowedRoutes that exclude namespace {}", route.namespace())
-        } else if !host.is_empty() && hosts.len() > 0 && !hosts.any(|own| covers(host, own) || covers(own, host)) {
+        } else if hosts.len() > 0 && !hosts.any(|own| route_rules::overlap(host, own)) {
             format!("has hostname {host}, which matches none of {}", route.at("/spec/hostnames"))
         } else {
             return;

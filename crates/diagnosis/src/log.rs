@@ -70,6 +70,7 @@ const FAILURES: [(Failure, &[&str]); 13] = [
             "reachable",
             "deadline exceeded",
             "bad gateway",
+            "internal server error",
             "unavailable",
         ],
     ),
@@ -100,9 +101,10 @@ const FAILURES: [(Failure, &[&str]); 13] = [
     ),
 ];
 
-/// Servers log these about faulty clients, and about the connection of a port check.
-const CLIENT_ERRORS: [&str; 7] =
-    ["handshake", "\\x16\\x03", "startup packet", "code 400", "code 404", "directory index", "directory), client:"];
+/// Servers log these about the connection of a port check, or while they are idle.
+const NOISE: [&str; 5] = ["handshake error from", "\\x16\\x03", "startup packet", "code 400", "waiting for connection"];
+/// A request for a missing file is usually the client's fault.
+const CLIENT_ERRORS: [&str; 3] = ["code 404", "directory index", "directory), client:"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -183,6 +185,7 @@ fn severity(line: &str) -> Option<Severity> {
         let severity = match (word, after) {
             ("info" | "inf" | "debug" | "dbg" | "notice" | "warn" | "warning" | "wrn", _) if is_level => {
                 ceiling = Severity::Warning;
+                found = found.or(word.starts_with('w').then_some(Severity::Warning));
                 continue;
             }
             (_, "0" | "null" | "nil" | "none" | "false") => continue,
@@ -217,9 +220,9 @@ fn severity(line: &str) -> Option<Severity> {
         };
         found = found.max(Some(severity));
     }
-    found.map(
-        |found| if CLIENT_ERRORS.iter().any(|it| line.contains(it)) { Severity::Warning } else { found.min(ceiling) },
-    )
+    found.filter(|_| !NOISE.iter().any(|it| line.contains(it))).map(|found| {
+        if CLIENT_ERRORS.iter().any(|it| line.contains(it)) { Severity::Warning } else { found.min(ceiling) }
+    })
 }
 
 /// Lowercases a line, and removes terminal colors.

@@ -43,7 +43,9 @@ pub fn report<'c>(
     let scope = if namespace.is_empty() { "" } else { " in namespace " };
     let summary = format!("{} {name} does not exist{scope}{namespace}", kind.kind);
     let hint = hint(cx, kind, namespace, name);
-    cx.report(cause, &summary)
+    let problem = cx.report(cause, &summary);
+    problem.trace.hint.clone_from(&hint);
+    problem
         .shared(&summary)
         .blame([Reference::named(kind, namespace, name)])
         .facts(hint)

@@ -64,7 +64,15 @@ impl Diagnosis {
             (Verdict::Healthy, format!("Found nothing wrong {about} {subject}."))
         };
         let Remarks { notes, unchecked, not_examined, .. } = remarks;
-        let not_examined = not_examined.iter().map(|it| format!("{}: {}", it.what, it.reason)).collect();
+        let not_examined = Vec::from_iter(not_examined.iter().map(|Unchecked { what, reason }| {
+            // A user with few permissions gets many of these, so only the permission is kept.
+            match reason.split_once(" is forbidden: User ").and_then(|(_, rest)| rest.split_once(" cannot ")) {
+                Some((_, request)) => {
+                    format!("{what}: forbidden to {}", request.split(" in API").next().unwrap_or(request))
+                }
+                None => format!("{what}: {reason}"),
+            }
+        }));
         Self { object, verdict, summary, findings, suspicions, notes, unchecked, not_examined }
     }
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::investigation::Investigation;
-use crate::log::{self, Message, Severity};
+use crate::log::{self, Failure, Message, Severity};
 use crate::object::Object as _;
 use crate::problem::{Certainty, Problem};
 use crate::references;
@@ -54,10 +54,15 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
     // Without a readiness probe, nothing shows that the program survived its last error.
     let is_unconfirmed = !spec.has("/readinessProbe") && !pod.is_finished();
     let weigh = |message: &Message| match message.severity {
-        Severity::Warning if message.is_ongoing(now) && message.failure.is_some() && is_unconfirmed => {
-            Some(Certainty::Latent)
+        Severity::Warning => {
+            let is_minor =
+                matches!(message.failure, None | Some(Failure::NoFile | Failure::Forbidden | Failure::Setting));
+            message.is_ongoing(now).then_some(if is_unconfirmed && !is_minor {
+                Certainty::Latent
+            } else {
+                Certainty::Advice
+            })
         }
-        Severity::Warning => None,
         _ if message.is_ongoing(now) && !pod.is_finished() => Some(Certainty::Symptom),
         _ if message.lines_after == 0 && is_unconfirmed => Some(Certainty::Latent),
         _ => (message.age(now) < RECENT_SECONDS || message.lines_after == 0).then_some(Certainty::Advice),
@@ -67,6 +72,9 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
     messages.retain(|message| weigh(message) >= Some(certainty.min(Certainty::Latent)));
     select(cx, pod, &mut messages);
     let summary = match certainty {
+        _ if messages.iter().all(|it| it.severity == Severity::Warning) => {
+            format!("Container {name} keeps logging warnings")
+        }
         Certainty::Advice => format!("Container {name} logged errors, and may have recovered"),
         _ if messages.iter().any(|it| it.is_ongoing(now)) => {
             format!("Container {name} is running, but keeps logging errors")

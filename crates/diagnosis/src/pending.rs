@@ -49,7 +49,8 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
         Err(format!("the rules of scheduler {scheduler} are unknown"))
     };
     let analysis = cx.checked(&format!("each node for {}", Reference::to(pod)), analysis);
-    let finding = cx.report(Cause::Unschedulable, "No node can run the pod").fact(message);
+    let volumes = volume::placement(cx, pod);
+    let finding = cx.report(Cause::Unschedulable, "No node can run the pod").fact(message).facts(volumes);
     let required = ["nodeAffinity", "podAffinity", "podAntiAffinity"].into_iter().filter_map(|field| {
         let terms = pod.at("/spec/affinity")[field].get("requiredDuringSchedulingIgnoredDuringExecution")?;
         condition.text("/message").contains("affinity").then(|| format!("Required {field}: {terms}"))

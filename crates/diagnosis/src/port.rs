@@ -26,14 +26,18 @@ fn probed(pod: &Value, probe: &Value) -> Option<u16> {
 }
 
 fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Option<Connection> {
+    // A DNS server reads the handshake as a length, and waits for more.
+    if port == 53 {
+        return None;
+    }
     let is_http = matches!(name, "http" | "web") || (name.is_empty() && matches!(port, 80 | 8000 | 8080));
     cx.available(WHAT, cx.source.connect(pod.namespace(), pod.name(), port, is_http))
 }
 
-/// Whether a pod is seen to accept connections on the target of a Service's port.
-pub fn is_open(cx: &mut Investigation<'_>, pod: &Value, port: &Value) -> bool {
+/// Whether a pod accepts connections on the target of a Service's port, if that can be tested.
+pub fn is_open(cx: &mut Investigation<'_>, pod: &Value, port: &Value) -> Option<bool> {
     let target = number(pod, &port["targetPort"]).filter(|_| protocol(port) == "TCP");
-    target.and_then(|target| connect(cx, pod, target, port.text("/name"))).is_some_and(|it| it != Connection::Refused)
+    target.and_then(|target| connect(cx, pod, target, port.text("/name"))).map(|it| it != Connection::Refused)
 }
 
 /// The ports that a pod's declarations and settings mention, and evidence that it binds `port` to loopback.

@@ -57,6 +57,8 @@ pub struct Trace {
     pub inputs: Vec<Reference>,
     /// When the pod or other object was created.
     pub created: Option<Timestamp>,
+    /// The line of evidence that suggests another name, which a deletion makes pointless.
+    pub hint: Option<String>,
     /// The log's most telling lines, best first.
     pub errors: Vec<String>,
 }

@@ -72,7 +72,11 @@ pub fn settings(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Vec<Se
     let mut all = Vec::<Setting>::new();
     let mut add = |name: String, value: &str, mut origin: String| {
         if let Some(earlier) = all.iter().position(|setting| setting.name == name) {
-            origin += &format!(", which overrides {}", all.remove(earlier).origin);
+            let earlier = all.remove(earlier).origin;
+            origin = format!(
+                "{origin}, which overrides {}",
+                if earlier == origin { "its first definition" } else { &earlier }
+            );
         }
         if all.len() < MAX_SETTINGS {
             all.push(Setting { name, value: if value.len() > MAX_FILE_BYTES { "" } else { value }.to_owned(), origin });

@@ -6,7 +6,8 @@ use crate::investigation::{Check, Investigation};
 use crate::object::Object as _;
 use crate::{
     autoscaler, certificate, conditions, cron, deletion, disruption, field_conflict, gateway, ingress, isolation, job,
-    neighbors, node, pod, quota, rbac, replaced, rollout, selection, service, volume, volume_node, webhook, workload,
+    neighbors, node, pod, quota, rbac, replaced, rollout, route_rules, selection, service, volume, volume_node,
+    webhook, workload,
 };
 use Stage::{Fallback, Main, Optional};
 
@@ -52,6 +53,8 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Optional, "apps", &["StatefulSet"], rollout::check_service),
     (Optional, "apps", &["DaemonSet"], rollout::check_nodes),
     (Optional, "batch", &["CronJob"], cron::check),
+    (Optional, "gateway.networking.k8s.io", &["HTTPRoute"], route_rules::check_route),
+    (Optional, "networking.k8s.io", &["Ingress"], route_rules::check_ingress),
     (Optional, "networking.k8s.io", &["Ingress"], ingress::check_overlap),
     (Optional, "networking.k8s.io", &["NetworkPolicy"], selection::check),
     (Optional, "networking.k8s.io", &["NetworkPolicy"], isolation::check_policy),

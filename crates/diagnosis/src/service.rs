@@ -264,10 +264,11 @@ impl PodPorts {
                     "targets port {target}, which its pods do not declare. Check that they listen on it"
                 ));
             }
-            Some(_) if pod.is_some_and(|pod| port::is_open(cx, pod, port)) => return,
-            Some(_) => {
-                "Correct targetPort. If the pods do listen on it, traffic works and only the declaration is missing."
-            }
+            Some(_) => match pod.and_then(|pod| port::is_open(cx, pod, port)) {
+                Some(true) => return,
+                Some(false) => "Correct targetPort. The pods refuse connections on it.",
+                None => "Correct targetPort. If the pods do listen on it, only the declaration is missing.",
+            },
         };
         let declared = self.declared.iter().map(|(number, over, name)| match name.as_str() {
             "" => format!("{number}/{over}"),

@@ -57,6 +57,21 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
     }
 }
 
+/// Describes the nodes to which a pod's bound volumes tie it.
+pub fn placement(cx: &mut Investigation<'_>, pod: &Value) -> Vec<String> {
+    let describe = |name: String| {
+        let claim = cx.get(PVC, pod.namespace(), &name).found()?;
+        let volume =
+            cx.get(PV, "", claim.text("/spec/volumeName")).found().filter(|it| it.has("/spec/nodeAffinity"))?;
+        Some(format!(
+            "PVC {name} is bound to PersistentVolume {}, which requires {}",
+            volume.name(),
+            volume_node::requirements(&volume)
+        ))
+    };
+    pod.items("/spec/volumes").filter_map(|volume| claim_name(pod, volume)).filter_map(describe).collect()
+}
+
 fn check_for_pod(cx: &mut Investigation<'_>, claim: &Value, pod: &Value) {
     if check_binding(cx, claim) == Binding::WaitsForPod && pod.has("/spec/nodeName") {
         cx.report(

@@ -9,6 +9,16 @@ use crate::source::{NODE, PV};
 use crate::table::Key;
 use crate::text;
 
+fn expressions(volume: &Value) -> impl Iterator<Item = &Value> {
+    let terms = volume.items("/spec/nodeAffinity/required/nodeSelectorTerms");
+    terms.flat_map(|term| term.items("/matchExpressions").chain(term.items("/matchFields")))
+}
+
+/// Describes a volume's node affinity.
+pub fn requirements(volume: &Value) -> String {
+    text::list(expressions(volume).map(|it| format!("{} {} {}", it.text("/key"), it.text("/operator"), it["values"])))
+}
+
 pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
     if let Some(volume) = claim.at("/spec/volumeName").as_str().and_then(|name| cx.get(PV, "", name).found()) {
         cx.within(&volume, &mut |cx| check(cx, &volume));
@@ -20,10 +30,7 @@ pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
     if required.is_null() || volume.phase() == "Released" {
         return;
     }
-    let terms = || required.items("/nodeSelectorTerms");
-    let expressions =
-        Vec::from_iter(terms().flat_map(|term| term.items("/matchExpressions").chain(term.items("/matchFields"))));
-    let key = match expressions[..] {
+    let key = match Vec::from_iter(expressions(volume))[..] {
         [only] if only["operator"] == "In" && !only.has("/values/1") => {
             match (only.text("/key"), only.text("/values/0")) {
                 ("metadata.name", name) => Some(Key::Name(name)),
@@ -41,9 +48,7 @@ pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
         has_node = has_node || decode(&node).ok().is_none_or(fits);
     });
     if listed.is_some() && !has_node {
-        let wanted = text::list(
-            expressions.iter().map(|it| format!("{} {} {}", it.text("/key"), it.text("/operator"), it["values"])),
-        );
+        let wanted = requirements(volume);
         cx.report(
             Cause::VolumeNodeLost,
             &format!("PersistentVolume {} is on a node that does not exist", volume.name()),

@@ -86,6 +86,9 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     let needs_pods = pods.as_ref().map_or(reported, |pods| pods.active) < wanted || is_surging;
     let is_rejected = needs_pods && cx.finds(|cx| admission::check(cx, workload));
     let Some(pods) = pods else { return };
+    if needs_pods && pods.ready < pods.active && workload.text("/spec/podManagementPolicy") == "OrderedReady" {
+        cx.note("has podManagementPolicy: OrderedReady, so its next pod waits until the earlier ones are ready");
+    }
     if pods.follow(cx) || is_rejected {
         return;
     }

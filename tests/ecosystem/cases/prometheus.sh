@@ -39,7 +39,7 @@ all_targets_are_up() {
 
 eventually has_series 'count(up) >= 13'
 eventually all_targets_are_up
-finds_no_problem
+finds_no_problem v1beta1.EndpointSlice
 for query in \
     'rate(apiserver_request_total{job="kube-apiserver"}[1m]) > 0' \
     'workqueue_adds_total{job="kube-controller-manager"} > 0' \

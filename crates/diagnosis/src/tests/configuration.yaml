@@ -140,3 +140,37 @@ new policy:
   prints: ["kubectl delete networkpolicy/deny -n ns"]
   changes: [{kind: NetworkPolicy, name: deny, operation: Created}]
   objects: [Service/web: {metadata: {creationTimestamp: T-90}}, Pod/p: {}, EndpointSlice/s: {}, Inbound/deny: {}]
+crashes before the change too:
+  expect: CrashLoop
+  prints: [also crashed before]
+  omits: [Undo]
+  changes: [{kind: Deployment, name: d, fields: [{path: spec.template.spec}]}]
+  objects:
+    - Deployment/d: {}
+    - ReplicaSet/rs: {}
+    - Crashing/p: {owner: rs, metadata: {creationTimestamp: T-8}}
+    - Event/e: {message: Back-off restarting, firstTimestamp: T-60, involvedObject: {uid: gone, name: d-old-a}}
+volume on another node:
+  expect: Unschedulable
+  prints: ['PersistentVolume v, which requires zone In ["a"]']
+  objects:
+    - Claiming/p: {spec: {nodeSelector: {zone: b}}}
+    - PVC/data: {spec: {volumeName: v}, status: {phase: Bound}}
+    - PersistentVolume/v: {spec: {nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [a]}]}]}}}}
+pattern in a prefix, and TLS for another host:
+  expect: Unknown ?Misconfigured ?Misconfigured
+  objects:
+    - Ingress/i:
+        spec: {defaultBackend: null, tls: [{hosts: [b.test]}], rules: [{host: a.test, http: {paths: [{path: /a/*, pathType: Prefix}]}}]}
+        status: {loadBalancer: {ingress: [{}]}}
+autoscaler that cannot scale up:
+  expect: Unknown ?Misconfigured ?Misconfigured
+  prints: [selectPolicy, cpu limit]
+  objects:
+    - HPA/h: {spec: {behavior: {scaleUp: {selectPolicy: Disabled}}, metrics: [{resource: {name: cpu, target: {averageUtilization: 150}}}]}}
+    - Deployment/d: {spec: {template: {spec: {containers: [{resources: {limits: {cpu: '1'}}}]}}}}
+first member waits for the second:
+  expect: CrashLoop DNSFailure
+  log: "cannot connect to rs-1.web:80"
+  prints: [Parallel]
+  objects: [StatefulSet/rs: {spec: {replicas: 2, podManagementPolicy: OrderedReady}}, Crashing/rs-0: {owner: rs}, Service/web: {}]

@@ -129,3 +129,15 @@ slow start:
   objects:
     - Pod/p: {container: {readinessProbe: {periodSeconds: 5}}}
     - Event/e: {message: Readiness probe failed, count: 5, firstTimestamp: T-45}
+probe of a missing path:
+  expect: ReadinessProbe
+  prints: ["probe's path"]
+  objects: [Unready/p: {container: {readinessProbe: {}}}, Event/e: {message: 'Readiness probe failed: statuscode: 404'}]
+repeating warning:
+  expect: Healthy ?LogErrors
+  log: "WARN backlog 1\nWARN backlog 2\nWARN backlog 3"
+  objects: [Pod/p: {}]
+log of a port check:
+  expect: Healthy
+  log: "http: TLS handshake error from 10.0.0.9:4: EOF"
+  objects: [Pod/p: {}]
