@@ -384,7 +384,7 @@ fn is_empty(value: &Value) -> bool {
         Value::Null | Value::Bool(false) => true,
         Value::Bool(true) => false,
         Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty() || text == "0s",
+        Value::String(text) => matches!(text.as_str(), "" | "0" | "0s"),
         Value::Array(items) => items.is_empty(),
         Value::Object(fields) => fields.values().all(is_empty),
     }
@@ -487,6 +487,11 @@ fn duration(text: &str, default: Duration) -> anyhow::Result<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zero_quantity_counts_as_unset() {
+        assert_eq!(["0", "1"].map(|size| is_empty(&serde_json::json!({"infoBufferSize": size}))), [true, false]);
+    }
     use clap::Parser;
 
     fn load(yaml: Option<&str>, args: &[&str]) -> anyhow::Result<Config> {

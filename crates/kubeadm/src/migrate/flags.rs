@@ -89,8 +89,15 @@ fn validate(program: &Path, component: &Component, arguments: &[String]) -> anyh
     Ok(verdict(output.status.success(), &String::from_utf8_lossy(&output.stderr)))
 }
 
+/// Returns the message of a JSON log line, followed by its other fields.
+fn logged(line: &str) -> Option<String> {
+    let mut entry: Value = serde_json::from_str(line).ok()?;
+    let fields = entry.get_mut("fields")?.as_object_mut()?;
+    let message = fields.remove("message")?.as_str()?.to_owned();
+    Some(fields.iter().fold(message, |text, (name, value)| format!("{text} {name}={value}")))
+}
+
 fn verdict(is_valid: bool, stderr: &str) -> Verdict {
-    let logged = |line: &str| Some(serde_json::from_str::<Value>(line).ok()?["fields"]["message"].as_str()?.to_owned());
     if is_valid {
         return Ok(stderr.lines().filter_map(logged).collect());
     }
@@ -124,8 +131,8 @@ mod tests {
 
     #[test]
     fn warnings_and_causes_are_read_from_stderr() {
-        let warning = r#"{"level":"WARN","fields":{"message":"flag --a has no effect"}}"#;
-        assert_eq!(verdict(true, warning), Ok(vec!["flag --a has no effect".to_owned()]));
+        let warning = r#"{"level":"WARN","fields":{"message":"ignored","port":1}}"#;
+        assert_eq!(verdict(true, warning), Ok(vec!["ignored port=1".to_owned()]));
         assert_eq!(verdict(false, &format!("{warning}\nError: a\n\nCaused by:\n    b\n")), Err("a: b".to_owned()));
     }
 }
