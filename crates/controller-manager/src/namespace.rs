@@ -21,6 +21,9 @@ use crate::informers::{Caches, Informers};
 use crate::request;
 use crate::work::{Clock, Work};
 
+/// As upstream, a deleted namespace keeps its contents this long. `kubectl delete -f` relies on that: it deletes a
+/// manifest's Namespace first, and fails if the other objects are gone before it reaches them.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// While something remains the namespace is looked at again: often at first, then every so often.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
@@ -92,6 +95,9 @@ impl Namespaces {
         let Some(namespace) = self.caches.namespaces.get(&key).filter(|namespace| needs_finalizing(namespace)) else {
             return Outcome::Done;
         };
+        if let Some(left) = grace_left(&namespace, (self.clock)()) {
+            return Outcome::After(left);
+        }
         match self.is_terminating(&namespace).await {
             Ok(true) => {}
             Ok(false) => return Outcome::Done,
@@ -230,11 +236,17 @@ async fn list(client: &Client, collection: &Target) -> Result<Vec<Item>, kube::E
     }
 }
 
-/// A quarter of how long it has been going on already.
+/// Returns what is left of the grace period. A deletion time far in the future, from a wrong clock, causes no wait.
+fn grace_left(namespace: &Namespace, now: Timestamp) -> Option<Duration> {
+    let end = namespace.meta().deletion_timestamp.as_ref()?.0.checked_add(GRACE_PERIOD).ok()?;
+    Duration::try_from(end.duration_since(now)).ok().filter(|left| !left.is_zero() && *left <= 2 * GRACE_PERIOD)
+}
+
+/// Returns a quarter of the time since the grace period ended.
 fn wait(namespace: &Namespace, now: Timestamp) -> Duration {
     let since = namespace.meta().deletion_timestamp.as_ref().map_or(now, |time| time.0);
     let age = Duration::try_from(now.duration_since(since)).unwrap_or_default();
-    age / 4
+    age.saturating_sub(GRACE_PERIOD) / 4
 }
 
 #[cfg(test)]
@@ -244,6 +256,16 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn contents_stay_for_five_seconds() {
+        let namespace = json!({"metadata": {"deletionTimestamp": "1970-01-01T00:01:40Z"}});
+        let namespace = serde_json::from_value(namespace).expect("a namespace");
+        for (now, left) in [(0, None), (99, Some(6)), (100, Some(5)), (104, Some(1)), (105, None), (200, None)] {
+            let now = Timestamp::from_second(now).expect("a time");
+            assert_eq!(grace_left(&namespace, now), left.map(Duration::from_secs), "{now}");
+        }
+    }
 
     #[test]
     fn groups_that_do_not_answer_are_named() {
