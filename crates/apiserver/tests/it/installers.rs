@@ -14,7 +14,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 async fn reconcilers_other_than_lease() {
     const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
     const SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
-    let h = Harness::with_flags(&["--endpoint-reconciler-type=none"]).await;
+    let h = Harness::with_flags(&["--endpoint-reconciler-type=none", "--apiserver-count="]).await;
     let c = h.admin();
     assert_eq!(c.get("/api/v1/namespaces/default/services/kubernetes").await.0, 200);
     assert_eq!([c.get(ENDPOINTS).await.0, c.get(SLICE).await.0], [404; 2]);
