@@ -49,7 +49,7 @@ wait $! || true
 flock --wait 60 writer.lock test ! -e interrupted
 
 # SIGKILL does too, even if only the script itself gets it.
-rm started
+rm -r started target/whole/reordered
 LAST_COMMAND='sleep 1000' hack/package --version 1 --out interrupted &
 eventually test -e started
 kill -KILL $!

@@ -20,7 +20,7 @@ const PURE: [&str; 19] = [
     "packed",
     "pki",
     "podsync",
-    "protobuf@0.1.0",
+    concat!("protobuf@", env!("CARGO_PKG_VERSION")),
     "proxyrules",
     "registry",
     "schema",
