@@ -238,6 +238,16 @@ items:
     kind: Service
     metadata: {name: unready, annotations: {why: 'ReadinessProbe pod/readiness'}}
     spec: {selector: {app: readiness}, ports: [{port: 8000, targetPort: 80}]}
+  - apiVersion: v1
+    kind: Pod
+    metadata: {name: loopback, labels: {app: loopback}}
+    spec:
+      containers: [{name: c, image: 'nginx:debian', command: [sh, -c, 'exec httpd -f -p 127.0.0.1:8080']}]
+      terminationGracePeriodSeconds: 1
+  - apiVersion: v1
+    kind: Service
+    metadata: {name: loopback, annotations: {why: 'PortClosed is a loopback address'}}
+    spec: {selector: {app: loopback}, ports: [{port: 80, targetPort: 8080}]}
 
   # Healthy objects
   - apiVersion: apps/v1

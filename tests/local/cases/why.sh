@@ -26,6 +26,7 @@ coxswain up --nodes 2 --registry-mirror private.test=http://localhost:5001 \
 finds Error 'no kubeconfig found' node/node-1
 finds Healthy '' node/node-1 --name default
 coxswain kubeconfig --merge
+expect Healthy 'nothing wrong in the cluster' -A
 kubectl cordon node-2
 coxswain node stop node-2
 coxswain image load "$shared/docker.tar"
@@ -53,6 +54,23 @@ expect Healthy '' svc/kube-dns -n kube-system
 kubectl create -f - <<<'{"apiVersion": "example.test/v1", "kind": "Widget", "metadata": {"name": "w"},
   "status": {"conditions": [{"type": "Ready", "status": "False", "message": "no licence"}]}}'
 expect Condition 'no licence' wd w
+
+# A scan finds the same causes, and reports the lost node once.
+coxswain why -A -o json >scan.json || [ $? = 3 ]
+cat scan.json >>reports
+while read -r object _ causes _; do
+    [[ $causes == Healthy ]] || jq -e --arg object "$object" --arg cause "${causes##*,}" 'any(.findings[], .suspicions[];
+        .cause == $cause and any(.object, .affects[]; "\(.kind)/\(.name)" == $object))' scan.json || fail "the scan misses $object"
+done <expected
+jq -e '.findings | map(select(.cause == "NodeNotReady" or .cause == "Condition")) | length == 2' scan.json
+expect Quota 'in namespace quota' -n quota
+
+# The undo command restores a deleted object.
+kubectl delete service headless
+kubectl create ingress undo --rule='/=headless:8000'
+expect MissingService 'service/headless was deleted' ingress/undo --context coxswain-default
+sed -n 's/^ *Undo: *//p' report | sh -e
+kubectl get service headless
 
 # The verdicts on NetworkPolicy agree with real traffic.
 address="$(kubectl get service web -o 'jsonpath={.spec.clusterIP}')"
@@ -83,6 +101,8 @@ kubectl config set-context reader --cluster=coxswain-default --user=reader
 expect Unknown 'Could not check Secret absent' pod/secret --context reader
 KUBECONFIG="absent:$KUBECONFIG" expect Unschedulable '--context=reader' pod/large --context reader
 finds Error forbidden deploy/web --context reader
+finds Error forbidden -A --context reader
+refuses 'Could not check deployments' coxswain why --context reader
 echo '{"status": {"token": "open-sesame"}}' >credential
 finds Error 'rejected the credentials of context "reader"' pod/client --context reader
 echo '{"status": {"token": "open-sesame"' >credential
@@ -91,6 +111,8 @@ finds Error '/dev/null has no contexts' pod/client --kubeconfig /dev/null
 finds Error 'invalid kubeconfig credential' pod/client --kubeconfig credential
 
 finds Error 'not found in namespace default' pod/absent
+finds Error 'Did you mean client?' pod/clinet
+finds Error 'not found' -n absent
 finds Error 'resource type "nothing"' nothing/a
 finds Error 'expected KIND/NAME' pod
 finds Error 'no context "absent"' pod/client --context absent
