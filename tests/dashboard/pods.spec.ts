@@ -78,7 +78,7 @@ test("older logs and port forwarding", async ({
     await context.addCookies([{ name: "private", value: "1", url: baseURL }]);
     const [tab] = await Promise.all([context.waitForEvent("page"), forwarded.click()]);
     await expect(tab.locator("body")).toHaveText("received []");
-    expect(await tab.evaluate(() => [localStorage.length, sessionStorage.length, window.opener])).toEqual([0, 0, null]);
+    expect(await tab.evaluate(() => [localStorage.length, sessionStorage.length, !!opener])).toEqual([0, 0, false]);
     await tab.close();
     expect((await request.get("/api", { headers: { ...headers, origin: `http://${address}` } })).status()).toBe(403);
     expect((await request.get("/dashboard/forwards")).status()).toBe(401);
