@@ -35,10 +35,10 @@ need_disk() {
 # beside COMMAND...: runs the command in the machine's network, which has no route out.
 beside() { nsenter --target "$qemu" --net "$@"; }
 
-# guest SCRIPT: runs a bash script in the machine, for at most 400 seconds.
+# guest SCRIPT: runs a bash script in the machine, for at most 400 seconds of its clock.
 guest() {
     local answer
-    answer="$(beside nc.openbsd -N -w 420 172.31.0.14 2222 <<<"$1")" || return
+    answer="$(beside nc.openbsd -N -w 3600 172.31.0.14 2222 <<<"$1")" || return
     printf '%s' "${answer%$'\n'*}"
     [ "${answer##*$'\n'}" = 0 ]
 }
