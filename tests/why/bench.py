@@ -51,7 +51,8 @@ def populate(pods: int) -> None:
             items.append({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
         replicas = min(PODS_PER_DEPLOYMENT, pods - first)
         items += application(namespace, f"web-{number}", replicas, {"nodeName": f"hollow-{number}"})
-    kubectl("create", "--validate=false", "-f", "-", stdin="\n".join(map(json.dumps, items)))
+    # Unlike create, this survives a retry on an overloaded machine.
+    kubectl("apply", "--server-side", "--validate=false", "-f", "-", stdin="\n".join(map(json.dumps, items)))
     deadline = time.monotonic() + SECONDS_TO_START
     while sum(map(int, kubectl("get", "deployments", "-A", "-o", "jsonpath={..availableReplicas}").split())) < pods:
         if time.monotonic() > deadline:

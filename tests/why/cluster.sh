@@ -31,4 +31,8 @@ if [ -n "$upstream" ]; then
     coxswain up >&2
     prints "$("$upstream/kube-apiserver" --version | cut -d ' ' -f 2)" kubectl get --raw /version
 fi
-python3 -B "$checkout/tests/why/score.py" ${upstream:+--no-history} "${@:2}" || exit
+python3 -B "$checkout/tests/why/score.py" ${upstream:+--no-history} "${@:2}" || {
+    # Without a kubeconfig, the cleanup prints no events after the score.
+    rm "$KUBECONFIG"
+    exit 1
+}

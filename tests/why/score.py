@@ -54,11 +54,12 @@ def kubectl(*arguments: str, stdin: str = "") -> str:
 
 
 def wait_for_containers() -> None:
-    """Waits until the number of scheduled pods is stable, and each has an address."""
+    """Waits until the number of scheduled, pending pods is stable, and each has an address."""
     deadline, previous = time.monotonic() + SECONDS_TO_START, -1
     while time.monotonic() < deadline:
         time.sleep(10)
-        pods = json.loads(kubectl("get", "pods", "-A", "--field-selector=spec.nodeName!=", "-o", "json"))["items"]
+        selector = "--field-selector=spec.nodeName!=,status.phase=Pending"
+        pods = json.loads(kubectl("get", "pods", "-A", selector, "-o", "json"))["items"]
         if len(pods) == previous and all("podIP" in pod["status"] for pod in pods):
             return
         previous = len(pods)

@@ -105,7 +105,7 @@ enum Command {
     /// Explain why an object is broken, or scan a namespace or cluster for problems
     #[command(after_help = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.")]
     Why(api_commands::Why),
-    /// Show earlier versions of an object as diffs, or print one version as a manifest
+    /// List recent changes, show earlier versions of an object as diffs, or print one version as a manifest
     History(api_commands::History),
     /// Serve the web dashboard on loopback with your kubeconfig, and print a one-time link
     Dashboard(api_commands::Dashboard),
