@@ -31,19 +31,17 @@ pub struct Why {
 impl Why {
     pub fn run(self, selector: &Selector) -> anyhow::Result<Diagnosis> {
         let connect = select_cluster(self.connect, selector)?;
-        let mut report = block_on(&connect, async {
+        let flags = connect.cluster_flags();
+        block_on(&connect, async {
             let words = Vec::from_iter(self.object.into_iter().chain(self.object_name));
             let target = (!words.is_empty()).then(|| words.join("/").parse::<inspect::Target>()).transpose()?;
             let client = connect.connect().await?;
             let namespace = client.default_namespace();
             match target {
-                Some(target) => inspect::explain(&client, namespace, &target, self.to.as_deref()).await,
-                None => inspect::scan(&client, (!self.all_namespaces).then_some(namespace)).await,
+                Some(target) => inspect::explain(&client, namespace, &target, self.to.as_deref(), &flags).await,
+                None => inspect::scan(&client, (!self.all_namespaces).then_some(namespace), &flags).await,
             }
-        })?;
-        // Suggested commands must reach the same cluster.
-        cluster_flags(&connect).iter().for_each(|flag| report.add_flag(flag));
-        Ok(report)
+        })
     }
 }
 
@@ -84,7 +82,7 @@ impl Dashboard {
         let program = host::bin_dir()?.join("kube-dashboard");
         let error = Command::new(&program)
             .args(["--local", &format!("--port={}", self.port)])
-            .args(cluster_flags(&connect))
+            .args(connect.cluster_flags())
             .args(connect.namespace.map(|namespace| format!("--namespace={namespace}")))
             .args(self.open.then_some("--open"))
             .args(json.then_some("--json"))
@@ -103,11 +101,6 @@ fn select_cluster(mut connect: ConnectArgs, selector: &Selector) -> anyhow::Resu
         connect.kubeconfig = Some(selector.load()?.kubeconfig());
     }
     Ok(connect)
-}
-
-fn cluster_flags(connect: &ConnectArgs) -> Vec<String> {
-    let kubeconfig = connect.kubeconfig.iter().map(|file| format!("--kubeconfig={}", file.display()));
-    kubeconfig.chain(connect.context.iter().map(|context| format!("--context={context}"))).collect()
 }
 
 /// Runs API requests, and escapes their error, which may quote the server.

@@ -23,7 +23,7 @@ use crate::api_path::{ApiPath, parameter};
 use crate::proxy;
 use crate::response::{self, Failure, Request, Response, Result};
 use crate::sessions::Session;
-use crate::upstream::Upstream;
+use crate::upstream::{self, Upstream};
 
 const MAX_FORWARDS: usize = 32;
 /// Per forward. Further connections wait.
@@ -93,6 +93,13 @@ impl Forwards {
         let access = Access { upstream: self.upstream.clone(), session, path };
         if access.is_allowed().await == Some(false) {
             return Err(Failure::new(StatusCode::FORBIDDEN, "you need the create permission on pods/portforward"));
+        }
+        // A user may be allowed to forward ports, but not to read the pod.
+        let pod = http::Request::get(access.path.uri.path().rsplit_once('/').unwrap_or_default().0);
+        let pod = pod.body(bytes::Bytes::new()).map_err(|_| Failure::bad_request("invalid pod name"))?;
+        let response = self.upstream.send(pod, None).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Err(upstream::failure(response).await);
         }
         let wanted = SocketAddr::new(self.ip, target.local_port);
         let failed =

@@ -54,6 +54,7 @@ async fn fake_response(request: Request) -> http::Result<http::Response<FakeBody
             });
             (101, String::new())
         }
+        Some("absent") => (404, String::new()),
         Some("exec") => (403, json!({"message": echo}).to_string()),
         _ => (200, echo),
     };
@@ -268,6 +269,8 @@ async fn local_mode_reruns_the_exec_plugin_of_its_original_context() {
     assert_eq!([&session["context"], &session["namespace"]], ["a", "n"]);
     assert_eq!(browser.sign_in(&link).await["code"], 401);
     assert_eq!(browser.code("GET /api").await, 200);
+    let forward = json!({"namespace": "n", "pod": "absent", "port": 80}).to_string();
+    assert_eq!(browser.send("POST /dashboard/forwards", "", &forward).await.0, 404);
 }
 
 #[tokio::test]

@@ -33,6 +33,8 @@ const MIN_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Upstream {
     /// The namespace that the page shows first.
     pub namespace: String,
+    /// Makes suggested commands reach this cluster. Empty in a shared dashboard.
+    pub command_flags: Vec<String>,
     client: Mutex<kube::Client>,
     local: Option<Local>,
 }
@@ -58,7 +60,8 @@ impl Upstream {
             }
         };
         let namespace = client.default_namespace().to_owned();
-        Ok(Self { namespace, client: Mutex::new(client), local })
+        let command_flags = local.as_ref().map(|local| local.args.absolute_flags()).unwrap_or_default();
+        Ok(Self { namespace, command_flags, client: Mutex::new(client), local })
     }
 
     /// The kubeconfig context in local mode, and `None` otherwise.

@@ -32,7 +32,9 @@ impl Transport for UserTransport<'_> {
 /// Scans one namespace, or all if none is given.
 pub async fn scan(upstream: &Upstream, session: &Session, uri: &Uri) -> Result<Response> {
     let (api, namespace) = (UserTransport { upstream, session }, parameter(uri, "namespace"));
-    let report = Box::pin(inspect::scan(&api, namespace.as_deref().map(object_name).transpose()?)).await?;
+    let report =
+        Box::pin(inspect::scan(&api, namespace.as_deref().map(object_name).transpose()?, &upstream.command_flags))
+            .await?;
     Ok(response::json(&serde_json::json!(report)))
 }
 
@@ -40,6 +42,6 @@ pub async fn diagnose(upstream: &Upstream, session: &Session, uri: &Uri) -> Resu
     let target: Target = parameter(uri, "target").unwrap_or_default().parse()?;
     let namespace = parameter(uri, "namespace").unwrap_or_else(|| upstream.namespace.clone());
     let (api, to) = (UserTransport { upstream, session }, parameter(uri, "to"));
-    let report = Box::pin(inspect::explain(&api, &namespace, &target, to.as_deref())).await?;
+    let report = Box::pin(inspect::explain(&api, &namespace, &target, to.as_deref(), &upstream.command_flags)).await?;
     Ok(response::json(&serde_json::json!(report)))
 }

@@ -8,16 +8,25 @@ use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::outcome::Diagnosis;
 use crate::report::{Reference, Report};
+use crate::scan::scan;
 use crate::source::Source;
 use crate::{change, connection, field_conflict, rules};
 
 /// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`. With a destination, explains why
-/// that pod cannot connect to it.
+/// that pod cannot connect to it. An active Namespace is scanned.
 pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, now: Timestamp) -> Diagnosis {
     let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::to(object));
     let subject = if let Some(to) = to {
         cx.within(object, &mut |cx| connection::check(cx, object, to));
         format!("the connection from {reference} to {to}")
+    } else if reference.kind == "Namespace" && object.group().is_empty() && !object.is_deleted() {
+        if let Some(mut diagnosis) = cx.checked("its pods", scan(source, Some(object.name()), now)) {
+            for problem in diagnosis.findings.iter_mut().chain(&mut diagnosis.suspicions) {
+                problem.path.insert(0, reference.clone());
+            }
+            return Diagnosis { object: Some(reference), ..diagnosis };
+        }
+        reference.to_string()
     } else {
         cx.follow(object);
         cx.within(object, &mut |cx| field_conflict::check_history(cx, object.namespace()));

@@ -25,6 +25,35 @@ pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
     }
 }
 
+/// The eviction API refuses a pod that has several budgets.
+pub fn check_overlap(cx: &mut Investigation<'_>, budget: &Value) {
+    let (namespace, selector) = (budget.namespace(), budget.selector());
+    let (mut budgets, mut overlap) = (Vec::new(), None);
+    cx.list(PDB.within(namespace), &mut |it| budgets.push((it.name().to_owned(), it.selector())));
+    if budgets.len() < 2 || selector.is_nothing() {
+        return;
+    }
+    cx.list(POD.within(namespace).labels(&selector.to_string()), &mut |pod| {
+        let names = Vec::from_iter(budgets.iter().filter(|it| pod.is_selected_by(&it.1)).map(|it| &it.0));
+        if names.len() > 1 && !pod.is_finished() && !pod.is_deleted() {
+            overlap.get_or_insert((pod, text::list(names)));
+        }
+    });
+    if let Some((pod, names)) = overlap {
+        let certainty = if cx.is_scan() { Certainty::Latent } else { Certainty::Certain };
+        report_overlap(cx, certainty, &pod, &names);
+    }
+}
+
+fn report_overlap(cx: &mut Investigation<'_>, certainty: Certainty, pod: &Value, budgets: &str) {
+    let summary = format!("Pod {} cannot be evicted, because it has several PDBs", pod.name());
+    cx.suspect(certainty, Cause::DisruptionBudget, &summary)
+        .shared(&format!("{} {}", pod.namespace(), pod.name()))
+        .fact(format!("PodDisruptionBudgets: {budgets}"))
+        .fix("Change their selectors so that they do not overlap.")
+        .next(text::kubectl("get", "pdb", pod.namespace()));
+}
+
 /// A pod that a drain has to evict.
 struct Evictee {
     /// Only the name, namespace and labels.
@@ -67,13 +96,7 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
         cx.within(&budget, &mut |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
     }
     for Evictee { pod, budgets, .. } in evictees.iter().filter(|evictee| evictee.budgets.len() > 1) {
-        cx.report(
-            Cause::DisruptionBudget,
-            &format!("Pod {} cannot be evicted, because it has several PDBs", pod.name()),
-        )
-        .fact(format!("PodDisruptionBudgets: {}", text::list(budgets)))
-        .fix("Change their selectors so that they do not overlap.")
-        .next(text::kubectl("get", "pdb", pod.namespace()));
+        report_overlap(cx, Certainty::Certain, pod, &text::list(budgets));
     }
     terminating.follow(cx);
 }

@@ -8,7 +8,7 @@ use crate::problem::Certainty;
 use crate::program::{self, Program};
 use crate::report::{Cause, Reference};
 use crate::source::{CONFIG_MAP, SECRET};
-use crate::{certificate, missing, near, text};
+use crate::{certificate, missing, near, text, versions};
 
 pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     check_variables(cx, program);
@@ -65,16 +65,18 @@ fn check_source(cx: &mut Investigation<'_>, program: &Program<'_>, parent: &Valu
             Lookup::Found(object) => {
                 check_content(cx, program, &object, source, mount);
                 if mount.is_null() || mount.has("/subPath") || program.symptom.is_some() {
-                    check_age(cx, program, &object, mount);
+                    check_age(cx, program, &object, source, mount);
                 }
             }
-            Lookup::Missing if source.flag("/optional") => {
-                if program.symptom.is_some() || (!cx.is_scan() && missing::hint(cx, kind, namespace, name).is_some()) {
-                    cx.doubt(program.certainty(Certainty::Advice), &mut |cx| {
-                        missing::report(cx, cause, kind, namespace, name)
-                            .fact("The reference is optional, so the container started without it".to_owned());
-                    });
-                }
+            Lookup::Missing
+                if source.flag("/optional")
+                    && (program.symptom.is_some()
+                        || (!cx.is_scan() && missing::hint(cx, kind, namespace, name).is_some())) =>
+            {
+                cx.doubt(program.certainty(Certainty::Advice), &mut |cx| {
+                    missing::report(cx, cause, kind, namespace, name)
+                        .fact("The reference is optional, so the container started without it".to_owned());
+                });
             }
             _ => {}
         }
@@ -114,11 +116,16 @@ fn check_content(cx: &mut Investigation<'_>, program: &Program<'_>, object: &Val
     }
 }
 
-fn check_age(cx: &mut Investigation<'_>, program: &Program<'_>, object: &Value, mount: &Value) {
+fn check_age(cx: &mut Investigation<'_>, program: &Program<'_>, object: &Value, source: &Value, mount: &Value) {
     let status = statuses(program.pod).find(|status| status["name"] == program.name);
     let Some(started) = status.and_then(|status| status.time("/state/running/startedAt")) else { return };
-    let mut writes = object.items("/metadata/managedFields").filter(|write| write.has("/fieldsV1/f:data"));
-    if writes.any(|write| write.time("/time") > Some(started)) {
+    let key = source["key"].as_str().or(mount["subPath"].as_str().filter(|_| !source.has("/items/0")));
+    let is_same = |old: Value| {
+        ["data", "binaryData"].iter().all(|at| key.map_or(old[at] == object[at], |key| old[at][key] == object[at][key]))
+    };
+    if versions::last_write(object) > Some(started)
+        && (object["kind"] == "Secret" || !versions::at(cx.source, CONFIG_MAP, object, started).is_some_and(is_same))
+    {
         let (kind, name) = (object.text("/kind"), object.name());
         let summary =
             format!("{kind} {name} changed after container {} started, so its values may be stale", program.name);

@@ -169,6 +169,12 @@ pub fn placement(pod: &PodInfo, node: &NodeInfo) -> (Vec<String>, Vec<String>) {
     [node_affinity(pod, node), taints(pod, node)].map(|all| all.into_iter().map(|it| it.reason).collect()).into()
 }
 
+/// The reasons why a pod would not fit on an empty node, even if the node were healthy and uncordoned.
+pub fn lasting_reasons(pod: &PodInfo, empty: &NodeInfo) -> Vec<String> {
+    let taints = taints(pod, empty).into_iter().filter(|it| it.cost >= TOLERATE);
+    resources(pod, empty).into_iter().chain(node_affinity(pod, empty)).chain(taints).map(|it| it.reason).collect()
+}
+
 fn node_affinity(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let Some(affinity) = &pod.node_affinity else { return Vec::new() };
     let lacking = affinity.selector.equalities().filter(|(key, value)| node.labels.get(key) != Some(value));

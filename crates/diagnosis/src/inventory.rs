@@ -228,6 +228,10 @@ impl Source for Inventory<'_> {
             .read(format!("{namespace} {pod} {port}"), || self.remote()?.connect(namespace, pod, port, is_http))
     }
 
+    fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
+        self.remote()?.versions(kind, namespace, name)
+    }
+
     fn changes(&self, namespace: &str, with_controllers: bool) -> Result<Vec<Value>, String> {
         self.source.changes(namespace, with_controllers)
     }

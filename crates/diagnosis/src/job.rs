@@ -126,7 +126,8 @@ pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
         _ if listed.is_none() => {}
         Some(job) => {
             // A run that has only started says nothing about the failure before it.
-            if !cx.follow(&job) && job.condition("Complete", "True").is_none() {
+            let has_cause = cx.follow(&job);
+            if !has_cause && job.condition("Complete", "True").is_none() {
                 failed.take_if(|failed| created(failed) < success);
                 cx.doubt(Certainty::Symptom, &mut |cx| _ = cx.follow_all(failed.as_slice()));
             }

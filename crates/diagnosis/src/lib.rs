@@ -57,6 +57,7 @@ mod program;
 mod quota;
 mod rbac;
 mod references;
+mod relevance;
 mod replaced;
 mod report;
 mod rollout;
@@ -70,14 +71,17 @@ mod snapshot;
 mod source;
 mod starvation;
 mod table;
+mod template;
 #[cfg(test)]
 mod tests;
 mod text;
+mod versions;
 mod volume;
 mod volume_node;
 mod webhook;
 mod workload;
 
+pub use change::describe_deletion;
 pub use destination::Destination;
 pub use diagnose::{diagnose, diagnose_connection, explain};
 pub use missing::suggest_name;

@@ -123,6 +123,8 @@ pub struct Message {
     pub count: usize,
     /// Later lines that are neither errors nor stack frames.
     pub lines_after: usize,
+    /// Ordinary lines lie between its occurrences.
+    pub is_interleaved: bool,
     position: usize,
     first: Option<Timestamp>,
     last: Option<Timestamp>,
@@ -135,6 +137,13 @@ impl Message {
         let interval = span / (self.count as i64 - 1).max(1);
         let is_due = interval <= MAX_INTERVAL_SECONDS && self.age(now) <= 2 * interval + 10;
         self.count >= MIN_REPEATS && is_due && self.lines_after <= 3 * (self.position / self.count + 1)
+    }
+
+    /// Whether a program is likely to be stuck after this error.
+    pub fn could_stop(&self) -> bool {
+        let line = plain(&self.text);
+        let words = ["exception", "died", "dead", "crash", "abort", "exit", "stop", "giving up", "start", "initializ"];
+        self.failure.is_some() || self.count > 1 || words.iter().any(|word| line.contains(word))
     }
 
     pub fn age(&self, now: Timestamp) -> i64 {
@@ -160,6 +169,21 @@ pub fn failure(line: &str) -> Option<Failure> {
     FAILURES.iter().find(|(_, fragments)| fragments.iter().any(|it| line.contains(it))).map(|(failure, _)| *failure)
 }
 
+/// Translates the levels of pino and Bunyan, Python, MongoDB, Ruby, Telegraf, .NET, Serilog and zerolog, and error codes.
+fn usual_word<'a>(before: &str, word: &'a str) -> &'a str {
+    match (before, word) {
+        ("level", "10" | "20" | "30") | ("levelno", "10" | "20") | ("s" | "", "i") | (_, "information") => "info",
+        ("level", "40") | ("levelno", "30") | ("s" | "", "w") => "warn",
+        ("level", "50") | ("levelno", "40") | ("s" | "", "e") | ("", "fail") | (_, "erro" | "eror") => "error",
+        ("level", "60") | ("levelno", "50") | ("s", "f") | (_, "ftl" | "fata") => "fatal",
+        ("level" | "severity", "alert" | "emergency" | "dpanic") => "fatal",
+        (_, "econnrefused" | "etimedout" | "enotfound" | "eai_again" | "ehostunreach" | "enetunreach")
+        | (_, "eaddrinuse" | "eacces" | "enospc" | "erofs" | "emfile" | "enomem") => "error",
+        (_, "statuscode" | "status_code") => "status",
+        _ => word,
+    }
+}
+
 /// Judges a lowercase line by its log level or, without one, by its words.
 fn severity(line: &str) -> Option<Severity> {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '/' | '\'' | '-');
@@ -181,7 +205,9 @@ fn severity(line: &str) -> Option<Severity> {
     for (index, word) in words.iter().copied().enumerate() {
         let (before, after) =
             (index.checked_sub(1).map_or("", |index| words[index]), words.get(index + 1).copied().unwrap_or(""));
-        let is_level = found.is_none() || matches!(before, "level" | "severity");
+        // In plain text, "level 50" is no log level.
+        let word = if line.starts_with('{') || !is_number(word.as_bytes()) { usual_word(before, word) } else { word };
+        let is_level = found.is_none() || matches!(before, "level" | "severity" | "lvl" | "levelname" | "loglevel");
         let severity = match (word, after) {
             ("info" | "inf" | "debug" | "dbg" | "notice" | "warn" | "warning" | "wrn", _) if is_level => {
                 ceiling = Severity::Warning;
@@ -251,10 +277,12 @@ pub fn messages(log: &str) -> Vec<Message> {
             failure: failure(&line),
             count: 0,
             lines_after,
+            is_interleaved: false,
             position,
             first: time,
             last: time,
         });
+        message.is_interleaved = lines_after > message.lines_after;
         (message.count, message.first) = (message.count + 1, time);
     }
     let mut messages = Vec::from_iter(found.into_values());

@@ -1,14 +1,15 @@
 //! Reads a container's log as evidence.
 
+use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::investigation::Investigation;
 use crate::log::{self, Failure, Message, Severity};
-use crate::object::Object as _;
+use crate::object::{Object as _, statuses};
 use crate::problem::{Certainty, Problem};
-use crate::references;
 use crate::report::Cause;
 use crate::text::{kubectl, shell_word};
+use crate::{port, references};
 
 const TAIL_LINES: usize = 10;
 const MAX_MESSAGES: usize = 3;
@@ -25,6 +26,23 @@ fn select(cx: &mut Investigation<'_>, pod: &Value, messages: &mut Vec<Message>) 
     references::mask(cx, pod, messages.iter_mut().map(|message| &mut message.text).collect());
 }
 
+/// Quotes nothing from a log that cannot be masked. Returns whether that is the case.
+fn withhold(
+    cx: &mut Investigation<'_>,
+    pod: &Value,
+    container: &str,
+    previous: bool,
+    messages: &mut Vec<Message>,
+) -> bool {
+    let status = statuses(pod).find(|status| status["name"] == container);
+    let is_unsafe = references::has_old_secret(cx, pod, status.and_then(|it| references::started(it, previous)));
+    if is_unsafe {
+        messages.truncate(1);
+        messages.iter_mut().for_each(|message| references::WITHHELD.clone_into(&mut message.text));
+    }
+    is_unsafe
+}
+
 fn quote(problem: &mut Problem, messages: Vec<Message>) {
     for Message { text, count, .. } in messages {
         problem.fact(if count > 1 { format!("Logged {count} times: {text}") } else { format!("Logged: {text}") });
@@ -38,6 +56,7 @@ pub fn attach(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous
     let text = cx.checked(&format!("the log of container {container} in pod {}", pod.name()), text);
     let mut messages = log::messages(text.as_deref().unwrap_or_default());
     select(cx, pod, &mut messages);
+    let text = text.filter(|text| text.is_empty() || !withhold(cx, pod, container, previous, &mut messages));
     let Some(problem) = cx.findings.last_mut() else { return };
     problem.facts(text.as_ref().filter(|text| text.is_empty()).map(|_| "The log is empty".to_owned()));
     quote(problem.next(command(pod, container, previous)), messages);
@@ -46,28 +65,56 @@ pub fn attach(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous
     problem.logs.reverse();
 }
 
+/// The evidence, besides the log, that a program survived its errors.
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Finished,
+    Probed,
+    /// One of its ports answers.
+    Serving,
+    Unconfirmed,
+}
+
+fn weigh(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
+    use Failure::{Certificate, Forbidden, Login, NoFile, Setting};
+    let is_last = message.lines_after == 0;
+    let may_be_from_client = matches!(message.failure, Some(Login | Certificate | NoFile | Forbidden));
+    Some(match (message.severity, state) {
+        (Severity::Warning, _) if !message.is_ongoing(now) => return None,
+        (Severity::Warning, State::Finished | State::Probed) => Certainty::Advice,
+        (Severity::Warning, _) => {
+            let is_minor = matches!(message.failure, None | Some(NoFile | Forbidden | Setting));
+            let is_working = message.is_interleaved && (may_be_from_client || state == State::Serving);
+            if is_minor || is_working { Certainty::Advice } else { Certainty::Latent }
+        }
+        _ if message.is_ongoing(now) && state != State::Finished => Certainty::Symptom,
+        (Severity::Fatal, State::Unconfirmed) if is_last => Certainty::Symptom,
+        (Severity::Fatal, State::Serving) if is_last && !may_be_from_client => Certainty::Latent,
+        (Severity::Error, State::Unconfirmed) if is_last && message.could_stop() => Certainty::Latent,
+        _ if is_last || message.age(now) < RECENT_SECONDS => Certainty::Advice,
+        _ => return None,
+    })
+}
+
 /// Reports the errors of a container that looks healthy. Returns the suspicion's index if they are current.
 pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<usize> {
     let (name, now) = (spec.text("/name"), cx.now);
     let text =
         cx.available("the logs of running containers", cx.source.logs(pod.namespace(), pod.name(), name, false))?;
-    // Without a readiness probe, nothing shows that the program survived its last error.
-    let is_unconfirmed = !spec.has("/readinessProbe") && !pod.is_finished();
-    let weigh = |message: &Message| match message.severity {
-        Severity::Warning => {
-            let is_minor =
-                matches!(message.failure, None | Some(Failure::NoFile | Failure::Forbidden | Failure::Setting));
-            message.is_ongoing(now).then_some(if is_unconfirmed && !is_minor {
-                Certainty::Latent
-            } else {
-                Certainty::Advice
-            })
-        }
-        _ if message.is_ongoing(now) && !pod.is_finished() => Some(Certainty::Symptom),
-        _ if message.lines_after == 0 && is_unconfirmed => Some(Certainty::Latent),
-        _ => (message.age(now) < RECENT_SECONDS || message.lines_after == 0).then_some(Certainty::Advice),
-    };
     let mut messages = log::messages(&text);
+    let mut state = if pod.is_finished() {
+        State::Finished
+    } else if spec.has("/readinessProbe") {
+        State::Probed
+    } else {
+        State::Unconfirmed
+    };
+    if messages.iter().any(|it| weigh(it, state, now) > weigh(it, State::Serving, now))
+        && port::is_serving(cx, pod, spec)
+    {
+        state = State::Serving;
+    }
+    let weigh = |message: &Message| weigh(message, state, now);
     let certainty = messages.iter().filter_map(weigh).max().filter(|it| *it > Certainty::Advice || !cx.is_scan())?;
     messages.retain(|message| weigh(message) >= Some(certainty.min(Certainty::Latent)));
     select(cx, pod, &mut messages);
@@ -81,6 +128,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
         }
         _ => format!("Container {name} is running, but its log ends with an error"),
     };
+    withhold(cx, pod, name, false, &mut messages);
     quote(cx.suspect(certainty, Cause::LogErrors, &summary).next(command(pod, name, false)), messages);
     (certainty > Certainty::Advice).then(|| cx.findings.len() - 1)
 }

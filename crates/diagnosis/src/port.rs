@@ -25,13 +25,32 @@ fn probed(pod: &Value, probe: &Value) -> Option<u16> {
     ["httpGet", "tcpSocket", "grpc"].iter().find_map(|action| number(pod, &probe[action]["port"]))
 }
 
+/// `kubectl create service` names a port after its numbers.
+fn is_unnamed(name: &str) -> bool {
+    !name.contains(char::is_alphabetic)
+}
+
 fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Option<Connection> {
     // A DNS server reads the handshake as a length, and waits for more.
     if port == 53 {
         return None;
     }
-    let is_http = matches!(name, "http" | "web") || (name.is_empty() && matches!(port, 80 | 8000 | 8080));
-    cx.available(WHAT, cx.source.connect(pod.namespace(), pod.name(), port, is_http))
+    let is_http = matches!(name, "http" | "web")
+        || name.starts_with("http-")
+        || (is_unnamed(name) && matches!(port, 80 | 8000 | 8080));
+    let result = cx.available(WHAT, cx.source.connect(pod.namespace(), pod.name(), port, is_http))?;
+    if result == Connection::TimedOut {
+        cx.not_examined(&format!("port {port} of pod {} in {}", pod.name(), pod.namespace()), "no response in time");
+        return None;
+    }
+    Some(result)
+}
+
+/// Whether a port that the container declares or configures answers.
+pub fn is_serving(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> bool {
+    let (ports, _) = configured(cx, pod, std::slice::from_ref(spec), 0);
+    let mut results = ports.into_iter().take(MAX_PORTS).filter_map(|port| connect(cx, pod, port, ""));
+    results.any(|result| matches!(result, Connection::Accepted | Connection::Http(..500)))
 }
 
 /// Whether a pod accepts connections on the target of a Service's port, if that can be tested.
@@ -41,9 +60,9 @@ pub fn is_open(cx: &mut Investigation<'_>, pod: &Value, port: &Value) -> Option<
 }
 
 /// The ports that a pod's declarations and settings mention, and evidence that it binds `port` to loopback.
-fn configured(cx: &mut Investigation<'_>, pod: &Value, port: u16) -> (Vec<u16>, Option<String>) {
+fn configured(cx: &mut Investigation<'_>, pod: &Value, specs: &[Value], port: u16) -> (Vec<u16>, Option<String>) {
     let (mut ports, mut loopback) = (Vec::new(), None);
-    for spec in pod.items("/spec/containers") {
+    for spec in specs {
         ports.extend(spec.items("/ports").filter_map(|it| number(pod, &it["containerPort"])));
         for setting in program::settings(cx, pod, spec) {
             let mut before = setting.name.to_lowercase();
@@ -71,7 +90,7 @@ fn configured(cx: &mut Investigation<'_>, pod: &Value, port: u16) -> (Vec<u16>, 
 
 /// Says where a pod listens instead of on `port`.
 fn alternatives(cx: &mut Investigation<'_>, pod: &Value, port: u16) -> Vec<String> {
-    let (ports, loopback) = configured(cx, pod, port);
+    let (ports, loopback) = configured(cx, pod, pod.items("/spec/containers").as_slice(), port);
     let is_open = |port: &u16| connect(cx, pod, *port, "").is_some_and(|it| it != Connection::Refused);
     let open = Vec::from_iter(ports.into_iter().take(MAX_PORTS).filter(is_open));
     loopback
@@ -110,7 +129,9 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
     let results = Vec::from_iter(tcp.filter_map(|port| {
         let target = number(pod, &port["targetPort"])?;
         let is_known = cx.is_scan() && containers(pod).any(|it| probed(pod, &it["readinessProbe"]) == Some(target));
-        Some((port, target, if is_known { None } else { connect(cx, pod, target, port.text("/name")) }))
+        let is_http = port["appProtocol"] == "http" || (port["port"] == 80 && is_unnamed(port.text("/name")));
+        let name = if is_http { "http" } else { port.text("/name") };
+        Some((port, target, if is_known { None } else { connect(cx, pod, target, name) }))
     }));
     // Charts often list a port for a feature that is turned off.
     let is_dead = results.iter().all(|(.., result)| *result == Some(Connection::Refused));
@@ -120,6 +141,13 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
             Some(Connection::Refused) => {
                 report_refused(cx, pod, target, if is_dead { Certainty::Certain } else { Certainty::Latent })
                     .fact(route);
+            }
+            Some(Connection::Silent) => {
+                let summary = format!("Port {target} accepts connections, but does not answer GET /");
+                cx.suspect(Certainty::Symptom, Cause::HTTPError, &summary)
+                    .fact(format!("{route} of pod {}", pod.name()))
+                    .fix("The program may hang or be overloaded. Restart it, and add an HTTP liveness probe.")
+                    .next(text::kubectl("logs", pod.name(), pod.namespace()));
             }
             Some(Connection::Http(code @ (500 | 502..=504))) => {
                 cx.suspect(

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::inventory::LIMIT_REACHED;
@@ -11,13 +12,15 @@ use crate::object::{Object as _, containers, secret_value, statuses};
 use crate::report::{Cause, Reference};
 use crate::source::{CONFIG_MAP, SECRET};
 use crate::text;
-use crate::{missing, near};
+use crate::{missing, near, versions};
 
 /// Shorter values occur in ordinary text, where masking them would reveal them.
 const MIN_MASKED_BYTES: usize = 4;
 
 /// Nearly every pod mounts this ConfigMap, and a controller recreates it.
 const ROOT_CA: &str = "kube-root-ca.crt";
+
+pub const WITHHELD: &str = "(withheld, because it may show an earlier value of a Secret)";
 
 struct Use<'a> {
     user: String,
@@ -130,7 +133,9 @@ pub fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
     if first < cx.findings.len() && statuses(pod).any(could_have_values) {
         let mut problems = cx.findings.split_off(first);
         let lines = problems.iter_mut().flat_map(|it| it.finding.evidence.iter_mut().chain(&mut it.finding.logs));
-        mask(cx, pod, lines.collect());
+        let mut lines = Vec::from_iter(lines);
+        withhold_messages(cx, pod, &mut lines);
+        mask(cx, pod, lines);
         cx.findings.extend(problems);
     }
 }
@@ -159,5 +164,53 @@ pub fn mask(cx: &mut Investigation<'_>, pod: &Value, lines: Vec<&mut String>) {
     values.sort_by_key(|value| Reverse(value.len()));
     for line in lines {
         values.iter().for_each(|value| *line = line.replace(value, "***"));
+    }
+}
+
+/// When the current or previous instance of a container started.
+pub fn started(status: &Value, previous: bool) -> Option<Timestamp> {
+    let current = status.time("/state/running/startedAt").or(status.time("/state/terminated/startedAt"));
+    let last = status.time("/lastState/terminated/startedAt");
+    if previous { last.or(current) } else { current.or(last) }
+}
+
+/// Whether a container may know Secret values that no longer exist, and so cannot be masked.
+pub fn has_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<Timestamp>) -> bool {
+    // A container that failed to start has the time zero.
+    let Some(started) = started.filter(|time| time.as_second() > 0) else { return false };
+    uses(pod).into_iter().filter(|((is_secret, _), _)| *is_secret).any(|((_, name), uses)| {
+        let is_old = match cx.read(SECRET, pod.namespace(), name) {
+            Ok(Some(secret)) => {
+                let lost_key = |old: Value| old.pairs("/data").iter().any(|(key, _)| secret["data"][key].is_null());
+                versions::last_write(&secret) > Some(started)
+                    || versions::at(cx.source, SECRET, &secret, started).is_some_and(lost_key)
+            }
+            // A container that crashes restarts without an optional Secret.
+            Ok(None) => uses.iter().any(|it| !it.is_optional) || statuses(pod).any(|it| it.has("/state/running")),
+            Err(_) => false,
+        };
+        if is_old {
+            let reason = format!("Secret {name} is missing or newer than the container, so it cannot be masked");
+            cx.not_examined(&format!("the output of pod {}", pod.name()), &reason);
+        }
+        is_old
+    })
+}
+
+/// Cuts off termination messages and the output of exec probes, if they cannot be masked.
+fn withhold_messages(cx: &mut Investigation<'_>, pod: &Value, lines: &mut [&mut String]) {
+    const PROBE: &str = "probe failed: ";
+    let probes = ["/readinessProbe/exec", "/livenessProbe/exec", "/startupProbe/exec"];
+    let has_exec = containers(pod).any(|container| probes.iter().any(|probe| container.has(probe)));
+    for status in statuses(pod) {
+        let messages = ["/state/terminated/message", "/lastState/terminated/message"].map(|at| status.text(at).trim());
+        for line in &mut *lines {
+            let message = messages.iter().filter(|it| it.len() >= MIN_MASKED_BYTES).find_map(|it| line.find(it));
+            if let Some(start) = message.or(line.find(PROBE).filter(|_| has_exec).map(|start| start + PROBE.len()))
+                && has_old_secret(cx, pod, started(status, true))
+            {
+                line.replace_range(start.., WITHHELD);
+            }
+        }
     }
 }

@@ -6,8 +6,8 @@ use crate::investigation::{Check, Investigation};
 use crate::object::Object as _;
 use crate::{
     autoscaler, certificate, conditions, cron, deletion, disruption, field_conflict, gateway, ingress, isolation, job,
-    neighbors, node, pod, quota, rbac, replaced, rollout, route_rules, selection, service, volume, volume_node,
-    webhook, workload,
+    neighbors, node, pod, quota, rbac, replaced, rollout, route_rules, selection, service, template, volume,
+    volume_node, webhook, workload,
 };
 use Stage::{Fallback, Main, Optional};
 
@@ -29,7 +29,7 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Main, "", &["Endpoints"], service::check_endpoints),
     (Main, "", &["PersistentVolumeClaim"], volume::check_claim),
     (Main, "", &["PersistentVolume"], volume::check_volume),
-    (Main, "", &["Namespace"], |cx, _| cx.note("is active. To examine its objects, run why with -n and no object")),
+    (Main, "", &["Namespace"], |cx, _| cx.note("is active")),
     (Main, "", &["ReplicationController"], workload::check),
     (Main, "apps", &["Deployment"], workload::check_deployment),
     (Main, "apps", &["ReplicaSet", "StatefulSet", "DaemonSet"], workload::check),
@@ -53,12 +53,14 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Optional, "apps", &["StatefulSet"], rollout::check_service),
     (Optional, "apps", &["DaemonSet"], rollout::check_nodes),
     (Optional, "batch", &["CronJob"], cron::check),
+    (Optional, "batch", &["CronJob"], template::check_cron_job),
     (Optional, "gateway.networking.k8s.io", &["HTTPRoute"], route_rules::check_route),
     (Optional, "networking.k8s.io", &["Ingress"], route_rules::check_ingress),
     (Optional, "networking.k8s.io", &["Ingress"], ingress::check_overlap),
     (Optional, "networking.k8s.io", &["NetworkPolicy"], selection::check),
     (Optional, "networking.k8s.io", &["NetworkPolicy"], isolation::check_policy),
     (Optional, "policy", &["PodDisruptionBudget"], selection::check),
+    (Optional, "policy", &["PodDisruptionBudget"], disruption::check_overlap),
     (Optional, "rbac.authorization.k8s.io", &["RoleBinding", "ClusterRoleBinding"], rbac::check_binding),
     (Fallback, "", &["Pod"], neighbors::check_workload),
     (Fallback, "", &["Service"], neighbors::check_service),

@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use crate::investigation::Investigation;
 use crate::object::{Object as _, containers};
-use crate::problem::Certainty;
 use crate::program::{self, Program};
 use crate::report::Cause;
 use crate::{dependency, dns, environment, log_cause, output, port, rbac, references, starvation};
@@ -32,12 +31,8 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, symptom: O
         for problem in cx.findings[first..].iter_mut().filter(|problem| problem.cause != Cause::NetworkPolicy) {
             problem.trace.inputs.extend(references::objects(pod));
         }
-        let Some(index) = symptom else { return };
-        let problem = &mut cx.findings[index];
-        problem.trace.is_effect = is_explained;
-        // Many healthy programs log some errors.
-        if problem.certainty < Certainty::Symptom && cx.is_scan() {
-            cx.findings.remove(index);
+        if let Some(index) = symptom {
+            cx.findings[index].trace.is_effect = is_explained;
         }
     });
 }

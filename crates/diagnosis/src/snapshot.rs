@@ -62,7 +62,7 @@ pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodIn
     Ok((snapshot, pod))
 }
 
-fn pod_info(pod: &Value) -> Result<PodInfo, String> {
+pub fn pod_info(pod: &Value) -> Result<PodInfo, String> {
     let typed = codec::from_value(pod).map_err(|error| format!("failed to decode pod {}: {error}", pod.name()))?;
     Ok(PodInfo::new(&typed))
 }

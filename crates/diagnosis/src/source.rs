@@ -48,6 +48,11 @@ pub trait Source {
         Err(UNSUPPORTED.to_owned())
     }
 
+    /// Reads the `versions` of an object's history, oldest first.
+    fn versions(&self, _kind: Kind<'_>, _namespace: &str, _name: &str) -> Result<Vec<Value>, String> {
+        Err(UNSUPPORTED.to_owned())
+    }
+
     /// Reads the `changes` of the history timeline, oldest first. With controllers' writes, a few minutes are enough.
     fn changes(&self, _namespace: &str, _with_controllers: bool) -> Result<Vec<Value>, String> {
         Err(UNSUPPORTED.to_owned())
@@ -62,6 +67,10 @@ pub enum Connection {
     Accepted,
     /// The status code of the response to `GET /`.
     Http(u16),
+    /// The pod is reachable, but its HTTP port does not answer.
+    Silent,
+    /// There was no answer, possibly because the API server cannot reach the pod.
+    TimedOut,
 }
 
 /// A resource type from discovery.

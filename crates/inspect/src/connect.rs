@@ -77,6 +77,18 @@ impl ConnectArgs {
         merge(&self.files()?)
     }
 
+    /// The flags with which another command reaches the same cluster.
+    pub fn cluster_flags(&self) -> Vec<String> {
+        let kubeconfig = self.kubeconfig.iter().map(|file| format!("--kubeconfig={}", file.display()));
+        kubeconfig.chain(self.context.iter().map(|context| format!("--context={context}"))).collect()
+    }
+
+    /// Like [`Self::cluster_flags`], for a shell with another directory and environment. No flag can name several files.
+    pub fn absolute_flags(&self) -> Vec<String> {
+        let only = self.files().ok().filter(|files| files.len() == 1).and_then(|mut files| files.pop());
+        Self { kubeconfig: only.map(|file| std::path::absolute(&file).unwrap_or(file)), ..self.clone() }.cluster_flags()
+    }
+
     fn files(&self) -> Result<Vec<PathBuf>, Error> {
         let mut files = match (&self.kubeconfig, std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty())) {
             (Some(file), _) => return Ok(vec![file.clone()]),

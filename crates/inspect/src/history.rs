@@ -7,6 +7,7 @@ mod timeline;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::why::missing_namespace;
 use crate::{Error, Target, Transport, escape, get_json, json_text, resolve, yaml_text};
 
 /// The arguments of `coxswain history`.
@@ -132,6 +133,9 @@ pub async fn run(api: &dyn Transport, namespace: &str, args: &Args, format: Form
     };
     let mut history = History::deserialize(&response).map_err(invalid_response)?;
     if history.versions.is_empty() {
+        if resource.namespaced {
+            history.warnings.extend(missing_namespace(api, namespace).await.map(|error| error.to_string()));
+        }
         let missing = format!("{name} was not found, and has no history from the last {}", history.retention());
         return Err(Error::Api { code: 404, message: [vec![missing], history.warnings].concat().join("; ") });
     }
@@ -155,7 +159,11 @@ async fn run_timeline(
     format: Format,
 ) -> Result<Output, Error> {
     let response = timeline::fetch(api, namespace, args).await.map_err(with_role_hint)?;
-    let timeline = timeline::Timeline::deserialize(&response).map_err(invalid_response)?;
+    let mut timeline = timeline::Timeline::deserialize(&response).map_err(invalid_response)?;
+    // This is no error, because a deleted namespace still has a history.
+    if !args.all_namespaces {
+        timeline.warnings.extend(missing_namespace(api, namespace).await.map(|error| error.to_string()));
+    }
     let text = match format {
         Format::Text => timeline.render(namespace, args),
         Format::Json => json_text(&response),

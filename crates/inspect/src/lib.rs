@@ -6,6 +6,7 @@ mod connect;
 mod discovery;
 pub mod history;
 mod page;
+mod ports;
 mod remote;
 mod target;
 #[cfg(test)]

@@ -3,9 +3,9 @@
 //! The diagnosis is synchronous and can be CPU-bound, so it runs on a blocking thread and sends its reads to the caller's
 //! task. If that task is dropped, the remaining reads fail at once and the thread exits.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use diagnosis::{Connection, Kind, Query, Resource, Source};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -15,16 +15,18 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::discovery::resolve;
 use crate::page;
+use crate::ports::Ports;
 use crate::target::is_path_segment;
 use crate::transport::{Error, MAX_RESPONSE_BYTES, Transport, fetch, parse, too_large};
 
 /// After this time, the remaining reads are reported as unchecked.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
-const CONNECT_TIME: Duration = Duration::from_secs(2);
+const METRICS_TIME: Duration = Duration::from_secs(2);
 /// For logs, statistics and the history.
 const EVIDENCE_TIME: Duration = Duration::from_secs(10);
 /// After this many timeouts, no more reads of that type are tried.
 const MAX_TIMEOUTS: usize = 2;
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 const PAGE_ITEMS: usize = 250;
 /// A larger page is requested again with fewer items.
 const PAGE_BYTES: usize = 2 << 20;
@@ -44,7 +46,14 @@ pub async fn run<T: Send + 'static>(
     work: impl FnOnce(&dyn Source) -> T + Send + 'static,
 ) -> Result<T, Error> {
     let (reads, receiver) = mpsc::channel(1);
-    let worker = tokio::task::spawn_blocking(move || work(&Remote { reads, timeouts: RefCell::default() }));
+    let worker = tokio::task::spawn_blocking(move || {
+        work(&Remote {
+            reads,
+            timeouts: RefCell::default(),
+            ports: RefCell::default(),
+            round_trip: Cell::new(MAX_ROUND_TRIP),
+        })
+    });
     _ = tokio::time::timeout(TIME_LIMIT, serve(api, receiver)).await;
     worker.await.map_err(|error| Error::Transport(format!("the diagnosis failed: {error}")))
 }
@@ -82,16 +91,20 @@ async fn serve(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
 struct Remote {
     reads: mpsc::Sender<Read>,
     timeouts: RefCell<BTreeMap<&'static str, usize>>,
+    ports: RefCell<Ports>,
+    /// The time of the fastest read so far.
+    round_trip: Cell<Duration>,
 }
 
 impl Remote {
     fn call<T>(&self, read: impl FnOnce(Reply<T>) -> Read) -> Result<T, Error> {
         let (reply, result) = oneshot::channel();
+        let start = Instant::now();
         // A failed send drops `reply`, which makes the receive fail.
         _ = self.reads.blocking_send(read(reply));
-        result
-            .blocking_recv()
-            .map_err(|_| Error::Transport(format!("the diagnosis took longer than {TIME_LIMIT:?}")))?
+        let result = result.blocking_recv();
+        self.round_trip.update(|fastest| fastest.min(start.elapsed()));
+        result.map_err(|_| Error::Transport(format!("the diagnosis took longer than {TIME_LIMIT:?}")))?
     }
 
     /// Timeouts are counted for each `group` of reads.
@@ -152,7 +165,7 @@ impl Source for Remote {
             return Ok(None);
         }
         let (group, time) =
-            if kind.group == "metrics.k8s.io" { ("metrics", CONNECT_TIME) } else { ("object", TIME_LIMIT) };
+            if kind.group == "metrics.k8s.io" { ("metrics", METRICS_TIME) } else { ("object", TIME_LIMIT) };
         match self.body(group, kind.path(namespace, name), time).and_then(|body| parse(&body)) {
             Ok(object) => Ok(Some(with_type(object, kind))),
             Err(Error::Api { code: 404, .. }) => Ok(None),
@@ -205,14 +218,25 @@ impl Source for Remote {
     }
 
     fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {
-        // Servers of other protocols reject a TLS handshake, but might act on the text of a request.
-        let (scheme, pods) = (if is_http { "http" } else { "https" }, POD.path(namespace, ""));
-        let path = format!("{pods}/{scheme}:{}:{port}/proxy/", utf8_percent_encode(pod, NON_ALPHANUMERIC));
-        match self.body("connect", path, CONNECT_TIME) {
-            Ok(_) => Ok(Connection::Accepted),
-            Err(Error::Api { code, message }) => proxy_result(code, &message, port).ok_or(message),
-            Err(error) => Err(error.to_string()),
-        }
+        self.ports.borrow_mut().check(port, is_http, &|port, is_http, wait| {
+            // Servers of other protocols reject a TLS handshake, but might act on the text of a request.
+            let (scheme, pods) = (if is_http { "http" } else { "https" }, POD.path(namespace, ""));
+            let path = format!("{pods}/{scheme}:{}:{port}/proxy/", utf8_percent_encode(pod, NON_ALPHANUMERIC));
+            // After a timeout, the client may need a new connection.
+            let time = wait + 3 * self.round_trip.get();
+            match self.call(|reply| Read::Body { path, accept: ANY, limit: MAX_RESPONSE_BYTES, time, reply }) {
+                Ok(Body::TooLate) => Ok(Connection::TimedOut),
+                Ok(_) => Ok(Connection::Accepted),
+                Err(Error::Api { code, message }) => proxy_result(code, &message, port).ok_or(message),
+                Err(error) => Err(error.to_string()),
+            }
+        })
+    }
+
+    fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
+        let body = self.body("history", kind.path(namespace, name) + "/history", EVIDENCE_TIME);
+        let mut history = page::parse(&body.map_err(|error| error.to_string())?)?;
+        Ok(history.get_mut("versions").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
     }
 
     fn kubelet(&self, node: &str, path: &str) -> Result<String, String> {

@@ -130,3 +130,23 @@ fn only_the_pods_own_answer_says_whether_a_port_is_open() {
         assert_eq!(crate::remote::proxy_result(503, message, 80), expected, "{message}");
     }
 }
+
+#[tokio::test]
+async fn a_deleted_target_has_an_undo_for_the_same_cluster() {
+    let server = Server(|path| {
+        let change =
+            json!({"kind": "Service", "namespace": "n", "name": "web", "operation": "Deleted", "resourceVersion": "7"});
+        (if path.contains("/timeline") { 200 } else { 404 }, json!({"changes": [change]}))
+    });
+    let args = crate::ConnectArgs { kubeconfig: Some("/k".into()), context: Some("c".into()), namespace: None };
+    let target = "svc/web".parse().expect("valid");
+    let error = crate::explain(&server, "n", &target, None, &args.absolute_flags()).await.expect_err("deleted");
+    let undo = "--before 7 --kubeconfig=/k --context=c | kubectl apply -f - --kubeconfig=/k --context=c";
+    assert!(error.code() == 404 && error.to_string().ends_with(undo), "{error}");
+}
+
+#[tokio::test]
+async fn a_forbidden_namespace_is_not_missing() {
+    assert!(why::missing_namespace(&Server(|_| (404, Value::Null)), "n").await.is_some());
+    assert!(why::missing_namespace(&Server(|_| (403, Value::Null)), "n").await.is_none());
+}

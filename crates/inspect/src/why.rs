@@ -9,7 +9,7 @@ use crate::remote::{self, with_type};
 use crate::target::{Target, is_path_segment};
 use crate::transport::{Error, JSON, MAX_RESPONSE_BYTES, Transport, fetch, get_json, parse, too_large};
 
-/// Diagnoses an object or, with `to`, a connection from a pod.
+/// Diagnoses an object or, with `to`, a connection from a pod. `flags` are added to the suggested commands.
 ///
 /// Fails if an argument is invalid or the object itself cannot be read. Other failed reads are listed in the result.
 pub async fn explain(
@@ -17,6 +17,7 @@ pub async fn explain(
     namespace: &str,
     target: &Target,
     to: Option<&str>,
+    flags: &[String],
 ) -> Result<Diagnosis, Error> {
     let to = to.map(str::parse::<Destination>).transpose().map_err(Error::Invalid)?;
     let resource = resolve(api, &target.resource).await?;
@@ -26,35 +27,47 @@ pub async fn explain(
     let namespace = if resource.namespaced { valid(namespace)? } else { "" };
     let (object, now) = match read(api, &resource.path(namespace, &target.name)).await {
         Err(Error::Api { code: 404, message }) => {
-            return Err(not_found(api, resource, namespace, target, message).await);
+            return Err(not_found(api, resource, namespace, target, flags, message).await);
         }
         other => other?,
     };
     let object = with_type(object, resource.as_kind());
-    remote::run(api, move |source| diagnosis::explain(source, &object, to.as_ref(), now)).await
+    remote::run(api, move |source| diagnosis::explain(source, &object, to.as_ref(), now))
+        .await
+        .map(|it| with_flags(it, flags))
+}
+
+fn with_flags(mut diagnosis: Diagnosis, flags: &[String]) -> Diagnosis {
+    flags.iter().for_each(|flag| diagnosis.add_flag(flag));
+    diagnosis
 }
 
 /// Like [`explain`], with only the fields of a [`Report`].
 pub async fn why(api: &dyn Transport, namespace: &str, target: &Target, to: Option<&str>) -> Result<Report, Error> {
-    explain(api, namespace, target, to).await.map(Report::from)
+    explain(api, namespace, target, to, &[]).await.map(Report::from)
 }
 
 /// Diagnoses every object of a namespace, or of the cluster if `namespace` is `None`, and groups them by root cause.
 ///
 /// Fails if the namespace does not exist or its pods cannot be listed. Other failed reads are listed in the result.
-pub async fn scan(api: &dyn Transport, namespace: Option<&str>) -> Result<Diagnosis, Error> {
+pub async fn scan(api: &dyn Transport, namespace: Option<&str>, flags: &[String]) -> Result<Diagnosis, Error> {
     let scope = namespace.map(valid).transpose()?.unwrap_or_default();
     let (_, now) = read(api, &(remote::POD.path(scope, "") + "?limit=1")).await?;
     // A mistyped namespace would look healthy.
-    let path = Kind { kind: "Namespace", plural: "namespaces", ..remote::POD }.path("", scope);
     if namespace.is_some()
-        && let Err(error @ Error::Api { code: 404, .. }) = get_json(api, &path).await
+        && let Some(error) = missing_namespace(api, scope).await
     {
         return Err(error);
     }
     let namespace = namespace.map(str::to_owned);
     let result = remote::run(api, move |source| diagnosis::scan(source, namespace.as_deref(), now)).await?;
-    result.map_err(|reason| Error::Transport(format!("failed to list pods: {reason}")))
+    result.map(|it| with_flags(it, flags)).map_err(|reason| Error::Transport(format!("failed to list pods: {reason}")))
+}
+
+/// The API server's error, if the namespace does not exist and the user may know that.
+pub async fn missing_namespace(api: &dyn Transport, name: &str) -> Option<Error> {
+    let path = Kind { kind: "Namespace", plural: "namespaces", ..remote::POD }.path("", name);
+    get_json(api, &path).await.err().filter(|error| error.code() == 404)
 }
 
 fn valid(namespace: &str) -> Result<&str, Error> {
@@ -78,15 +91,19 @@ async fn not_found(
     resource: Resource,
     namespace: &str,
     target: &Target,
+    flags: &[String],
     mut message: String,
 ) -> Error {
     if resource.namespaced {
         message += &format!(" in namespace {namespace}");
     }
     let (namespace, name) = (namespace.to_owned(), target.name.clone());
-    let hint =
-        remote::run(api, move |source| diagnosis::suggest_name(source, resource.as_kind(), &namespace, &name)).await;
-    if let Ok(Ok(Some(hint))) = hint {
+    let (flags, now) = (flags.to_vec(), read(api, "/version").await.map_or_else(|_| Timestamp::now(), |(_, now)| now));
+    let hint = remote::run(api, move |source| {
+        diagnosis::describe_deletion(source, resource.as_kind(), &namespace, &name, &flags, now)
+            .or_else(|| diagnosis::suggest_name(source, resource.as_kind(), &namespace, &name).ok()?)
+    });
+    if let Ok(Some(hint)) = hint.await {
         message += &format!(". {hint}");
     }
     Error::Api { code: 404, message }

@@ -125,7 +125,7 @@ deleted Secret:
   objects: [Pod/p: {container: {envFrom: [{secretRef: {name: m}}]}}]
 template change, then scaling:
   expect: CrashLoop
-  prints: ["image: a -> b", "--before 7 | kubectl replace"]
+  prints: ["image: a -> b", "--before 7 | kubectl replace", "also reverts 1 later change (spec.replicas"]
   changes:
     - {kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image', before: a, after: b}]}
     - {kind: Deployment, name: d, resourceVersion: '8', fields: [{path: spec.replicas}]}
@@ -137,7 +137,7 @@ change after the failure:
   objects: [Deployment/d: {}, ReplicaSet/rs: {}, Crashing/p: {owner: rs}]
 new policy:
   expect: NetworkPolicy
-  prints: ["kubectl delete networkpolicy/deny -n ns"]
+  prints: ["kubectl delete networkpolicy/deny -n ns", "open them to all traffic"]
   changes: [{kind: NetworkPolicy, name: deny, operation: Created}]
   objects: [Service/web: {metadata: {creationTimestamp: T-90}}, Pod/p: {}, EndpointSlice/s: {}, Inbound/deny: {}]
 crashes before the change too:
@@ -174,3 +174,40 @@ first member waits for the second:
   log: "cannot connect to rs-1.web:80"
   prints: [Parallel]
   objects: [StatefulSet/rs: {spec: {replicas: 2, podManagementPolicy: OrderedReady}}, Crashing/rs-0: {owner: rs}, Service/web: {}]
+port change, then session affinity:
+  expect: PortClosed
+  closed: [8080]
+  prints: [--before 7]
+  changes:
+    - {kind: Service, name: web, fields: [{path: 'spec.ports[0].targetPort'}]}
+    - {kind: Service, name: web, resourceVersion: '8', fields: [{path: spec.sessionAffinity}]}
+  objects: &service [Service/web: {}, Pod/p: {}, EndpointSlice/s: {}]
+image change, then a variable:
+  expect: ImagePull
+  prints: [--before 7]
+  changes:
+    - {kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image'}]}
+    - {kind: Deployment, name: d, resourceVersion: '8', fields: [{path: 'spec.template.spec.containers[c].env[image]'}]}
+  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Creating/p: {owner: rs, state: {state: {waiting: {reason: ErrImagePull}}}}]
+server that hangs:
+  expect: Unknown ?HTTPError
+  closed: []
+  silent: 8080
+  objects: *service
+pod that the API server cannot reach:
+  expect: Healthy
+  closed: []
+  slow: 8080
+  prints: [port 8080 of pod p]
+  objects: *service
+template that never fits:
+  expect: Unknown ?Unschedulable
+  prints: [900Gi]
+  objects: [CronJob/d: {spec: {jobTemplate: {spec: {template: {spec: {containers: [{name: c, resources: {limits: {memory: 900Gi}}}]}}}}}}]
+template that fits a cordoned node:
+  expect: Healthy
+  objects: [CronJob/d: {spec: {jobTemplate: {spec: {template: {spec: {containers: [{name: c}]}}}}}}, Cordoned/n1: {}]
+two budgets for one pod:
+  expect: DisruptionBudget
+  prints: ["a, b"]
+  objects: [PDB/a: {status: {disruptionsAllowed: 1}}, PDB/b: {}, Pod/p: {}]

@@ -8,6 +8,7 @@
 //! | `to`, `log`, `forbid` | A destination, every container's log, and a resource that cannot be read |
 //! | `scan` | Scans this namespace instead, or the cluster if it is empty |
 //! | `closed`, `kubelet`, `changes` | The ports that refuse connections, the kubelet's statistics, and the timeline |
+//! | `silent`, `slow`, `versions` | A port that hangs, one that times out, and every object's history |
 //!
 //! `T-5` is the time five seconds ago. The UID of an object is its name.
 
@@ -85,6 +86,10 @@ impl Source for Cluster {
         self.authorize("pods/proxy")?;
         Ok(if self.case.items("/closed").any(|closed| closed == port) {
             Connection::Refused
+        } else if self.case["silent"] == port {
+            Connection::Silent
+        } else if self.case["slow"] == port {
+            Connection::TimedOut
         } else {
             Connection::Accepted
         })
@@ -92,6 +97,10 @@ impl Source for Cluster {
 
     fn kubelet(&self, _: &str, _: &str) -> Result<String, String> {
         self.authorize("nodes/proxy").map(|()| self.case.scalar("/kubelet"))
+    }
+
+    fn versions(&self, _: Kind<'_>, _: &str, _: &str) -> Result<Vec<Value>, String> {
+        Ok(self.case.items("/versions").cloned().collect())
     }
 
     fn changes(&self, _: &str, _: bool) -> Result<Vec<Value>, String> {
@@ -276,5 +285,24 @@ fn random_logs_yield_only_their_own_text() {
         let text = String::from_iter((0..rng.random_range(0..10)).map(|_| parts[rng.random_range(0..parts.len())]));
         assert!(crate::log::messages(&text).iter().all(|it| text.contains(&it.text) && it.count > 0), "{text:?}");
         assert!(crate::address::find(&text).iter().all(|it| text.contains(&it.host) && it.host.is_ascii()), "{text:?}");
+    }
+}
+
+#[test]
+fn common_log_formats_have_a_severity() {
+    use crate::log::Severity::{Error, Fatal, Warning};
+    for (line, expected) in [
+        (r#"{"level":50,"msg":"a"}"#, Some(Error)),
+        (r#"{"level":60,"msg":"a"}"#, Some(Fatal)),
+        (r#"{"level":30,"msg":"a failed"}"#, Some(Warning)),
+        (r#"{"s":"E","msg":"a"}"#, Some(Error)),
+        (r#"{"statusCode":503}"#, Some(Error)),
+        ("connect ECONNREFUSED 127.0.0.1:6379", Some(Error)),
+        ("ERRO[0001] a", Some(Error)),
+        ("fail: App.Worker[0]", Some(Error)),
+        ("[10:00:01 FTL] a", Some(Fatal)),
+        ("battery level 50", None),
+    ] {
+        assert_eq!(crate::log::messages(line).first().map(|it| it.severity), expected, "{line}");
     }
 }

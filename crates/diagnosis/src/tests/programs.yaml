@@ -141,3 +141,40 @@ log of a port check:
   expect: Healthy
   log: "http: TLS handshake error from 10.0.0.9:4: EOF"
   objects: [Pod/p: {}]
+rotated Secret:
+  forbid: timeline
+  expect: Unknown ?LogErrors ?StaleConfiguration
+  log: &leak "ERROR sesame\nERROR sesame\nERROR sesame"
+  prints: [withheld]
+  omits: [sesame]
+  objects:
+    - Pod/p: {container: &secret {envFrom: [{secretRef: {name: s}}]}}
+    - Secret/s: {metadata: {managedFields: [{time: T-5, fieldsV1: {'f:data': {}}}]}}
+key removed from a Secret:
+  expect: Unknown ?LogErrors
+  log: *leak
+  omits: [sesame]
+  versions: [{time: T-9000, object: {data: {a: ''}}}]
+  objects: [Pod/p: {container: *secret}, Secret/s: {}]
+Secret deleted after a crash:
+  expect: CrashLoop
+  log: *leak
+  omits: [sesame]
+  objects: [Crashing/p: {container: *secret, state: {lastState: {terminated: {message: bad sesame}}}}]
+restored ConfigMap:
+  expect: Healthy
+  versions: [{time: T-9000, object: {data: {a: b}}}, {time: T-9, operation: Deleted}]
+  objects: [Pod/p: {container: {envFrom: [{configMapRef: {name: m}}]}}, ConfigMap/m: {metadata: {creationTimestamp: T-5}, data: {a: b}}]
+warnings about clients:
+  expect: Healthy ?LogErrors
+  log: "WARN login failed\nINFO ok\nWARN login failed\nINFO ok\nWARN login failed"
+  objects: [Pod/p: {}]
+last error of a server that answers:
+  expect: Healthy ?LogErrors
+  closed: []
+  log: "ERROR update check timed out"
+  objects: [Pod/p: {}]
+harmless last error:
+  expect: Healthy ?LogErrors
+  log: "ERROR: could not check for updates"
+  objects: [Pod/p: {}]

@@ -55,3 +55,13 @@ clients of a missing Service:
   scan: ns
   log: "cannot connect to db:5432"
   objects: [Crashing/a: {}, Crashing/b: {}]
+fatal last line:
+  expect: Unknown ?LogErrors
+  scan: ns
+  log: "FATAL: worker thread died"
+  objects: [Pod/p: {}]
+named namespace:
+  expect: CrashLoop
+  forbid: timeline
+  prints: [namespace/ns > pod/p]
+  objects: [Namespace/ns: {}, Crashing/p: {}]

@@ -16,7 +16,7 @@ use crate::{Error, Transport, escape, get_json};
 pub struct Args {
     /// Without an object: list the changes in all namespaces, and those of cluster-scoped objects
     #[arg(short = 'A', long)]
-    all_namespaces: bool,
+    pub(super) all_namespaces: bool,
     /// Without an object: list only changes newer than this, for example 10m
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     since: Option<i64>,
