@@ -175,7 +175,7 @@ enum PortCommand {
     /// Stop forwarding host ports
     Remove {
         /// Port number on the host. It is removed for every address and protocol
-        #[arg(required = true, value_name = "HOST_PORT")]
+        #[arg(required = true, value_name = "HOST_PORT", value_parser = host_port)]
         ports: Vec<u16>,
     },
     /// List the published ports
@@ -197,6 +197,10 @@ enum ImageCommand {
         #[arg(long, value_name = "NAME:TAG")]
         tag: Option<String>,
     },
+}
+
+fn host_port(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().ok_or("expected only the host's port number, such as 8080 for 8080:80")
 }
 
 impl Cli {

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod cni_results;
 pub mod config;
 mod container;
+mod container_nat;
 mod data_dir;
 pub mod down;
 mod forward;

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::cluster::{Cluster, Node};
 use crate::config::Port;
-use crate::{down, forward, preflight, unit, units};
+use crate::{container_nat, down, forward, preflight, unit, units};
 
 const DEADLINE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ fn apply(before: &Cluster, after: &Cluster) -> anyhow::Result<()> {
             reload(before, after, node).with_context(|| format!("failed to change the ports of {}", node.name))?;
         }
     }
-    Ok(())
+    container_nat::update(&before.settings.ports, after)
 }
 
 /// Has a node's forwarder read the record again, and waits until it has the right sockets.

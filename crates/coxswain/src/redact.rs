@@ -16,7 +16,7 @@ const MAX_VALUE_BYTES: usize = 4096;
 /// The lines that are masked after the start of a private key without an end. An 8192-bit RSA key has 100.
 const MAX_KEY_LINES: usize = 128;
 /// The first and second group of each pattern are kept, before and after the mask.
-const PATTERNS: [&str; 6] = [
+const PATTERNS: [&str; 7] = [
     // JSON web tokens.
     r"eyJ[[:word:]-]+\.[[:word:]-]+\.[[:word:]-]*",
     // Bootstrap tokens.
@@ -25,7 +25,9 @@ const PATTERNS: [&str; 6] = [
     r"LS0tLS1CRUdJTi[[:alnum:]+/=]+",
     r"((?i-u:bearer|basic) )[[:word:].~+/=-]{8,}",
     r#"(://)[^[:space:]/"]+(@)"#,
-    r#"((?i-u:password|passwd|token|secret[-_]?key|access[-_]?key|api[-_]?key|client[-_]?secret)\\?["']? ?[:=] *)(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^[:space:]]+)"#,
+    r#"((?:SECRET|(?i-u:password|passwd|token|secret[-_]?key|access[-_]?key|api[-_]?key|[[:word:]-]secret))\\?["']? ?[:=] *)(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^[:space:]]+)"#,
+    // A flag and its value, as two words or two items of a JSON array.
+    r#"(--[[:word:]-]*(?i-u:password|passwd|token|secret|(?:secret|access|api)[-_]?key)(?:[ \t]+|\\?", ?))(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^[:space:]]+)"#,
 ];
 
 pub struct Redactor {
@@ -35,9 +37,12 @@ pub struct Redactor {
 
 impl Redactor {
     /// Besides the patterns, the redactor masks each line of the `secrets`, and their base64 and JSON encodings.
+    /// Each string in a secret that is JSON, such as a pull secret, counts as a secret too.
     pub fn new(secrets: &[Vec<u8>]) -> anyhow::Result<Self> {
         let mut values = BTreeSet::new();
-        for secret in secrets.iter().filter(|secret| secret.len() >= MIN_VALUE_BYTES) {
+        let documents = secrets.iter().filter_map(|secret| serde_json::from_slice::<Value>(secret).ok());
+        let nested = Vec::from_iter(documents.flat_map(|document| strings(&document)));
+        for secret in secrets.iter().chain(&nested).filter(|secret| secret.len() >= MIN_VALUE_BYTES) {
             values.insert(BASE64_STANDARD.encode(secret));
             for line in str::from_utf8(secret).unwrap_or_default().lines().map(str::trim) {
                 let quoted = Value::from(line).to_string();
@@ -96,6 +101,20 @@ impl Redactor {
     }
 }
 
+/// The strings in a JSON value, and the password in each `auth` field, which is `USER:PASSWORD` in base64.
+fn strings(value: &Value) -> Vec<Vec<u8>> {
+    match value {
+        Value::String(text) => vec![text.clone().into_bytes()],
+        Value::Array(items) => items.iter().flat_map(strings).collect(),
+        Value::Object(fields) => {
+            let auth = value["auth"].as_str().and_then(|auth| BASE64_STANDARD.decode(auth).ok()).unwrap_or_default();
+            let password = auth.splitn(2, |byte| *byte == b':').nth(1).map(<[u8]>::to_vec);
+            fields.values().flat_map(strings).chain(password).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
 fn is_key_boundary(text: &str) -> bool {
     text.contains("PRIVATE KEY") && text.contains("-----")
 }
@@ -106,11 +125,18 @@ mod tests {
 
     #[test]
     fn credentials_are_masked_and_other_text_stays() -> anyhow::Result<()> {
-        let redactor = Redactor::new(&["hunter22".into(), "one\"line\ntwo-line\n".into(), "true".into()])?;
+        let pull = r#"{"auths": {"a.example": {"password": "pulled-1"}, "b": {"auth": "bWU6c2VzYW1l"}}}"#;
+        let redactor = Redactor::new(&["hunter22".into(), "one\"line\ntwo-line\n".into(), "true".into(), pull.into()])?;
         for (log, expected) in [
             ("é hunter22 aHVudGVyMjI= true", "é # # true"),
             (r#"one\"line, two-line"#, "#, #"),
             ("got eyJhbGc.eyJhunter22dWI.c2ln.", "got #."),
+            ("a.example pulled-1 bWU6c2VzYW1l sesame", "a.example # # #"),
+            ("APP_SECRET=x SECRET=y clientSecret: z", "APP_SECRET=# SECRET=# clientSecret: #"),
+            (
+                r#"--password x --token-file f ["--db-password","y"]"#,
+                r#"--password # --token-file f ["--db-password",#]"#,
+            ),
             ("join abcdef.0123456789abcdef now", "join # now"),
             ("Authorization: Bearer 0123456789", "Authorization: Bearer #"),
             ("via http://me:p@ss@proxy.example/a@b", "via http://#@proxy.example/a@b"),

@@ -51,6 +51,9 @@ pub fn run_with(selector: &Selector, args: &UpFlags, development: Option<&Develo
     }
     let base = file.as_ref().map(|file| &file.config).or(previous.as_ref().map(|cluster| &cluster.settings));
     let config = flags.apply(base.cloned().unwrap_or_default())?;
+    for port in file.iter().flat_map(|file| &file.config.ports).filter(|port| !config.ports.contains(port)) {
+        eprintln!("warning: --port replaces the file's ports; to keep this one, add --port {port}");
+    }
     let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config)?;
     if selector.name.is_none() && file.iter().flat_map(|file| &file.name).any(|name| *name != cluster.name) {
         eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
@@ -171,6 +174,7 @@ fn create(
     cluster.created_dir = !created.is_empty();
     let lock = Cluster::lock(&cluster.dir)?;
     ensure!(Cluster::load(&cluster.dir)?.is_none(), "another command has just created this cluster; run `up` again");
+    eprintln!("Cluster {} does not exist, so it is being created.", cluster.name);
     let allocated = if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) };
     let was_allocated = allocated.is_ok();
     let Err(error) = allocated.and_then(|()| cold_start(cluster, extras, development)) else { return Ok(lock) };
@@ -253,10 +257,12 @@ fn change_running(
     }
     let had_ingress = previous.has_ingress();
     extras.save(&cluster.dir)?;
-    if !complete(cluster, &previous, development)? && (had_ingress || extras.switches.ingress) {
-        addons::ingress(cluster)?;
-    }
-    Ok(())
+    let changed = match complete(cluster, &previous, development) {
+        Ok(false) if had_ingress || extras.switches.ingress => addons::ingress(cluster),
+        completed => completed.map(drop),
+    };
+    // A refused --ingress must not fail the next start too.
+    changed.inspect_err(|_| undo(Switches { ingress: had_ingress, ..extras.switches }.save(&cluster.dir)))
 }
 
 /// Starts whatever is missing from a running cluster. Returns false if nothing was.

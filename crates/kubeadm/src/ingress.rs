@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::config::documents;
-use crate::rest::{Api, path_of};
+use crate::rest::{Api, each, path_of};
 
 /// The pinned Traefik image. The pinned CRDs are of the Gateway API version that it was built with.
 pub const IMAGE: &str = "docker.io/library/traefik:v3.7.1";
@@ -36,11 +36,16 @@ pub fn apply(api: &Api, crd_dir: &Path) -> anyhow::Result<Option<String>> {
 
 /// Like [`apply`], on the nodes of `placement`.
 pub(crate) fn apply_at(api: &Api, crd_dir: &Path, placement: Placement) -> anyhow::Result<Option<String>> {
+    let classes = api.list("/apis/networking.k8s.io/v1/ingressclasses")?;
+    // A class that was added later is not served, and must not keep the cluster from starting.
+    if api.find(&format!("/apis/apps/v1/namespaces/kube-system/daemonsets/{NAME}"))?.is_none() {
+        let gateway_classes = api.find("/apis/gateway.networking.k8s.io/v1/gatewayclasses")?.unwrap_or_default();
+        classes.iter().chain(each(&gateway_classes["items"])).try_for_each(check_class)?;
+    }
     let warning = match crds::load(&crds::missing(api)?, crd_dir) {
         Ok(missing) => crds::create(api, &missing).map(|()| None)?,
         Err(error) => Some(format!("Gateway API is not enabled, only Ingress: {error:#}")),
     };
-    let classes = api.list("/apis/networking.k8s.io/v1/ingressclasses")?;
     let has_default = classes.iter().any(|class| class["metadata"]["annotations"][IS_DEFAULT] == "true");
     for mut object in objects(placement, warning.is_none()) {
         if object["kind"] == "IngressClass" && !has_default {
@@ -51,6 +56,22 @@ pub(crate) fn apply_at(api: &Api, crd_dir: &Path, placement: Placement) -> anyho
         }
     }
     Ok(warning)
+}
+
+/// Refuses the class of another Traefik. All Traefiks have the same controller names, so they serve each other's routes.
+fn check_class(class: &Value) -> anyhow::Result<()> {
+    let (metadata, spec) = (&class["metadata"], &class["spec"]);
+    let kind = match spec["controller"].as_str().or(spec["controllerName"].as_str()) {
+        Some("traefik.io/ingress-controller") => "IngressClass",
+        Some("traefik.io/gateway-controller") => "GatewayClass",
+        _ => return Ok(()),
+    };
+    anyhow::ensure!(
+        metadata["labels"][PART_OF] == NAME,
+        "{kind} {} belongs to another Traefik: set ingress to false, or uninstall that Traefik first",
+        metadata["name"]
+    );
+    Ok(())
 }
 
 /// Removes Traefik if [`apply`] installed it. The CRDs and all Gateway API objects stay, because they hold user data.
@@ -93,12 +114,26 @@ fn provider_args(address: Option<IpAddr>, has_gateway_api: bool) -> Vec<String> 
         ],
     };
     args.retain(|arg| has_gateway_api || !arg.starts_with(GATEWAY));
+    // Without these filters, Traefik serves every class that names its controller.
+    args.push("--providers.kubernetesingress.ingressclass=traefik".to_owned());
+    args.extend(has_gateway_api.then(|| format!("--providers.kubernetesgateway.labelselector={PART_OF}={NAME}")));
     args
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_classes_of_another_traefik_are_refused() {
+        for mut object in objects(Placement::default(), true) {
+            check_class(&object).expect("our own");
+            object["metadata"]["labels"] = Value::Null;
+            let is_class = object["kind"] == "IngressClass" || object["kind"] == "GatewayClass";
+            assert_eq!(check_class(&object).is_err(), is_class);
+        }
+        check_class(&json!({"spec": {"controller": "k8s.io/ingress-nginx"}})).expect("not Traefik");
+    }
 
     #[test]
     fn nothing_depends_on_crds_that_are_missing() {

@@ -73,7 +73,7 @@ pub fn run(host: &Host) -> anyhow::Result<()> {
             let _stop_watching = token.clone().drop_guard();
             tokio::spawn(cancel_on_renewal(credentials(), token.clone()));
             let client = Api::at(host, host.address())?.into_client();
-            Box::pin(leader::run(client, election(host), token.clone(), |term| interface.hold(term))).await;
+            Box::pin(leader::run(client, election(host, ip), token.clone(), |term| interface.hold(term))).await;
             interface.assign(false).await?;
             // After a failure, another node gets the first chance.
             token.run_until_cancelled(tokio::time::sleep(RETRY_PERIOD)).await;
@@ -82,12 +82,20 @@ pub fn run(host: &Host) -> anyhow::Result<()> {
     })
 }
 
-fn election(host: &Host) -> Election {
+/// Each address has its own Lease, so that both have a holder while nodes change from one to another.
+fn lease_name(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(ip) => format!("{VIRTUAL_IP}-{ip}"),
+        IpAddr::V6(ip) => format!("{VIRTUAL_IP}-{:032x}", ip.to_bits()),
+    }
+}
+
+fn election(host: &Host, ip: IpAddr) -> Election {
     Election {
         lease_duration: LEASE_DURATION,
         renew_deadline: RENEW_DEADLINE,
         retry_period: RETRY_PERIOD,
-        ..Election::new(VIRTUAL_IP, format!("{}_{}", host.name(), host.address().ip()))
+        ..Election::new(&lease_name(ip), format!("{}_{}", host.name(), host.address().ip()))
     }
 }
 
@@ -142,4 +150,16 @@ pub fn check_serving(host: &Host) -> anyhow::Result<String> {
         return Ok("skipped: not used on this node".to_owned());
     };
     Api::at(host, (ip, host.address().port()).into())?.get("/readyz").map(|_| format!("the API is ready at {ip}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lease_name;
+
+    #[test]
+    fn each_address_has_a_lease_with_a_valid_name() -> anyhow::Result<()> {
+        assert_eq!(lease_name("192.0.2.9".parse()?), "kube-virtual-ip-192.0.2.9");
+        assert_eq!(lease_name("fd00::".parse()?), format!("kube-virtual-ip-fd{}", "0".repeat(30)));
+        Ok(())
+    }
 }

@@ -28,7 +28,12 @@ impl FromStr for Mount {
             );
         }
         if crate::node_layout::is_reserved(&target) {
-            return Err(format!("{} is reserved for the node's own files; use a path below /mnt", target.display()));
+            let fix = if target == crate::node_layout::Layout::standard().registries {
+                "set `registries` in a Coxswain config, or pass --registry-mirror"
+            } else {
+                "use a path below /mnt"
+            };
+            return Err(format!("{} is reserved for the node's own files; {fix}", target.display()));
         }
         Ok(Self { source: source.into(), target, is_read_only })
     }
