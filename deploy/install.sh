@@ -10,7 +10,7 @@ usage="usage: install.sh [--prefix DIR] [--sha256 CHECKSUM] [--node] [--images D
   --node             Also install kubeadm, the systemd units and, with apt or dnf, missing prerequisites
   --images DIR       Copy the image archives in DIR to /var/lib/kubeadm/images, from which kubeadm imports them
   --prefix DIR       Install into DIR/lib/coxswain and link DIR/bin/coxswain (default: \$PREFIX, or /usr/local)
-  --sha256 CHECKSUM  Expected checksum of the tarball (default: the one in TARBALL.sha256)
+  --sha256 CHECKSUM  Expected checksum of the tarball (default: the one in TARBALL.sha256, or in SHA256SUMS beside it)
   --uninstall        Remove the installed files. Cluster data is kept"
 
 units=/etc/systemd/system
@@ -42,6 +42,11 @@ contents() {
     cut -c 67- "$1/SHA256SUMS" && echo SHA256SUMS
 }
 
+# listed_checksum FILE: prints the tarball's checksum from a release's SHA256SUMS, or fails.
+listed_checksum() {
+    [ -f "$1" ] && tr -d '\r' <"$1" | sed 's|^\([^ ]*\) [ *]\(.*\)|\1 /\2/|' | grep -F "/${source##*/}/" | grep -m 1 -oE '^[^ ]+'
+}
+
 # unpack: verifies the tarball and unpacks it into $work/new.
 unpack() {
     tarball="$source"
@@ -49,17 +54,21 @@ unpack() {
         *://*)
             tarball="$work/tarball"
             download "$source" "$tarball" || die "failed to download $source: check the URL"
-            [ -n "$checksum" ] || download "$source.sha256" "$tarball.sha256" ||
+            [ -n "$checksum" ] || download "$source.sha256" "$tarball.sha256" 2>/dev/null ||
+                { download "${source%/*}/SHA256SUMS" "$work/sums" && checksum="$(listed_checksum "$work/sums")"; } ||
                 die "failed to download $source.sha256: pass the checksum with --sha256"
             ;;
     esac
     [ -f "$tarball" ] || die "$tarball is not a file: pass the path or URL of a release tarball"
+    [ -n "$checksum" ] || [ -e "$tarball.sha256" ] || checksum="$(listed_checksum "$(dirname "$tarball")/SHA256SUMS")" ||
+        echo "warning: $source is not verified: put its release's SHA256SUMS beside it, or pass --sha256" >&2
     if [ -n "$checksum" ] || [ -e "$tarball.sha256" ]; then
         [ -n "$checksum" ] || checksum="$(head -c 64 "$tarball.sha256")"
         [ "$(sha256sum <"$tarball" | head -c 64)" = "$(echo "$checksum" | tr A-F a-f)" ] ||
             die "$source does not match its checksum: download it again"
     fi
-    [ "$(head -c 5 "$tarball" | tr -cd 7zXZ)" != 7zXZ ] || has xz || die "xz is missing: install xz-utils or xz"
+    [ "$(head -c 5 "$tarball" | tr -cd 7zXZ)" != 7zXZ ] || has xz ||
+        die "xz is missing: run 'apt install xz-utils' or 'dnf install xz', then run this command again"
     tar -xf "$(realpath "$tarball")" --no-same-owner --strip-components=1 -C "$work/new" 2>/dev/null || incomplete
 }
 

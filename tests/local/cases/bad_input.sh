@@ -17,6 +17,8 @@ up_refuses "overlaps 172.30.0.0/16 (the host's route on office)" --node-subnet 1
 up_refuses 'line 2' --config bad.yaml
 up_refuses 'mount source /no/such/directory' --mount /no/such/directory
 up_refuses "unexpected argument '--no-such-flag'" --extra-arg kubelet=--no-such-flag
+refuses "only the host's port" coxswain port remove 8080:80
+echo "ports: ['8080:80']" | up_refuses 'add --port 127.0.0.1:8080:80' --config - --port 81:80@node-9
 up_refuses '--ingress needs nodes' --ingress --control-plane-only
 prints 'there is no cluster named absent' coxswain down --name absent
 refuses "'status'" coxswain statsu

@@ -10,7 +10,7 @@ inside() { nsenter --target "$main" --pid --mount "${nobody[@]}" "$@"; }
 # start ADDRESS
 start() {
     ip address add "$1" dev lo
-    "${container[@]}" --control-plane-only --hollow-nodes 1 &
+    "${container[@]}" --control-plane-only --hollow-nodes 1 2>"$1.log" &
     eventually pgrep --parent $!
     main="$(pgrep --parent $!)"
     eventually grep -qx coxswain "/proc/$main/comm"
@@ -24,7 +24,7 @@ stop() {
 }
 
 # unshare ignores SIGTERM.
-trap 'status=$?; set +e; jobs -p | xargs -r kill -KILL; (exit "$status"); clean_up' EXIT
+trap 'status=$?; set +e; cat ./*.log; jobs -p | xargs -r kill -KILL; (exit "$status"); clean_up' EXIT
 mount -t tmpfs run /run
 mkdir -m 1777 "$COXSWAIN_HOME"
 refuses 'main process of a container' coxswain container
@@ -40,4 +40,5 @@ stop
 ip address delete 192.0.2.1/32 dev lo
 start 192.0.2.2
 kubectl get configmap/kept node/hollow-1
+[ "$(grep -l 'is being created' ./*.log)" = ./192.0.2.1.log ]
 stop

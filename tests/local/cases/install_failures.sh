@@ -34,7 +34,16 @@ END
 release v1
 release v2
 release foreign s390x
-"${install[@]}" v1.tar.gz
+prints 'is not verified' "${install[@]}" v1.tar.gz
+mkdir published && cp v1.tar.gz published && cp v1.tar.gz published/v2.tar.gz
+sha256sum v2.tar.gz v1.tar.gz >published/SHA256SUMS
+for location in published "file://$work/published"; do
+    "${install[@]}" "$location/v1.tar.gz" 2>&1 | refuses '' grep warning
+    refuses 'download it again' "${install[@]}" "$location/v2.tar.gz"
+done
+printf '\3757zXZ' >v2.tar.xz
+mount --bind /dev/null "$(command -v xz)"
+refuses 'apt install xz-utils' "${install[@]}" v2.tar.xz
 refuses 'is for s390x' "${install[@]}" foreign.tar.gz
 refuses 'download it again' "${install[@]}" --sha256 0 v2.tar.gz
 refuses 'another installation' flock prefix/lib "${install[@]}" v2.tar.gz

@@ -9,7 +9,7 @@ sudo() { "$@"; }
 registry 5001
 echo "registries: {docker.io: {mirrors: ['http://localhost:5001']}}" >mirror.yaml
 export COXSWAIN_CONFIG="$work/mirror.yaml" PREFIX="$work/prefix" PATH="$work/prefix/bin:$PATH"
-ln -s "$checkout/deploy" "$shared/target" .
+ln -s "$checkout/deploy/install.sh" "$shared"/target/coxswain-*.tar.gz* .
 awk '/^```/ { inside = $0 == "```sh"; next } inside' "$checkout/docs/quick-start.md" >commands
 # shellcheck source=/dev/null
 . ./commands >output
