@@ -49,7 +49,8 @@ check_dns_policy() {
         namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}},
         podSelector: {matchLabels: {k8s-app: kube-dns}}}]}'
     eventually prints 'Address: 10.96.0.1' "${lookup[@]}"
-    refuses 'Connecting to' fetch one "$(pod_ip two)"
+    refuses 'Connecting to' fetch one "$(pod_ip two)" || fail "$(kubectl get pods -n kube-system -o wide
+        kubectl logs -n kube-system -l name=weave-net -c weave-npc --prefix --tail=20 | cut -c -250)"
     kubectl delete networkpolicy egress
 }
 
