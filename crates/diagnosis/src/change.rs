@@ -1,6 +1,6 @@
 //! Names the change that preceded each problem, and the command that reverts it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -53,9 +53,16 @@ pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
     }
     let is_outside = |object: &Reference| !namespace.is_empty() && object.namespace != namespace;
     let reaches_out = cx.findings.iter().any(|it| it.trace.blamed.iter().chain(&it.path).any(is_outside));
-    let everywhere = reaches_out.then(|| cx.source.changes("", false).ok()).flatten();
-    let changes = everywhere.or_else(|| cx.available("recent changes", cx.source.changes(namespace, false)));
-    let changes = changes.unwrap_or_default();
+    let wanted = cx.findings.iter().filter(|problem| is_wanted(problem));
+    let involved = wanted.flat_map(|it| it.trace.blamed.iter().chain(&it.trace.inputs).chain(&it.path));
+    let namespaces = Vec::from_iter(BTreeSet::from_iter(involved.map(|object| object.namespace.as_str())));
+    let own = || cx.source.changes(namespace, false);
+    let changes = match namespace {
+        "" => cx.source.changes_in(&namespaces),
+        _ if reaches_out => cx.source.changes_in(&namespaces).or_else(|_| own()),
+        _ => own(),
+    };
+    let changes = cx.available("recent changes", changes).unwrap_or_default();
     // Positions in `changes`. An empty name stands for any deleted object of the kind.
     let mut index: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (position, change) in changes.iter().enumerate() {

@@ -235,4 +235,8 @@ impl Source for Inventory<'_> {
     fn changes(&self, namespace: &str, with_controllers: bool) -> Result<Vec<Value>, String> {
         self.source.changes(namespace, with_controllers)
     }
+
+    fn changes_in(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
+        self.source.changes_in(namespaces)
+    }
 }

@@ -53,9 +53,15 @@ pub trait Source {
         Err(UNSUPPORTED.to_owned())
     }
 
-    /// Reads the `changes` of the history timeline, oldest first. With controllers' writes, a few minutes are enough.
+    /// Reads the `changes` of the history timeline, oldest first. With controllers' writes, a few minutes are enough,
+    /// and pods, ReplicaSets, endpoints and nodes are not needed.
     fn changes(&self, _namespace: &str, _with_controllers: bool) -> Result<Vec<Value>, String> {
         Err(UNSUPPORTED.to_owned())
+    }
+
+    /// Reads users' changes from the cluster's timeline, at least in these namespaces. `""` is the cluster scope.
+    fn changes_in(&self, _namespaces: &[&str]) -> Result<Vec<Value>, String> {
+        self.changes("", false)
     }
 }
 

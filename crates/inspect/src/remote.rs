@@ -33,6 +33,11 @@ const PAGE_BYTES: usize = 2 << 20;
 /// If the lines exceed `LOG_BYTES`, the next number is tried.
 const LOG_LINES: [usize; 2] = [500, 10];
 const LOG_BYTES: usize = 256 << 10;
+/// During a rollout, the excluded resources would fill the timeline's limit.
+const CONTROLLER_CHANGES: &str = "&controllers=true&sinceSeconds=300\
+    &exclude=pods&exclude=replicasets&exclude=endpoints&exclude=endpointslices&exclude=nodes";
+/// Proxies refuse long URLs.
+const MAX_FILTER_BYTES: usize = 4 << 10;
 const ANY: &str = "application/json, */*";
 const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
 pub const POD: Kind<'static> = Kind { group: "", version: "v1", kind: "Pod", plural: "pods" };
@@ -119,6 +124,18 @@ impl Remote {
             }
         }
         Err(Error::Transport(format!("no response within {time:?}")))
+    }
+
+    fn timeline(&self, namespace: &str, filter: &str) -> Result<Vec<Value>, String> {
+        match self.body("history", TIMELINE.path(namespace, "") + "?limit=2000" + filter, EVIDENCE_TIME) {
+            Ok(body) => Ok(page::parse(&body)?
+                .get_mut("changes")
+                .and_then(Value::as_array_mut)
+                .map(std::mem::take)
+                .unwrap_or_default()),
+            Err(Error::Api { code: 404, .. }) => Err("the API server keeps no history".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// Reads one page, and lowers `items` until it fits.
@@ -245,16 +262,13 @@ impl Source for Remote {
     }
 
     fn changes(&self, namespace: &str, with_controllers: bool) -> Result<Vec<Value>, String> {
-        let query = if with_controllers { "?controllers=true&sinceSeconds=300&limit=2000" } else { "?limit=2000" };
-        match self.body("history", TIMELINE.path(namespace, "") + query, EVIDENCE_TIME) {
-            Ok(body) => Ok(page::parse(&body)?
-                .get_mut("changes")
-                .and_then(Value::as_array_mut)
-                .map(std::mem::take)
-                .unwrap_or_default()),
-            Err(Error::Api { code: 404, .. }) => Err("the API server keeps no history".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+        self.timeline(namespace, if with_controllers { CONTROLLER_CHANGES } else { "" })
+    }
+
+    fn changes_in(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
+        let parameter = |name: &&str| format!("&inNamespace={}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+        let filter = String::from_iter(namespaces.iter().map(parameter));
+        self.timeline("", if filter.len() > MAX_FILTER_BYTES { "" } else { &filter })
     }
 }
 

@@ -4,7 +4,7 @@ mod entry;
 mod field_diff;
 mod scan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::ApiError;
@@ -44,6 +44,7 @@ pub async fn read(
     let limit = positive(request, "limit")?.map_or(DEFAULT_LIMIT, |limit| (limit as usize).min(MAX_LIMIT));
     let cutoff = recorder.flags.cutoff(now).max(now - positive(request, "sinceSeconds")?.unwrap_or(now));
     let shows_controllers = request.query.truthy("controllers");
+    let [excluded, namespaces] = ["exclude", "inNamespace"].map(|name| BTreeSet::from_iter(request.query.all(name)));
 
     listers.check_customs()?;
     let _permit = recorder.reads.acquire().await.map_err(ApiError::internal)?;
@@ -54,11 +55,12 @@ pub async fn read(
         name => recorder.store.namespace_created(name).await?.unwrap_or(u64::MAX),
     };
     let (mut kinds, mut sources) = (kinds_by_path(&listers.catalog()), Vec::new());
-    for (resource, segments) in scan::list(&recorder.store, namespace, cutoff).await? {
+    for (resource, mut segments) in scan::list(&recorder.store, namespace, cutoff).await? {
         let Some(kind) = kinds.remove(&resource) else { continue };
-        if !may_read(authorizer, request, &kind, namespace).await {
+        if excluded.contains(&*kind.row.plural) || !may_read(authorizer, request, &kind, namespace).await {
             continue;
         }
+        segments.retain(|(namespace, _), _| namespaces.is_empty() || namespaces.contains(namespace.as_str()));
         // An earlier namespace of the same name may have belonged to another tenant.
         let first = if created == 0 || may_read(authorizer, request, &kind, "").await { 0 } else { created };
         sources.push(Source { kind, segments, revisions: first..=revision });

@@ -128,6 +128,13 @@ async fn the_timeline_names_users_whichever_server_stores_the_change() {
     let expected = ["Created m ann", "Updated m bob", "Deleted m ann"];
     until("both servers have stored their users", async || timeline(&ann, "kube-public").await == expected).await;
     assert_eq!(timeline(&bob, "kube-public").await, expected);
+    for (filter, count) in
+        [("inNamespace=&inNamespace=kube-public&exclude=pods", 3), ("inNamespace=", 0), ("exclude=configmaps", 0)]
+    {
+        let (_, all) = bob.get(&format!("/apis/history.coxswain.io/v1/timeline?{filter}")).await;
+        let changes = all["changes"].as_array().expect("a list");
+        assert_eq!(changes.iter().filter(|change| change["name"] == "m").count(), count, "{filter}");
+    }
 }
 
 #[tokio::test]
