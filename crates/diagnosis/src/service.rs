@@ -99,7 +99,13 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
     let mut endpoints = 0;
     let lacks_endpoints = ready_endpoints(cx, service, &mut |_, _| endpoints += 1).is_some() && endpoints == 0;
     if service.selector().is_nothing() {
-        if lacks_endpoints {
+        // A control plane on loopback publishes no endpoints, and needs none.
+        if lacks_endpoints && cx.is_scan() && (service.namespace(), service.name()) == ("default", "kubernetes") {
+            cx.suspect(Certainty::Latent, Cause::NoEndpoints, "Pods cannot reach the API through Service kubernetes")
+                .fix(
+                    "If pods need the API, check the API server's --advertise-address and --endpoint-reconciler-type.",
+                );
+        } else if lacks_endpoints {
             cx.report(
                 Cause::NoEndpoints,
                 &format!("Service {} has no selector and no ready endpoints", service.name()),

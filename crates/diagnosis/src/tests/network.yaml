@@ -16,6 +16,10 @@ selector with manual endpoints:
 no selector:
   expect: NoEndpoints
   objects: [Service/web: {spec: {selector: null}}]
+a control plane on loopback:
+  scan: ""
+  expect: Healthy ?NoEndpoints
+  objects: [Service/kubernetes: {metadata: {namespace: default}, spec: {selector: null}}]
 selector typo:
   expect: NoEndpoints
   prints: ["p, has labels app=web"]
