@@ -83,6 +83,11 @@ class Environment:
         self.apply(workloads.probes("denied") + workloads.probes("open"))
         self.add_database("main", HOSTS)
 
+    def set_virtual_ip(self, value: str) -> None:
+        (self.machines.shared / "virtual-ip.yaml").write_text(f"{CONFIGURATION}virtualIP: {value}\n")
+        for host in CONTROL_PLANES:
+            self.operate(host, "kubeadm upgrade apply --config /mnt/shared/virtual-ip.yaml")
+
     def apply(self, manifest: str) -> None:
         self.machines.kubectl("apply -f -", manifest)
 

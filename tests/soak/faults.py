@@ -15,12 +15,15 @@ from schedule import CONTROL_PLANES, HOSTS, Fault
 # More than two of the intervals at which a kubelet looks for volumes to reclaim.
 ORPHAN_SECONDS = 70
 OFFLINE_BOOT_SECONDS = 20
+VIRTUAL_IP = "172.31.0.100"
 
 
 def kill(env: Environment, fault: Fault) -> None:
-    """systemd does the repair. The dashboard does not run by default, so it is started first."""
+    """systemd does the repair. The dashboard and the virtual IP are off by default, so they are started first."""
     machines, unit = env.machines, fault.kind.removeprefix("kill-")
     pid, killed = f"systemctl show -P MainPID {unit}", {}
+    if unit == "kube-virtual-ip":
+        env.set_virtual_ip(VIRTUAL_IP)
     for host in fault.hosts:
         if unit == "kube-dashboard":
             machines.retry(host, f"systemctl start {unit}")
@@ -28,6 +31,9 @@ def kill(env: Environment, fault: Fault) -> None:
     repaired(env, fault)
     for host in fault.hosts:
         machines.retry(host, f"test $({pid}) != {killed[host]}; systemctl is-active {unit}")
+    if unit == "kube-virtual-ip":
+        machines.kubectl(f"--server https://{VIRTUAL_IP}:6443 get nodes")
+        env.set_virtual_ip("none")
 
 
 def repaired(env: Environment, fault: Fault, prefix: str = "") -> None:

@@ -10,7 +10,7 @@ HOSTS = (*CONTROL_PLANES, "node-1", "node-2")
 NODE_UNITS = ("containerd", "kubelet", "kube-proxy", "kube-podnet", "kube-certs")
 CONTROL_PLANE_UNITS = (
     "kube-store", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-dns", "kube-metrics",
-    "kube-dashboard",
+    "kube-dashboard", "kube-virtual-ip",
 )  # fmt: skip
 ONCE = ("upgrade", "restore")
 KINDS = (
