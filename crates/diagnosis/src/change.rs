@@ -20,7 +20,7 @@ const SLACK_SECONDS: i64 = 5;
 /// A crash loop repeats its event at least this often.
 const BACK_OFF_SECONDS: i64 = 300;
 
-/// What deleting an object permits, for the kinds whose creation can break what worked before.
+/// Returns the consequence of deleting a policy, quota or webhook configuration, and `None` for other kinds.
 fn restriction(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "NetworkPolicy" => "removes its rules from every pod that it selects, and can open them to all traffic",

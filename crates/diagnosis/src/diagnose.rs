@@ -13,7 +13,7 @@ use crate::source::Source;
 use crate::{change, connection, field_conflict, rules};
 
 /// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`. With a destination, explains why
-/// that pod cannot connect to it. An active Namespace is scanned.
+/// the pod `object` cannot connect to it. For an active Namespace, scans its objects.
 pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, now: Timestamp) -> Diagnosis {
     let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::to(object));
     let subject = if let Some(to) = to {

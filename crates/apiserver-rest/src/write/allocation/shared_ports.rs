@@ -1,8 +1,8 @@
 //! Shares node ports with upstream's API servers, in stores that have their bitmap.
 //!
 //! Upstream allocates from the bitmap alone. A port is therefore set there, by compare-and-swap, before its Service is
-//! written, and cleared after the Service has lost it. The bitmap is always read before the Services, so a decision
-//! that is based on outdated Services fails the swap.
+//! written, and cleared after the Service has lost it. The bitmap is always read before the Services, so an update
+//! based on stale Services fails the compare-and-swap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,8 +3,8 @@ import { History } from "lucide-react";
 import { useState } from "react";
 import { requestText } from "../api/http";
 import { Button } from "../components/Button";
-import { Empty, Failure, Loading, Notice } from "../components/states";
-import { hasCode } from "../model/errors";
+import { HistoryFailure } from "../components/HistoryFailure";
+import { Empty, Loading, Notice } from "../components/states";
 import { formatAge } from "../model/time";
 import type { KubeObject } from "../model/types";
 import { parseExactJson } from "../model/yaml";
@@ -29,22 +29,7 @@ export default function HistoryTab({ object, ...address }: ObjectAddress & { obj
     placeholderData: keepPreviousData,
     gcTime: 0,
   });
-  if (error && hasCode(error, 400, 404))
-    return (
-      <Empty icon={History} title="History is not available">
-        <p>{hasCode(error, 404) ? "This API server keeps no history for this kind." : error.message}</p>
-      </Empty>
-    );
-  if (error)
-    return (
-      <Failure error={error}>
-        {hasCode(error, 403) && (
-          <p>
-            The ClusterRole <code>system:history-viewer</code> grants access to history.
-          </p>
-        )}
-      </Failure>
-    );
+  if (error) return <HistoryFailure error={error} title="History is not available" missing="history for this kind" />;
   if (!data) return <Loading />;
 
   const retention = `Changes are kept for up to ${formatAge(Number(data.retentionSeconds) * 1000)}.`;

@@ -5,12 +5,12 @@ import { request } from "../api/http";
 import { Age } from "../components/Age";
 import { Badge } from "../components/Badge";
 import { Button } from "../components/Button";
+import { HistoryFailure } from "../components/HistoryFailure";
 import { Checkbox, FilterInput, Select } from "../components/inputs";
 import { PageHeader, SimpleTable } from "../components/layout";
 import { ObjectLink } from "../components/ObjectLink";
-import { Empty, Failure, Loading, Notice } from "../components/states";
+import { Empty, Loading, Notice } from "../components/states";
 import { setParam, useFilter, useNamespace, useParam } from "../hooks/url";
-import { hasCode } from "../model/errors";
 import { printable } from "../model/logs";
 import { count } from "../model/quantity";
 import { apiPath, defineResource } from "../model/resources";
@@ -86,22 +86,7 @@ function Changes({ path, filter }: { path: string; filter: string }) {
     queryFn: ({ signal }) => request<Timeline>(path, { signal }),
     refetchInterval: REFRESH_INTERVAL_MS,
   });
-  if (error && hasCode(error, 400, 404))
-    return (
-      <Empty icon={History} title="The timeline is not available">
-        <p>{hasCode(error, 404) ? "This API server keeps no timeline." : error.message}</p>
-      </Empty>
-    );
-  if (error)
-    return (
-      <Failure error={error}>
-        {hasCode(error, 403) && (
-          <p>
-            The ClusterRole <code>system:history-viewer</code> grants access to history.
-          </p>
-        )}
-      </Failure>
-    );
+  if (error) return <HistoryFailure error={error} title="The timeline is not available" missing="timeline" />;
   if (!data) return <Loading />;
   const matches = matcher(filter);
   const changes = data.changes.filter((change) => matches(searchText(change))).reverse();
