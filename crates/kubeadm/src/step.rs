@@ -337,7 +337,7 @@ fn start(units: &[&str]) -> anyhow::Result<()> {
 /// systemd would wait for ever for a store without a quorum.
 fn restart(unit: &str) -> anyhow::Result<()> {
     system::forget_starts(&[unit]);
-    let restarted = system::run("timeout", &[&PATIENCE.as_secs().to_string(), "systemctl", "restart", unit]);
+    let restarted = system::run("timeout", &[PATIENCE.as_secs().to_string().as_str(), "systemctl", "restart", unit]);
     let log = || system::run("journalctl", &["--lines=8", "--output=cat", "--unit", unit]).unwrap_or_default();
     restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} failed to start:\n{}", log().trim_end()))
 }
