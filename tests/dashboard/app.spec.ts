@@ -74,7 +74,8 @@ test("create an app, break it, find out why, and roll back", async ({ page, link
     await expect(page.getByRole("img", { name: "Node memory over time" })).toBeVisible();
     await scanUntil(page, "CrashLoop");
     await card(page, "Problems")
-      .getByRole("link", { name: /web Deployment/ })
+      .getByRole("link", { name: /web Deployment.*CrashLoop/ })
+      .first()
       .click();
     await expect(panel).toContainText("CrashLoop");
     await expect(panel).toContainText("is broken");
