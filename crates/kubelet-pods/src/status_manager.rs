@@ -11,6 +11,7 @@ use podsync::pod as spec;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::entry::{Entry, OWN_CONDITIONS};
 
 const RETRY_FIRST: Duration = Duration::from_millis(200);
@@ -32,7 +33,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
                 Ok(()) => break,
                 Err(error) => {
                     tracing::warn!(%error, pod = entry.uid, "failed to update pod status");
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(pause.mul_f64(0.5 + clock::jitter())).await;
                     if states.has_changed().is_err() {
                         return;
                     }
@@ -44,7 +45,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
     }
 }
 
-/// An object that is gone, or another one by that name, is nothing left to write to.
+/// Writes the status, unless the pod was deleted or replaced by one with the same name.
 pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus) -> kube::Result<()> {
     let _in_order = entry.status_write.lock().await;
     let (Some(client), Some(pod)) = (api, shown(entry)) else { return Ok(()) };
@@ -53,8 +54,20 @@ pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus
         return Ok(());
     }
     let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(&pod));
-    let patch = Patch::Strategic(patch(&pod, status));
-    match api.patch_status(spec::name(&pod), &PatchParams::default(), &patch).await {
+    let first = {
+        let written = entry.written.lock();
+        let newer = written.as_ref().filter(|(_, at)| *at > version(&pod)).map(|(status, _)| status);
+        newer.or(pod.status.as_ref()).and_then(|stored| podsync::status::with_unreported_exits(&pod, stored, status))
+    };
+    if let Some(first) = first.map(Box::new) {
+        send(&api, entry, &pod, &first).await?;
+    }
+    send(&api, entry, &pod, status).await
+}
+
+async fn send(api: &Api<Pod>, entry: &Entry, pod: &Pod, status: &PodStatus) -> kube::Result<()> {
+    let patch = Patch::Strategic(patch(pod, status));
+    match api.patch_status(spec::name(pod), &PatchParams::default(), &patch).await {
         Ok(taken) => {
             // A server that does not keep what it is told is not told again and again.
             let kept = !says_otherwise(&taken, status);

@@ -88,7 +88,8 @@ pub fn for_runtime(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: 
             matches!(input.stage, Stage::Run) && input.runtime.containers.iter().all(|instance| cut.voids(instance));
         conditions.push(conditions::restarting(pod, is_anew, input.now));
     }
-    let init = init.into_iter().map(|now| once_through(pod, now, &old)).collect::<Vec<_>>();
+    let init =
+        init.into_iter().map(|now| final_init_status(pod, &now, &old).cloned().unwrap_or(now)).collect::<Vec<_>>();
     PodStatus {
         conditions: Some(conditions),
         phase: Some(phase.name().into()),
@@ -118,9 +119,24 @@ fn one_returns(input: &Input) -> bool {
     specs.any(|spec| input.runtime.latest(&spec.name).is_some_and(|latest| is_recalled(input, spec, latest)))
 }
 
-/// Init containers run again in a new sandbox. Unless the pod restarts everything, the API server does not let one that
-/// was through be anything else, and would refuse the whole report.
-fn once_through(pod: &Pod, now: ContainerStatus, old: &PodStatus) -> ContainerStatus {
+/// Returns a status to write first if the API server, which has `stored`, would reject `status`.
+///
+/// A completed init container can fail in a new sandbox. It may be reported as restarted only after that failure was.
+pub fn with_unreported_exits(pod: &Pod, stored: &PodStatus, status: &PodStatus) -> Option<PodStatus> {
+    let init = status.init_container_statuses.as_ref()?;
+    let exited = |now: &ContainerStatus| {
+        let exit = now.last_state.as_ref().filter(|state| state.terminated.is_some());
+        let Some((before, exit)) = final_init_status(pod, now, stored).zip(exit) else { return now.clone() };
+        let (state, last_state) = (Some(exit.clone()), before.state.clone());
+        ContainerStatus { state, last_state, started: Some(false), ..now.clone() }
+    };
+    let first = Vec::from_iter(init.iter().map(exited));
+    (first != *init).then(|| PodStatus { init_container_statuses: Some(first), ..status.clone() })
+}
+
+/// Returns an init container's status in `old` if the API server would reject its change to `now`. Init containers run
+/// again in a new sandbox, but one that its policy does not restart must stay terminated in the API.
+fn final_init_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a PodStatus) -> Option<&'a ContainerStatus> {
     let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
     let spec = pod::init_containers(pod).iter().find(|spec| spec.name == now.name);
     let may_return = |code: i32| {
@@ -129,7 +145,7 @@ fn once_through(pod: &Pod, now: ContainerStatus, old: &PodStatus) -> ContainerSt
     };
     let before = old.init_container_statuses.iter().flatten().find(|before| before.name == now.name);
     let through = before.filter(|before| code(before).is_some_and(|code| !may_return(code)));
-    through.filter(|_| code(&now).is_none()).cloned().unwrap_or(now)
+    through.filter(|_| code(now).is_none())
 }
 
 /// A terminal phase never changes. A pod that the kubelet terminates fails, unless it exits cleanly at node shutdown.

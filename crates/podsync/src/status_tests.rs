@@ -193,7 +193,7 @@ fn an_init_container_that_runs_again_is_reported_so_only_where_the_api_takes_it(
         spec["initContainers"] = json!([{"name": "i", "image": "i"}]);
         let old = case(spec.clone(), vec![exited("i", 0, 0, 50)]).status();
         let again = case(spec.clone(), vec![running("i", 1)]).status().init_container_statuses.expect("one").remove(0);
-        once_through(&pod_of(spec), again, &old).restart_count
+        final_init_status(&pod_of(spec), &again, &old).unwrap_or(&again).restart_count
     };
     assert_eq!((reported("Always"), reported("OnFailure")), (1, 0));
 }

@@ -164,6 +164,28 @@ fn a_clean_exit_after_a_failed_probe_or_lost_sandbox_is_no_success() {
 }
 
 #[test]
+fn an_init_container_that_failed_during_an_api_outage_is_reported() {
+    let until_init_runs = |mut node: Node| {
+        for _ in 0..1000 {
+            if node.world.lock().running(UID).any(|it| it.name == INIT) {
+                break;
+            }
+            node = node.run_for(SECOND / 20);
+        }
+        node.change(|world| newest(world).exits_at = None).run_for(SECOND)
+    };
+    let lose_sandbox = |world: &mut World| world.stop_sandbox(&world.instances[0].sandbox.clone());
+    let failed = until_init_runs(running("OnFailure", &[INIT]).change(lose_sandbox)).change(|world| {
+        world.api_down_until = clock::now() + 2 * STAGE;
+        world.exit(world.instances.len() - 1, 1);
+    });
+    until_init_runs(failed).run_for(3 * STAGE).check(|world| {
+        let init = invariants::statuses(&world.pods[UID]).next().expect("a status");
+        init.restart_count == 2 && init.state.as_ref().is_some_and(|state| state.running.is_some())
+    });
+}
+
+#[test]
 fn a_completed_pod_stays_completed() {
     let prepare = || running("OnFailure", &[SIDECAR]).change(|world| world.exit(1, 0));
     restart_at_every_step(prepare, "Succeeded sidecar(postStart,preStop)=0 a(postStart)=0");
