@@ -17,9 +17,11 @@
 //! only about to read 3 does so all the same, for the newest of what was compacted is kept for them; who has fallen further
 //! behind is told that 4 is the first revision there is.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+
+use bytes::Bytes;
 
 use crate::Error;
 use crate::kv::Event;
@@ -164,12 +166,16 @@ impl History {
         self.recent_bytes -= self.recent.pop_front().map_or(0, |oldest| oldest.bytes());
     }
 
-    /// Lets go of everything before `at`, but for what watchers may be about to read. Returns what no longer counts as
-    /// unread history since the last time: the events up to and including `at`.
-    pub(crate) fn compact(&mut self, at: i64) -> Vec<StoredEvent> {
+    /// Drops events before `at`, except those that watchers may be about to read. Returns the keys that were updated or
+    /// deleted between the last compaction and `at`, inclusive. They are sorted, which makes index lookups cheaper.
+    pub(crate) fn compact(&mut self, at: i64) -> Vec<Bytes> {
         assert!(at >= self.compacted, "compaction only goes forward");
         let (from, gone, passed) = (self.position(self.compacted), self.position(at), self.position(at + 1));
-        let list = self.transactions.range(from..passed).flat_map(Events::events).cloned().collect();
+        let versions = self.transactions.range(from..passed).flat_map(Events::events).map(|event| event.kv.head());
+        // The first version of a key replaces nothing.
+        let keys: HashSet<&Bytes> = versions.filter(|kv| kv.version != 1).map(|kv| kv.key).collect();
+        let mut list = Vec::from_iter(keys.into_iter().cloned());
+        list.sort_unstable();
         self.kept_bytes += self.transactions.range(from..gone).map(|t| t.bytes()).sum::<usize>();
         self.compacted = at;
         self.keep(KEPT_BYTES);
@@ -235,6 +241,17 @@ impl History {
     /// Reads on for one watcher: whole transactions, until a limit or the end is reached, or enough was looked at for one
     /// go. A compaction since the watch was admitted does not matter to one who has nearly kept up.
     pub fn read(&self, revisions: Range<i64>, filter: &Filter, limits: Limits) -> Result<Batch, Error> {
+        self.read_with(revisions, filter, limits, true)
+    }
+
+    /// Like [`History::read`]. Without `prev_kv`, previous versions may be left out instead of being decompressed.
+    pub fn read_with(
+        &self,
+        revisions: Range<i64>,
+        filter: &Filter,
+        limits: Limits,
+        prev_kv: bool,
+    ) -> Result<Batch, Error> {
         self.check(revisions.start, self.oldest)?;
         let mut batch = Batch { next: revisions.start, ..Batch::default() };
         let mut bytes = 0;
@@ -252,7 +269,8 @@ impl History {
                 Some(recent) => {
                     batch.events.extend(recent.events().iter().filter(|event| filter.matches(event)).cloned())
                 }
-                None => batch.events.extend(matching().map(StoredEvent::load)),
+                None if prev_kv => batch.events.extend(matching().map(StoredEvent::load)),
+                None => batch.events.extend(matching().map(|event| Event { kv: event.kv.load(), prev: None })),
             }
             batch.next = transaction.revision() + 1;
         }

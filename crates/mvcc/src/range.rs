@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::kv::{KeyRange, KeyValue};
-use crate::record::{Head, Record};
+use crate::record::{Fields, Head, Record};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
@@ -38,7 +38,7 @@ impl Bounds {
         *self != Bounds::default()
     }
 
-    fn admit(&self, kv: &KeyValue) -> bool {
+    fn admit(&self, kv: Fields<'_>) -> bool {
         let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
         within(kv.mod_revision, self.min_mod, self.max_mod)
             && within(kv.create_revision, self.min_create, self.max_create)
@@ -118,17 +118,33 @@ impl Range {
         }
     }
 
-    fn compare(&self, a: &KeyValue, b: &KeyValue) -> Ordering {
+    fn compare(&self, a: Fields<'_>, b: Fields<'_>) -> Ordering {
         match self.target {
-            Target::Key => a.key.cmp(&b.key),
+            Target::Key => a.key.cmp(b.key),
             Target::Version => a.version.cmp(&b.version),
             Target::Create => a.create_revision.cmp(&b.create_revision),
             Target::Mod => a.mod_revision.cmp(&b.mod_revision),
-            Target::Value => a.value.cmp(&b.value),
+            Target::Value => a.value.cmp(b.value),
         }
     }
 }
 
+/// The versions that a range request found, before they are sorted and decompressed.
+#[derive(Debug)]
+pub struct Selection<'a> {
+    pub(crate) range: &'a Range,
+    pub(crate) records: Vec<Record>,
+    pub(crate) found: Found,
+}
+
+impl Selection<'_> {
+    /// Completes the request. This needs no access to the store.
+    pub fn load(self) -> RangeResult {
+        self.range.finish(self.records, self.found)
+    }
+}
+
+#[derive(Debug)]
 pub(crate) struct Found {
     pub count: usize,
     pub revision: i64,

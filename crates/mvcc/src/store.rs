@@ -11,7 +11,8 @@ use crate::history::{History, RECENT_BYTES};
 use crate::key_index::KeyIndex;
 use crate::kv::{KeyRange, KeyValue, Revision};
 use crate::lease::{LEASE_BYTES, Leases};
-use crate::range::{Found, Range, RangeResult};
+use crate::page_counts::PageCounts;
+use crate::range::{Found, Range, RangeResult, Selection};
 use crate::record::{Head as _, Record, StoredEvent};
 
 /// What a version costs beside its key and value: its place in index, history and checkpoint.
@@ -81,6 +82,7 @@ pub struct Store {
     live_keys: usize,
     changes: Unsaved,
     packer: Option<Packer>,
+    page_counts: PageCounts,
 }
 
 impl Default for Store {
@@ -96,6 +98,7 @@ impl Default for Store {
             live_keys: 0,
             changes: Unsaved::default(),
             packer: None,
+            page_counts: PageCounts::default(),
         }
     }
 }
@@ -134,8 +137,21 @@ impl Store {
     }
 
     pub fn range(&self, range: &Range) -> Result<RangeResult, Error> {
+        self.select(range).map(Selection::load)
+    }
+
+    /// Like [`Store::range`], so that the caller can release its lock before values are decompressed.
+    pub fn select<'a>(&self, range: &'a Range) -> Result<Selection<'a>, Error> {
         self.check_revision(range.revision)?;
-        Ok(self.collect(range, self.revision))
+        let continues = range.limit > 0 && range.revision > 0;
+        let known = if continues { self.page_counts.take(range.revision, &range.keys) } else { None };
+        let selection = self.collect(range, self.revision, known);
+        if range.limit > 0 && selection.records.len() > range.limit {
+            let at = if range.revision > 0 { range.revision } else { self.revision };
+            let last = selection.records[range.limit - 1].head().key;
+            self.page_counts.insert(at, &range.keys, last, selection.found.count - range.limit);
+        }
+        Ok(selection)
     }
 
     pub(crate) fn check_revision(&self, revision: i64) -> Result<(), Error> {
@@ -159,7 +175,8 @@ impl Store {
         self.check_revision(revision)
     }
 
-    fn collect(&self, range: &Range, newest: i64) -> RangeResult {
+    /// Walks the whole range to count its keys, unless their number is `known`.
+    fn collect<'a>(&self, range: &'a Range, newest: i64, known: Option<usize>) -> Selection<'a> {
         let at = if range.revision > 0 { range.revision } else { newest };
         let limit = if range.count_only { 0 } else { range.fetch_limit() };
         let mut kvs = Vec::new();
@@ -170,10 +187,11 @@ impl Store {
             count += 1;
             if kvs.len() < limit {
                 kvs.push(kv.clone());
+            } else if known.is_some() {
+                break;
             }
         }
-        let revision = newest;
-        range.finish(kvs, Found { count, revision })
+        Selection { range, records: kvs, found: Found { count: known.unwrap_or(count), revision: newest } }
     }
 
     /// The living versions of a range, by key.
@@ -248,8 +266,8 @@ impl Store {
             return Err(Error::FutureRevision);
         }
         self.compacted = at;
-        for event in self.history.compact(at) {
-            self.compact_key(&event.kv.head().key, at);
+        for key in self.history.compact(at) {
+            self.compact_key(&key, at);
         }
         Ok(())
     }
@@ -330,21 +348,44 @@ impl Store {
         leases: impl IntoIterator<Item = (i64, i64)>,
         records: impl IntoIterator<Item = (Revision, KeyValue)>,
     ) -> Result<Store, Error> {
-        let mut store = Store { revision: 0, packer: self.packer, ..Store::default() };
+        let mut packer = self.packer;
+        let empty = if packer.is_some() { Store::compressed() } else { Store::default() };
+        let records = records.into_iter().map(|(at, kv)| (at, Record::new(kv, packer.as_mut())));
+        empty.fill(revision, compacted, leases, records)
+    }
+
+    /// Like [`Store::restore`], for a compressing store whose records are already compressed.
+    pub fn from_records(
+        revision: i64,
+        compacted: i64,
+        leases: impl IntoIterator<Item = (i64, i64)>,
+        records: impl IntoIterator<Item = (Revision, Record)>,
+    ) -> Result<Store, Error> {
+        Store::compressed().fill(revision, compacted, leases, records)
+    }
+
+    fn fill(
+        self,
+        revision: i64,
+        compacted: i64,
+        leases: impl IntoIterator<Item = (i64, i64)>,
+        records: impl IntoIterator<Item = (Revision, Record)>,
+    ) -> Result<Store, Error> {
+        let mut store = Store { revision: 0, ..self };
         for (id, ttl_seconds) in leases {
             store.leases.grant(id, ttl_seconds)?;
         }
         let mut events = Vec::new();
         // Keys that the compaction has something to take from. It has done so before, but for what etcd put off.
         let mut compactable = Vec::new();
-        for (at, mut kv) in records {
+        for (at, record) in records {
             assert!(at.main <= revision, "a record from after the checkpoint");
             if at.main != store.revision {
                 store.close_transaction(&mut events, 0);
                 store.revision = at.main;
             }
-            let name = std::mem::take(&mut kv.key);
-            let (event, before) = store.insert(at, name, |key, _| KeyValue { key, ..kv });
+            let key = Bytes::copy_from_slice(record.head().key);
+            let (event, before) = store.insert(at, key, |key, _, _| record.sharing_key(key));
             if at.main >= compacted {
                 events.push(event);
             } else if before.is_some() || event.kv.head().is_tombstone() {
@@ -353,7 +394,6 @@ impl Store {
         }
         store.close_transaction(&mut events, 0);
         store.revision = revision;
-        store.changes = Unsaved::default();
         if compacted > 0 {
             compactable.iter().for_each(|key| store.compact_key(key, compacted));
             store.compact(compacted)?;
@@ -369,28 +409,21 @@ impl Store {
         self.history.push(std::mem::take(events), if self.packer.is_some() { recent_bytes } else { usize::MAX });
     }
 
-    /// Adds a version to the index and moves its key between leases. `next` makes it of the key's name, as all its
-    /// versions share it, and of the one that lives until then, which is returned beside what watchers see.
+    /// Adds a version to the index and moves its key between leases. `next` builds it from the key that all versions
+    /// share and from the current version. Returns the event and the replaced version. `key` may be kept, so it must
+    /// not be a slice of a request.
     fn insert(
         &mut self,
         at: Revision,
         key: Bytes,
-        next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue,
+        next: impl FnOnce(Bytes, Option<&Record>, Option<&mut Packer>) -> Record,
     ) -> (StoredEvent, Option<Record>) {
-        let (index, key) = match self.index.get_mut(&key) {
-            Some(index) => {
-                let named = index.versions().next().map_or(key, |(_, first)| first.head().key.clone());
-                (index, named)
-            }
-            None => {
-                // The key may be a slice of the request, and would keep the uncompressed value alive.
-                let key = Bytes::copy_from_slice(&key);
-                (self.index.entry(key.clone()).or_insert_with(KeyIndex::empty), key)
-            }
-        };
+        let entry = self.index.entry(key);
+        let key = entry.key().clone();
+        let index = entry.or_insert_with(KeyIndex::empty);
         let prev = index.current().cloned();
-        let kv = Arc::new(next(key, prev.as_ref()));
-        let record = Record::new(&kv, self.packer.as_mut());
+        let record = next(key, prev.as_ref(), self.packer.as_mut());
+        let kv = record.head();
         // A watcher sees a transaction whole: before it was what was there before all of it. Before a key is created there
         // is nothing, though the same transaction may have deleted it.
         let seen = match () {
@@ -400,12 +433,10 @@ impl Store {
         };
         index.push(at, record.clone());
         let before = prev.as_ref().map_or(0, |prev| prev.head().lease);
-        self.leases.reattach(&kv.key, before, kv.lease);
+        self.leases.reattach(kv.key, before, kv.lease);
         self.size_bytes += charge(&record);
         self.live_keys += usize::from(prev.is_none() && !kv.is_tombstone());
         self.live_keys -= usize::from(prev.is_some() && kv.is_tombstone());
-        self.changes.written.push((at, record.clone()));
-        self.changes.written_bytes += cost(&record);
         (StoredEvent { kv: record, prev: seen }, prev)
     }
 }
@@ -439,7 +470,7 @@ impl Write<'_> {
     }
 
     pub(crate) fn range(&self, range: &Range) -> RangeResult {
-        self.store.collect(range, self.visible_revision())
+        self.store.collect(range, self.visible_revision(), None).load()
     }
 
     pub(crate) fn put(&mut self, put: Put) -> PutResult {
@@ -483,7 +514,10 @@ impl Write<'_> {
     /// Adds a version and returns the one that lived until then.
     fn push(&mut self, key: Bytes, next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue) -> Option<Record> {
         let sub = i64::try_from(self.events.len()).expect("fewer changes than i64 can count");
-        let (event, prev) = self.store.insert(Revision { main: self.main, sub }, key, next);
+        let (at, key) = (Revision { main: self.main, sub }, Bytes::copy_from_slice(&key));
+        let (event, prev) = self.store.insert(at, key, |key, prev, packer| Record::new(next(key, prev), packer));
+        self.store.changes.written.push((at, event.kv.clone()));
+        self.store.changes.written_bytes += cost(&event.kv);
         self.events.push(event);
         prev
     }

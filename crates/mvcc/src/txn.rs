@@ -25,7 +25,7 @@ use bytes::Bytes;
 use crate::Error;
 use crate::kv::{KeyRange, KeyValue};
 use crate::range::{Range, RangeResult};
-use crate::record::Head as _;
+use crate::record::{Fields, Head as _};
 use crate::store::{DeleteRange, DeleteResult, Put, PutResult, Store, Write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,22 +72,22 @@ impl Compare {
         if found.peek().is_none() {
             return match &self.value {
                 Value::Value(_) => false,
-                _ => self.holds_for(&KeyValue::default()),
+                _ => self.holds_for(Fields::of(&KeyValue::default())),
             };
         }
         match &self.value {
-            Value::Value(_) => found.all(|record| self.holds_for(&record.load())),
+            Value::Value(_) => found.all(|record| self.holds_for(record.load().head())),
             _ => found.all(|record| self.holds_for(record.head())),
         }
     }
 
-    fn holds_for(&self, kv: &KeyValue) -> bool {
+    fn holds_for(&self, kv: Fields<'_>) -> bool {
         let order = match &self.value {
             Value::Version(v) => kv.version.cmp(v),
             Value::Create(v) => kv.create_revision.cmp(v),
             Value::Mod(v) => kv.mod_revision.cmp(v),
             Value::Lease(v) => kv.lease.cmp(v),
-            Value::Value(v) => kv.value.cmp(v),
+            Value::Value(v) => kv.value.cmp(&v[..]),
         };
         self.relation.holds(order)
     }

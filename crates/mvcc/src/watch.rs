@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use crate::history::Transaction;
 use crate::intervals::Intervals;
-use crate::kv::{Event, KeyRange, KeyValue};
+use crate::kv::{Event, KeyRange};
+use crate::record::Fields;
 
 /// Which events a watcher wants.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,12 +20,12 @@ pub struct Filter {
 
 impl Filter {
     pub fn matches(&self, event: &Event) -> bool {
-        self.matches_version(&event.kv)
+        self.matches_version(Fields::of(&event.kv))
     }
 
-    pub(crate) fn matches_version(&self, kv: &KeyValue) -> bool {
+    pub(crate) fn matches_version(&self, kv: Fields<'_>) -> bool {
         let unwanted = if kv.is_tombstone() { self.no_delete } else { self.no_put };
-        !unwanted && self.range.contains(&kv.key)
+        !unwanted && self.range.contains(kv.key)
     }
 }
 

@@ -71,3 +71,29 @@ fn a_watcher_is_told_of_the_version_before_the_transaction() {
     store.txn(Txn { compare: Vec::new(), success, failure: Vec::new() }).expect("valid");
     assert_eq!(told("again", &store), [None, Some(4), None]);
 }
+
+#[test]
+fn each_page_counts_the_remaining_keys_at_its_own_revision() {
+    let put = |store: &mut Store, key: String| {
+        store.put(Put { key: key.into(), ..Put::default() }).expect("a plain put").revision
+    };
+    let page = |store: &Store, start: &Bytes, end: &'static str, revision| {
+        let keys = KeyRange::from_wire(start.clone(), end.into());
+        store.range(&Range { limit: 3, revision, ..Range::of(keys) }).expect("readable")
+    };
+    for end in ["z", "\0"] {
+        let mut store = Store::default();
+        for n in 0..10 {
+            put(&mut store, n.to_string());
+        }
+        let (revision, mut start) = (store.revision(), Bytes::from("0"));
+        for (added, left) in (1..).zip([10_usize, 7, 4, 1]) {
+            let newest = put(&mut store, format!("new{added}"));
+            assert_eq!(page(&store, &start, end, newest).count, left + added);
+            assert_eq!(page(&store, &start, "9", revision).count, left - 1);
+            let found = page(&store, &start, end, revision);
+            assert_eq!((found.count, found.kvs.len(), found.more), (left, left.min(3), left > 3));
+            start = [&found.kvs.last().expect("not empty").key[..], &[0]].concat().into();
+        }
+    }
+}

@@ -1,52 +1,66 @@
-//! Compresses objects in memory, using an earlier, similar object as the LZ4 dictionary.
+//! Compresses objects in memory, using an earlier, similar object as the dictionary.
 //!
 //! Replicas of a workload differ in little more than names, UIDs and times. Each object can be unpacked by itself, and
 //! a dictionary is freed with its last user. The packed form is never written to disk or sent to a peer.
+
+mod delta;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
 
-use lz4_flex::block::{compress_into_with_dict, decompress_with_dict, get_maximum_output_size};
-
-/// Smaller objects gain nothing, and larger ones do not fit into LZ4's window beside their dictionary.
+/// Smaller objects gain nothing, and positions in larger ones do not fit into 16 bits.
 const SIZES: Range<usize> = 256..60_000;
-/// The number of dictionaries that are offered to new objects.
-const SLOTS: u64 = 512;
-/// A dictionary is replaced once its users take this many times its size, so that it follows the workload.
+/// The number of sets of dictionaries that are offered to new objects.
+const SLOTS: u64 = 256;
+/// Dictionaries per set, so that workloads whose objects have the same size do not displace each other.
+const WAYS: usize = 4;
+/// A dictionary is added whenever the users of one have taken this many times its size, to follow the workload.
 const RENEWAL: usize = 8;
+
+/// Boxed, so that each object holds a thin pointer.
+type Dictionary = Arc<Box<[u8]>>;
 
 /// Compressed bytes.
 #[derive(Debug)]
 pub struct Packed {
-    dictionary: Arc<[u8]>,
-    /// Empty if the object is the dictionary.
+    dictionary: Dictionary,
+    /// The original size, then the differences. Empty if the object is the dictionary.
     block: Box<[u8]>,
-    size: usize,
 }
 
 impl Packed {
     /// Returns the original bytes.
     pub fn unpack(&self) -> Vec<u8> {
-        if self.block.is_empty() {
+        let mut block = &self.block[..];
+        if block.is_empty() {
             return self.dictionary.to_vec();
         }
-        decompress_with_dict(&self.block, self.size, &self.dictionary).expect("compressed with this dictionary")
+        let size = delta::take(&mut block);
+        delta::decode(block, &self.dictionary, size)
     }
 
     /// Returns the number of original bytes.
     pub fn size(&self) -> usize {
-        self.size
+        if self.block.is_empty() { self.dictionary.len() } else { delta::take(&mut &self.block[..]) }
     }
 }
 
 /// Chooses dictionaries and compresses objects.
 #[derive(Debug, Default)]
 pub struct Packer {
-    /// Each dictionary, with the compressed bytes that were produced with it.
-    dictionaries: BTreeMap<u64, (Arc<[u8]>, usize)>,
+    /// Each set ends with the most recently used dictionary.
+    slots: BTreeMap<u64, Vec<Candidate>>,
     buffer: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    dictionary: Dictionary,
+    index: delta::Index,
+    /// Compressed bytes since this dictionary last caused a renewal.
+    produced: usize,
 }
 
 impl Packer {
@@ -54,21 +68,28 @@ impl Packer {
     /// Returns `None` if it is too small or too large.
     pub fn pack(&mut self, group: &[u8], object: &[u8]) -> Option<Packed> {
         let size = Some(object.len()).filter(|size| SIZES.contains(size))?;
-        let slot = slot(group, size);
-        if let Some((dictionary, produced)) = self.dictionaries.get_mut(&slot)
-            && *produced < RENEWAL * size
-            && dictionary.len().abs_diff(size) <= size / 8
-        {
-            self.buffer.resize(self.buffer.len().max(get_maximum_output_size(size)), 0);
-            let length = compress_into_with_dict(object, &mut self.buffer, dictionary).ok()?;
-            if length <= size / 2 {
-                *produced += length;
-                return Some(Packed { dictionary: dictionary.clone(), block: self.buffer[..length].into(), size });
+        let set = self.slots.entry(slot(group, size)).or_default();
+        let fitting = (0..set.len()).filter(|way| set[*way].dictionary.len().abs_diff(size) <= size / 8);
+        if let Some(way) = fitting.max_by_key(|way| set[*way].index.similarity(object)) {
+            let Candidate { dictionary, index, produced } = &mut set[way];
+            self.buffer.clear();
+            delta::put(&mut self.buffer, size);
+            delta::encode(object, dictionary, index, &mut self.buffer);
+            // The worse an object fits, the likelier it crosses the limit and becomes a dictionary.
+            *produced += self.buffer.len();
+            if self.buffer.len() <= size / 2 && *produced < RENEWAL * size {
+                let packed = Packed { dictionary: dictionary.clone(), block: self.buffer[..].into() };
+                set[way..].rotate_left(1);
+                return Some(packed);
             }
+            *produced = 0;
         }
-        let dictionary = Arc::<[u8]>::from(object);
-        self.dictionaries.insert(slot, (dictionary.clone(), 0));
-        Some(Packed { dictionary, block: Box::default(), size })
+        if set.len() == WAYS {
+            set.remove(0);
+        }
+        let dictionary = Dictionary::new(object.into());
+        set.push(Candidate { dictionary: dictionary.clone(), index: delta::Index::new(object), produced: 0 });
+        Some(Packed { dictionary, block: Box::default() })
     }
 }
 
@@ -109,6 +130,16 @@ mod tests {
             }
         }
         assert!([0, SIZES.end].iter().all(|size| Packer::default().pack(b"", &vec![0; *size]).is_none()));
+    }
+
+    #[test]
+    fn alternating_workloads_of_one_size_keep_their_dictionaries() {
+        let (mut rng, mut packer) = (StdRng::seed_from_u64(3), Packer::default());
+        let templates = [(); WAYS].map(|()| Vec::from_iter((0..3000).map(|_| rng.random::<u8>())));
+        for (n, template) in templates.iter().cycle().take(100).enumerate() {
+            let packed = packer.pack(b"pods", template).expect("a supported size");
+            assert_eq!((packed.size(), (1..10).contains(&packed.block.len())), (3000, n >= WAYS), "object {n}");
+        }
     }
 
     #[test]

@@ -190,7 +190,7 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
     let founded = State::founded(bootstrap);
     (state.cluster_id, state.members, state.conf) = (founded.cluster_id, founded.members, founded.conf);
     state.removed.clear();
-    Redb::open(&member.join("checkpoint"))?.replace(&state.head(), &state.kv.records())?;
+    Redb::open(&member.join("checkpoint"))?.replace(&state.head(), &state.kv.snapshot())?;
     Wal::create(&config.wal_dir, metadata, state.applied.into(), Options::default())?;
     sync_dir(&config.data_dir)?;
     restoring.end()?;

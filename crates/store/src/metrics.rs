@@ -1,7 +1,7 @@
 //! What `/metrics` tells, under etcd's names where the meaning is etcd's.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit};
@@ -57,6 +57,8 @@ pub struct Gauges {
     pub hashes: Durations,
     pub hashes_of_a_revision: Durations,
     pub defragmentations: Durations,
+    /// Set until the checkpoint thread takes up a Defragment request.
+    pub defragmentation_pending: AtomicBool,
     pub snapshots: Durations,
     pub promotions: Counter,
     /// Snapshots of the leader that are being written down.

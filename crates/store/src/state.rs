@@ -243,16 +243,31 @@ impl State {
         records: impl IntoIterator<Item = (Revision, KeyValue)>,
     ) -> Result<State, mvcc::Error> {
         let leases = head.leases.iter().map(|lease| (lease.id, lease.ttl));
-        Ok(State {
+        let kv = mvcc::Store::compressed().restored(head.revision, head.compact_revision, leases, records)?;
+        Ok(State::assemble(head, kv))
+    }
+
+    /// Like [`State::restore`], from records that are already compressed.
+    pub fn from_records(
+        head: kvraft::Head,
+        records: impl IntoIterator<Item = (Revision, mvcc::Record)>,
+    ) -> Result<State, mvcc::Error> {
+        let leases = head.leases.iter().map(|lease| (lease.id, lease.ttl));
+        let kv = mvcc::Store::from_records(head.revision, head.compact_revision, leases, records)?;
+        Ok(State::assemble(head, kv))
+    }
+
+    fn assemble(head: kvraft::Head, kv: mvcc::Store) -> State {
+        State {
             conf: conf_of(&head),
             removed: head.removed.iter().copied().collect(),
             cluster_id: head.cluster_id,
-            kv: mvcc::Store::compressed().restored(head.revision, head.compact_revision, leases, records)?,
+            kv,
             members: head.members.into_iter().map(|m| (m.id, m)).collect(),
             auth: auth::Store::restore(head.auth),
             alarms: head.alarms.into_iter().map(|a| (a.member_id, a.alarm)).collect(),
             applied: Applied { index: head.applied_index, term: head.applied_term },
-        })
+        }
     }
 }
 

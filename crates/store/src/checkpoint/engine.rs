@@ -28,9 +28,15 @@ pub struct Engine {
 
 impl Engine {
     pub fn open(path: &Path) -> Result<Engine> {
+        Engine::open_with(path, false)
+    }
+
+    /// Skips redb's integrity check if the caller has `verified` every page.
+    pub fn open_with(path: &Path, verified: bool) -> Result<Engine> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
-        let db =
-            file.map_err(anyhow::Error::from).and_then(|file| Ok(builder().create_with_backend(Storage::new(file))?));
+        let db = file
+            .map_err(anyhow::Error::from)
+            .and_then(|file| Ok(builder(verified).create_with_backend(Storage::new(file))?));
         let db = db.with_context(|| {
             format!(
                 "cannot open the checkpoint {}. If it is corrupt, check the disk, then remove the member and add it \
@@ -42,8 +48,8 @@ impl Engine {
     }
 
     #[cfg(test)]
-    pub fn on(backend: impl redb::StorageBackend) -> Result<Engine> {
-        Ok(Engine::of(builder().create_with_backend(backend)?))
+    pub fn on(backend: impl redb::StorageBackend, verified: bool) -> Result<Engine> {
+        Ok(Engine::of(builder(verified).create_with_backend(backend)?))
     }
 
     fn of(db: Database) -> Engine {
@@ -69,6 +75,8 @@ impl Engine {
     fn write<T>(&mut self, durability: Durability, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         self.halfway = true;
         let mut transaction = self.db().begin_write()?;
+        // Saves the allocator's state, which redb otherwise rebuilds from the whole file after a crash.
+        transaction.set_quick_repair(matches!(durability, Durability::Immediate));
         transaction.set_durability(durability)?;
         let done = body(&transaction)?;
         failpoint!("checkpoint-before-commit");
@@ -87,9 +95,9 @@ impl Drop for Engine {
     }
 }
 
-fn builder() -> Builder {
+fn builder(verified: bool) -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
-    builder.set_check_integrity_on_open(true);
+    builder.set_check_integrity_on_open(!verified);
     builder
 }

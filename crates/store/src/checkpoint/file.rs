@@ -6,16 +6,20 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
 /// Read at once. More would cost those who need only the next page more than it saves the others.
 const AHEAD_BYTES: usize = 32 << 10;
+/// Syncing more at once would delay the log's syncs on the same disk, and so every write.
+const MAX_UNSYNCED_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]
 pub struct Storage {
     file: File,
+    unsynced_bytes: AtomicUsize,
     ahead: Mutex<Ahead>,
 }
 
@@ -45,7 +49,7 @@ impl Ahead {
 
 impl Storage {
     pub fn new(file: File) -> Storage {
-        Storage { file, ahead: Mutex::default() }
+        Storage { file, unsynced_bytes: AtomicUsize::new(0), ahead: Mutex::default() }
     }
 
     /// What is changed must not be read as it was.
@@ -80,10 +84,15 @@ impl StorageBackend for Storage {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.unsynced_bytes.store(0, Ordering::Relaxed);
         self.file.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if self.unsynced_bytes.load(Ordering::Relaxed) >= MAX_UNSYNCED_BYTES {
+            self.sync_data()?;
+        }
+        self.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed);
         self.change(|file| file.write_all_at(data, offset))
     }
 }
@@ -93,6 +102,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_long_write_is_synced_in_parts() {
+        let (storage, data) = (Storage::new(tempfile::tempfile().expect("a temporary file")), vec![1; 1 << 20]);
+        (0..20).for_each(|_| storage.write(0, &data).expect("writable"));
+        assert_eq!(storage.unsynced_bytes.into_inner(), 4 << 20);
+    }
 
     proptest! {
         #[test]

@@ -1,4 +1,4 @@
-//! A checkpoint becomes a state: one thread reads and decodes records, the caller's puts them in their places.
+//! Loads a checkpoint through redb. This is the slower path, for files that [`scan`](super::scan) does not accept.
 
 use std::mem;
 use std::panic;

@@ -8,21 +8,20 @@
 //! Invariants
 //! - `save` and `replace` return after the engine has synced its file.
 //! - A damaged file is refused when it is opened, not believed.
-//! - The file is at most [`redb::MAX_SPACE_PERCENT`] of what it holds, plus a constant, after
-//!   each `tidy`.
+//! - After each `tidy`, the file is at most [`redb::MAX_SPACE_PERCENT`] of its peak content, plus a
+//!   constant. The peak counts as at most twice the current content.
 
 mod engine;
 mod file;
 mod load;
 mod record;
 mod redb;
+mod scan;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 use anyhow::Result;
-use mvcc::{Changes, KeyValue, Revision};
+use mvcc::{Record, Revision, Unsaved};
 
 pub use self::redb::Redb;
 use crate::pb::kvraft;
@@ -37,11 +36,11 @@ pub trait Checkpoint: Send {
     fn is_installed(&self) -> Result<bool>;
     /// Brings the checkpoint up to date; returns once that is durable. Whatever was written
     /// must be newer than everything saved before.
-    fn save(&mut self, head: &kvraft::Head, changes: Changes) -> Result<()>;
+    fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()>;
     /// Puts another state in the place of all that was saved; returns once that is durable.
-    fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Arc<KeyValue>)]) -> Result<()>;
-    /// Gives space back if too much of it is unused. May take as long as writing everything
-    /// that is kept, so it is called when nobody waits.
-    fn tidy(&mut self) -> Result<()>;
+    fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Record)]) -> Result<()>;
+    /// Rewrites the file if too much of it is unused, which delays the next checkpoint. Unless a
+    /// user requested it, space that new writes are likely to reuse is kept.
+    fn tidy(&mut self, is_requested: bool) -> Result<()>;
     fn size_on_disk(&self) -> u64;
 }

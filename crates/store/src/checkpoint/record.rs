@@ -34,28 +34,28 @@ pub fn encode(kv: &KeyValue, buf: &mut Vec<u8>) {
     int64::encode(6, &kv.lease, buf);
 }
 
-/// The other way round. As a message it would be decoded into buffers that grow, which costs a start a tenth of its time.
-fn decode(mut encoded: &[u8]) -> Result<KeyValue> {
-    let mut kv = KeyValue::default();
+/// Returns the record without its value, and the value, which is not copied.
+fn decode(mut encoded: &[u8]) -> Result<(KeyValue, &[u8])> {
+    let (mut kv, mut value) = (KeyValue::default(), &[][..]);
     while !encoded.is_empty() {
         match decode_key(&mut encoded)? {
-            (1, WireType::LengthDelimited) => kv.key = take(&mut encoded)?,
+            (1, WireType::LengthDelimited) => kv.key = Bytes::copy_from_slice(take(&mut encoded)?),
             (2, WireType::Varint) => kv.create_revision = decode_varint(&mut encoded)?.cast_signed(),
             (3, WireType::Varint) => kv.mod_revision = decode_varint(&mut encoded)?.cast_signed(),
             (4, WireType::Varint) => kv.version = decode_varint(&mut encoded)?.cast_signed(),
-            (5, WireType::LengthDelimited) => kv.value = take(&mut encoded)?,
+            (5, WireType::LengthDelimited) => value = take(&mut encoded)?,
             (6, WireType::Varint) => kv.lease = decode_varint(&mut encoded)?.cast_signed(),
             (field, _) => bail!("unknown protobuf field {field}"),
         }
     }
-    Ok(kv)
+    Ok((kv, value))
 }
 
-fn take(encoded: &mut &[u8]) -> Result<Bytes> {
+fn take<'a>(encoded: &mut &'a [u8]) -> Result<&'a [u8]> {
     let length = usize::try_from(decode_varint(encoded)?)?;
     let (taken, rest) = encoded.split_at_checked(length).context("the record is truncated")?;
     *encoded = rest;
-    Ok(Bytes::copy_from_slice(taken))
+    Ok(taken)
 }
 
 /// Cuts an encoded record. There is always a piece shorter than the others, at the end.
@@ -75,7 +75,17 @@ pub struct Joiner {
 
 impl Joiner {
     /// Takes the next piece and returns the record that it completes.
-    pub fn join(&mut self, (main, sub, number): Key, piece: &[u8]) -> Result<Option<(Revision, KeyValue)>> {
+    pub fn join(&mut self, key: Key, piece: &[u8]) -> Result<Option<(Revision, KeyValue)>> {
+        self.join_with(key, piece, |kv, value| KeyValue { value: Bytes::copy_from_slice(value), ..kv })
+    }
+
+    /// Like [`Joiner::join`]. `build` gets the record and its value separately.
+    pub fn join_with<T>(
+        &mut self,
+        (main, sub, number): Key,
+        piece: &[u8],
+        build: impl FnOnce(KeyValue, &[u8]) -> T,
+    ) -> Result<Option<(Revision, T)>> {
         ensure!(number == self.next, "the checkpoint is corrupt: part of the record at revision {main} is missing");
         self.encoded.extend_from_slice(piece);
         self.next += 1;
@@ -83,10 +93,12 @@ impl Joiner {
             return Ok(None);
         }
         let revision = Revision { main, sub };
-        let kv = decode(&self.encoded).context("the checkpoint is corrupt: cannot decode a key-value record")?;
+        let (kv, value) =
+            decode(&self.encoded).context("the checkpoint is corrupt: cannot decode a key-value record")?;
+        let built = build(kv, value);
         self.encoded.clear();
         self.next = 0;
-        Ok(Some((revision, kv)))
+        Ok(Some((revision, built)))
     }
 }
 

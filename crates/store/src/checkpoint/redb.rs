@@ -17,13 +17,12 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::iter::Peekable;
 use std::ops::{Bound, RangeInclusive};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use mvcc::{Changes, KeyValue, Revision};
+use mvcc::{Record, Revision, Unsaved};
 use prost::Message;
 use redb::{Database, Range, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 
@@ -31,6 +30,7 @@ use super::Checkpoint;
 use super::engine::{Engine, STEP_BYTES};
 use super::load;
 use super::record::{self, Key};
+use super::scan::scan;
 use crate::pb::kvraft;
 use crate::state::State;
 
@@ -38,7 +38,7 @@ use crate::state::State;
 const REMOVED_PER_STEP: usize = 200;
 /// Removed revisions this close to each other are removed in one walk over what lies between.
 const MAX_GAP: i64 = 16;
-/// A file larger than this share of its entries, and than the constant, is written anew.
+/// A file is rewritten when it exceeds this share of the entries that it needs room for, plus the constant.
 pub const MAX_SPACE_PERCENT: u64 = 150;
 const KEPT_SPACE_BYTES: u64 = 16 << 20;
 /// What the engine adds to each entry: the key and where the value ends.
@@ -54,6 +54,10 @@ pub struct Redb {
     engine: Engine,
     /// What the entries of the records take without any waste.
     entry_bytes: u64,
+    /// The highest `entry_bytes` since the file was last rewritten.
+    peak_bytes: u64,
+    /// The state and `entry_bytes` that opening found, until they are loaded or outdated.
+    scanned: Option<(State, u64)>,
 }
 
 pub(super) fn entry_bytes(piece: &[u8]) -> u64 {
@@ -67,13 +71,26 @@ impl Redb {
         let aside = aside(&path);
         remove_if_there(&aside)?;
         let there = path.try_exists().with_context(|| format!("cannot check whether {} exists", path.display()))?;
-        let engine = if there { Engine::open(&path)? } else { take_place(Engine::open(&aside)?, &aside, &path)? };
-        Ok(Redb { path, engine, entry_bytes: 0 })
+        if !there {
+            let engine = take_place(Engine::open(&aside)?, &aside, &path)?;
+            return Ok(Redb { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: None });
+        }
+        let file = File::open(&path).with_context(|| format!("cannot open the checkpoint {}", path.display()))?;
+        let start = Instant::now();
+        let scanned = scan(&|offset, out| file.read_exact_at(out, offset));
+        match &scanned {
+            Ok((_, bytes)) => tracing::info!(bytes, took_ms = start.elapsed().as_millis(), "loaded the checkpoint"),
+            Err(error) => tracing::info!(reason = format!("{error:#}"), "running a full check of the checkpoint"),
+        }
+        let engine = Engine::open_with(&path, scanned.is_ok())?;
+        Ok(Redb { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: scanned.ok() })
     }
 
     #[cfg(test)]
     pub fn on(backend: impl redb::StorageBackend) -> Result<Redb> {
-        Ok(Redb { path: PathBuf::new(), engine: Engine::on(backend)?, entry_bytes: 0 })
+        let scanned = scan(&|offset, out| backend.read(offset, out)).ok();
+        let engine = Engine::on(backend, scanned.is_some())?;
+        Ok(Redb { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
     }
 
     /// Writes what is kept into a new file and lets it take the old one's place.
@@ -89,10 +106,16 @@ impl Redb {
 
 impl Checkpoint for Redb {
     fn load(&mut self) -> Result<Option<State>> {
-        let Some((state, entry_bytes)) = load::load(self.engine.db())? else {
+        let loaded = match self.scanned.take() {
+            None => load::load(self.engine.db())?,
+            scanned => scanned,
+        };
+        let Some((state, entry_bytes)) = loaded else {
             return Ok(None);
         };
         self.entry_bytes = entry_bytes;
+        // The peak is not stored. Assume one that explains the file's size, so that a restart causes no rewrite.
+        self.peak_bytes = entry_bytes.max(self.size_on_disk() * 100 / MAX_SPACE_PERCENT);
         Ok(Some(state))
     }
 
@@ -100,8 +123,9 @@ impl Checkpoint for Redb {
         Ok(load::head(self.engine.db())?.is_some_and(|head| head.installed))
     }
 
-    fn save(&mut self, head: &kvraft::Head, changes: Changes) -> Result<()> {
-        let Changes { written, mut removed, .. } = changes;
+    fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()> {
+        self.scanned = None;
+        let Unsaved { written, mut removed, .. } = changes;
         removed.sort_unstable();
         let gone = remove(&mut self.engine, &removed)?;
         let added = append(&mut self.engine, &written)?;
@@ -110,7 +134,8 @@ impl Checkpoint for Redb {
         Ok(())
     }
 
-    fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Arc<KeyValue>)]) -> Result<()> {
+    fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Record)]) -> Result<()> {
+        self.scanned = None;
         self.engine.step(|transaction| Ok(transaction.delete_table(RECORDS)?)).context(WRITING)?;
         let added = append(&mut self.engine, records)?;
         finish(&mut self.engine, head)?;
@@ -118,13 +143,17 @@ impl Checkpoint for Redb {
         Ok(())
     }
 
-    fn tidy(&mut self) -> Result<()> {
+    fn tidy(&mut self, is_requested: bool) -> Result<()> {
+        self.peak_bytes = self.peak_bytes.max(self.entry_bytes);
+        // A periodic compaction removes up to half of the entries, and new writes soon need that space again.
+        let needed = if is_requested { self.entry_bytes } else { self.peak_bytes.min(2 * self.entry_bytes) };
         let before = self.size_on_disk();
-        if before <= self.entry_bytes * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES {
+        if before <= needed * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES {
             return Ok(());
         }
         let start = Instant::now();
         self.rewrite()?;
+        self.peak_bytes = self.entry_bytes;
         let (bytes, took_ms) = (self.size_on_disk(), start.elapsed().as_millis());
         tracing::info!(before, bytes, took_ms, "defragmented the checkpoint to release disk space");
         Ok(())
@@ -147,7 +176,7 @@ fn finish(engine: &mut Engine, head: &kvraft::Head) -> Result<()> {
 }
 
 /// Returns the bytes of the entries.
-fn append(engine: &mut Engine, written: &[(Revision, Arc<KeyValue>)]) -> Result<u64> {
+fn append(engine: &mut Engine, written: &[(Revision, Record)]) -> Result<u64> {
     let mut bytes = 0;
     for records in by_bytes(written) {
         bytes += engine.step(|transaction| append_all(transaction, records)).context(WRITING)?;
@@ -156,7 +185,7 @@ fn append(engine: &mut Engine, written: &[(Revision, Arc<KeyValue>)]) -> Result<
 }
 
 /// Parts of about [`STEP_BYTES`].
-fn by_bytes(written: &[(Revision, Arc<KeyValue>)]) -> impl Iterator<Item = &[(Revision, Arc<KeyValue>)]> {
+fn by_bytes(written: &[(Revision, Record)]) -> impl Iterator<Item = &[(Revision, Record)]> {
     let mut bytes = 0;
     written.chunk_by(move |(_, kv), _| {
         bytes += kv.bytes() + ENTRY_OVERHEAD_BYTES;
@@ -166,13 +195,13 @@ fn by_bytes(written: &[(Revision, Arc<KeyValue>)]) -> impl Iterator<Item = &[(Re
     })
 }
 
-fn append_all(transaction: &WriteTransaction, written: &[(Revision, Arc<KeyValue>)]) -> Result<u64> {
+fn append_all(transaction: &WriteTransaction, written: &[(Revision, Record)]) -> Result<u64> {
     let mut bytes = 0;
     let mut encoded = Vec::new();
     let mut records = transaction.open_table(RECORDS)?;
     let mut end = records.upper_bound_mut(Bound::<Key>::Unbounded)?;
     for (revision, kv) in written {
-        record::encode(kv, &mut encoded);
+        record::encode(&kv.load(), &mut encoded);
         for (key, piece) in record::pieces(*revision, &encoded) {
             end.insert_before(key, piece).with_context(|| format!("cannot write revision {}", revision.main))?;
             bytes += entry_bytes(piece);

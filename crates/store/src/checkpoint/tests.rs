@@ -7,8 +7,11 @@ use bytes::Bytes;
 use mvcc::{DeleteRange, KeyRange, Put};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use redb::StorageBackend as _;
 
+use super::engine::Engine;
 use super::redb::MAX_SPACE_PERCENT;
+use super::scan::scan;
 use super::{Checkpoint, Redb};
 use crate::state::State;
 
@@ -49,6 +52,7 @@ struct Platter {
     /// Steps until the power goes; `None` is never.
     left: Option<usize>,
     written_bytes: usize,
+    read_bytes: usize,
 }
 
 impl Platter {
@@ -117,6 +121,7 @@ impl redb::StorageBackend for Disk {
         self.with(|p| {
             let found = p.seen.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
             out.copy_from_slice(found);
+            p.read_bytes += out.len();
             Ok(())
         })
     }
@@ -160,7 +165,7 @@ fn change(state: &mut State, round: u8) {
 }
 
 fn save(checkpoint: &mut Redb, state: &mut State) -> anyhow::Result<()> {
-    let changes = state.kv.take_changes();
+    let changes = state.kv.take_unsaved();
     checkpoint.save(&state.head(), changes)
 }
 
@@ -187,7 +192,7 @@ fn saved_state(rounds: u8) -> State {
     let mut state = State::default();
     for round in 0..rounds {
         change(&mut state, round);
-        state.kv.take_changes();
+        state.kv.take_unsaved();
     }
     state
 }
@@ -250,9 +255,9 @@ fn a_checkpoint_follows_its_state_and_can_be_replaced() {
     }
     let other = saved_state(2);
     let mut checkpoint = Redb::open(dir.path()).expect("opens");
-    checkpoint.replace(&other.head(), &other.kv.records()).expect("replaced");
+    checkpoint.replace(&other.head(), &other.kv.snapshot()).expect("replaced");
     assert_same(&checkpoint.load().expect("undamaged").expect("there"), &other);
-    let late = mvcc::Changes { written: other.kv.records(), ..mvcc::Changes::default() };
+    let late = mvcc::Unsaved { written: other.kv.snapshot(), ..mvcc::Unsaved::default() };
     assert!(checkpoint.save(&other.head(), late).is_err(), "what is saved must be newer");
 }
 
@@ -262,10 +267,10 @@ fn a_save_that_fails_halfway_leaves_the_last_checkpoint() {
     let disk = Disk::default();
     let mut checkpoint = Redb::on(disk.clone()).expect("opens");
     let mut state = saved_state(3);
-    checkpoint.replace(&state.head(), &state.kv.records()).expect("saved");
+    checkpoint.replace(&state.head(), &state.kv.snapshot()).expect("saved");
     let before = saved_state(3);
     change(&mut state, 3);
-    let mut changes = state.kv.take_changes();
+    let mut changes = state.kv.take_unsaved();
     assert!(!changes.removed.is_empty(), "the first steps would change nothing");
     changes.written.reverse();
     assert!(checkpoint.save(&state.head(), changes).is_err(), "revisions out of order cannot be appended");
@@ -286,7 +291,7 @@ fn space_is_given_back() {
     }
     save(&mut checkpoint, &mut state).expect("saved");
     let full = checkpoint.size_on_disk();
-    checkpoint.tidy().expect("nothing to do");
+    checkpoint.tidy(false).expect("nothing to do");
     assert_eq!(checkpoint.size_on_disk(), full);
     let keys = KeyRange::from_wire("010".into(), "9".into());
     state.kv.delete_range(&DeleteRange { keys, prev_kv: false });
@@ -295,7 +300,7 @@ fn space_is_given_back() {
     save(&mut checkpoint, &mut state).expect("saved");
     // As if a crash had cut an earlier attempt short.
     std::fs::write(dir.path().join("state.redb.new"), "half").expect("writable");
-    checkpoint.tidy().expect("tidied");
+    checkpoint.tidy(false).expect("tidied");
     let held = u64::try_from(10 * value).expect("small");
     assert!(checkpoint.size_on_disk() < held * MAX_SPACE_PERCENT / 100, "{}", checkpoint.size_on_disk());
     // The file that took the place is the one that is written on.
@@ -306,6 +311,28 @@ fn space_is_given_back() {
     let loaded = Redb::open(dir.path()).expect("opens").load().expect("undamaged");
     assert_same(&loaded.expect("there"), &state);
     assert!(!dir.path().join("state.redb.new").exists());
+}
+
+#[test]
+fn space_that_a_periodic_compaction_frees_is_kept_for_new_writes() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (mut checkpoint, mut state) = (Redb::open(dir.path()).expect("opens"), State::default());
+    for n in 0..700 {
+        put(&mut state, &(n % 350).to_string(), vec![1; 100_000]);
+    }
+    let tidied_mb = |checkpoint: &mut Redb, state: &mut State, is_requested| {
+        save(checkpoint, state).expect("saved");
+        checkpoint.tidy(is_requested).expect("tidied");
+        checkpoint.size_on_disk() / 1_000_000
+    };
+    assert!(tidied_mb(&mut checkpoint, &mut state, false) >= 70);
+    state.kv.compact(state.kv.revision()).expect("goes forward");
+    assert!(tidied_mb(&mut checkpoint, &mut state, false) >= 70, "rewritten after a compaction");
+    drop(checkpoint);
+    let mut checkpoint = Redb::open(dir.path()).expect("opens");
+    checkpoint.load().expect("undamaged");
+    assert!(tidied_mb(&mut checkpoint, &mut state, false) >= 70, "rewritten after a restart");
+    assert!(tidied_mb(&mut checkpoint, &mut state, true) < 45, "not rewritten on request");
 }
 
 /// Far more than the engine's cache holds, and half of it replaced.
@@ -341,7 +368,7 @@ fn damage_is_refused() {
     let disk = Disk::default();
     let mut checkpoint = Redb::on(disk.clone()).expect("opens");
     let mut state = saved_state(3);
-    checkpoint.replace(&state.head(), &state.kv.records()).expect("saved");
+    checkpoint.replace(&state.head(), &state.kv.snapshot()).expect("saved");
     let value = 40_000;
     put(&mut state, "more", vec![7; value]);
     save(&mut checkpoint, &mut state).expect("saved");
@@ -357,4 +384,68 @@ fn damage_is_refused() {
         }
     }
     assert!(refused > value / 97, "only {refused} bytes mattered");
+}
+
+/// Returns a state with a few MB of objects of many sizes, and its file as `kill -9` leaves it.
+fn killed(seed: u64) -> (State, Vec<u8>) {
+    let (disk, mut state, mut rng) = (Disk::default(), State::default(), StdRng::seed_from_u64(seed));
+    let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+    // They make the header larger than a page.
+    (1..2000).for_each(|id| state.kv.grant(id, 60).expect("a new lease"));
+    for round in 0..3 {
+        for n in 0..150 {
+            let words = rng.random_range(0..[20, 300, 3000, 20_000][n % 4]);
+            let value = format!(r#"{{"{}":{n}}}"#, "spec".repeat(words));
+            put(&mut state, &format!("/registry/pods/{}", rng.random_range(0..300)), value.into());
+        }
+        change(&mut state, round);
+        save(&mut checkpoint, &mut state).expect("saved");
+    }
+    (state, disk.with(|p| p.seen.clone()))
+}
+
+/// Earlier releases use redb's full check, so this also covers a rollback.
+#[test]
+fn a_scan_finds_what_redb_finds() {
+    for seed in 0..3 {
+        let (state, file) = killed(seed);
+        let disk = Disk::holding(file);
+        let (scanned, bytes) = scan(&|offset, out| disk.read(offset, out)).expect("intact");
+        let engine = Engine::on(disk, false).expect("opens");
+        let (loaded, expected_bytes) = super::load::load(engine.db()).expect("intact").expect("saved");
+        assert_same(&scanned, &state);
+        assert_same(&loaded, &state);
+        assert_eq!(bytes, expected_bytes);
+    }
+}
+
+#[test]
+fn a_restart_after_a_kill_leaves_no_pass_to_redb() {
+    let (mut state, mut file) = killed(7);
+    for round in 0..3 {
+        let disk = Disk::holding(file);
+        let (_, held) = scan(&|offset, out| disk.read(offset, out)).expect("intact");
+        let scanned = disk.with(|p| std::mem::take(&mut p.read_bytes));
+        let mut checkpoint = Redb::on(disk.clone()).expect("opens");
+        assert_same(&checkpoint.load().expect("intact").expect("saved"), &state);
+        let extra = disk.with(|p| p.read_bytes) - scanned;
+        assert!(extra < position(held) / 4, "round {round}: redb read {extra} of {held} bytes");
+        if round > 0 {
+            change(&mut state, round);
+            save(&mut checkpoint, &mut state).expect("saved");
+        }
+        file = disk.with(|p| p.seen.clone());
+    }
+}
+
+/// Earlier releases commit in one phase.
+#[test]
+fn the_checkpoint_of_a_killed_earlier_release_opens() {
+    let (state, file) = killed(8);
+    let disk = Disk::holding(file);
+    let engine = Engine::on(disk.clone(), false).expect("opens");
+    engine.db().begin_write().expect("writable").commit().expect("committed");
+    let left = Disk::holding(disk.with(|p| p.seen.clone()));
+    assert!(scan(&|offset, out| left.read(offset, out)).is_err());
+    assert_same(&Redb::on(left).expect("opens").load().expect("intact").expect("saved"), &state);
 }

@@ -1,6 +1,7 @@
 //! The checkpoint thread: brings the engine up to date, away from everything that waits.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,13 @@ fn may_take(bytes: u64) -> Duration {
     AT_ALL + Duration::from_secs(bytes / BYTES_PER_SECOND)
 }
 
+/// Estimates the I/O of a checkpoint. Removing records reads and rewrites their pages, and replacing all reads the file.
+fn io_bytes(job: &Job, file_bytes: u64) -> u64 {
+    const BYTES_PER_REMOVAL: u64 = 16 << 10;
+    let removed = if job.whole { file_bytes } else { job.changes.removed.len() as u64 * BYTES_PER_REMOVAL };
+    job.changes.written_bytes as u64 + removed.min(file_bytes)
+}
+
 pub fn run(
     mut checkpoint: Box<dyn Checkpoint>,
     jobs: &Receiver<Job>,
@@ -31,13 +39,13 @@ pub fn run(
         let start = Instant::now();
         let mark = Mark { index: job.head.applied_index, term: job.head.applied_term };
         let (written, removed) = (job.changes.written.len(), job.changes.removed.len());
-        let bytes = job.changes.written_bytes;
+        let bytes = io_bytes(&job, checkpoint.size_on_disk());
         failpoint!("checkpoint-before-save");
-        let saved = gauges.checkpoint_disk.during(may_take(bytes as u64), || {
+        let saved = gauges.checkpoint_disk.during(may_take(bytes), || {
             if job.whole {
-                checkpoint.replace(&job.head, &job.changes.load().written)
+                checkpoint.replace(&job.head, &job.changes.written)
             } else {
-                checkpoint.save(&job.head, job.changes.load())
+                checkpoint.save(&job.head, job.changes)
             }
         });
         failpoint!("checkpoint-after-save");
@@ -55,10 +63,30 @@ pub fn run(
         }
         // The log can be cut by now; what follows keeps only the next checkpoint waiting.
         let all = checkpoint.size_on_disk();
-        if let Err(error) = gauges.checkpoint_disk.during(may_take(all), || checkpoint.tidy()) {
+        let is_requested = gauges.defragmentation_pending.swap(false, Ordering::Relaxed);
+        if let Err(error) = gauges.checkpoint_disk.during(may_take(all), || checkpoint.tidy(is_requested)) {
             let _ = inputs.send(Input::Failed(error));
             return;
         }
         gauges.set_disk_bytes(checkpoint.size_on_disk());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mvcc::{Revision, Unsaved};
+
+    use super::*;
+    use crate::pb::kvraft::Head;
+
+    #[test]
+    fn a_large_compaction_is_not_mistaken_for_a_stalled_disk() {
+        let seconds = |removals: usize, whole: bool| {
+            let mut changes = Unsaved::default();
+            changes.removed.resize(removals, Revision { main: 1, sub: 0 });
+            may_take(io_bytes(&Job { head: Head::default(), changes, whole, replaced: None }, 1 << 30)).as_secs()
+        };
+        assert_eq!([0, 6_400, 400_000].map(|removals| seconds(removals, false)), [10, 110, 1_034]);
+        assert_eq!(seconds(0, true), 1_034);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -32,6 +33,8 @@ pub struct Proposal {
 pub struct Handle {
     inputs: UnboundedSender<Input>,
     permits: Arc<Semaphore>,
+    /// Whether the Raft thread of a sole member is writing the log itself. Its state is current then.
+    pub(super) syncing: Arc<RwLock<bool>>,
     /// How long a request may take.
     pub request_timeout: Duration,
 }
@@ -39,7 +42,7 @@ pub struct Handle {
 impl Handle {
     pub(super) fn new(inputs: UnboundedSender<Input>, election_timeout: Duration) -> Handle {
         let request_timeout = REQUEST_TIMEOUT.saturating_add(election_timeout.saturating_mul(REQUEST_ELECTIONS));
-        Handle { inputs, permits: Arc::new(Semaphore::new(MAX_PROPOSALS)), request_timeout }
+        Handle { inputs, permits: Arc::new(Semaphore::new(MAX_PROPOSALS)), syncing: Arc::default(), request_timeout }
     }
 
     /// Puts a command through the log and returns what applying it answered.
@@ -64,7 +67,14 @@ impl Handle {
     /// for the disk, this does not.
     pub async fn read_index(&self) -> Result<(), Refusal> {
         let (ready, is_ready) = oneshot::channel();
-        self.send(Input::Read(ready))?;
+        {
+            // Sent under the lock, so the Raft thread sees the read before it decides to sync.
+            let syncing = self.syncing.read();
+            if *syncing {
+                return Ok(());
+            }
+            self.send(Input::Read(ready))?;
+        }
         self.wait(is_ready).await
     }
 
@@ -105,6 +115,14 @@ impl Handle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_read_does_not_wait_for_a_syncing_raft_thread() {
+        let (inputs, queue) = super::super::inputs();
+        let handle = Handle::new(inputs, Duration::from_secs(1));
+        *handle.syncing.write() = true;
+        assert_eq!((handle.read_index().await, queue.len()), (Ok(()), 0));
+    }
 
     /// Where elections take long, so may what waits for one.
     #[test]

@@ -1,10 +1,12 @@
 //! The log thread: writes what Raft wants durable, one sync for all that waits.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use raft::prelude::{Entry, HardState};
 use raftlog::{Record, Wal};
 use tokio::sync::mpsc::UnboundedSender;
@@ -20,30 +22,39 @@ const SLOW_SYNC_MS: u128 = 1_000;
 /// One that takes longer is by a disk that hangs, until it ends.
 const MAY_TAKE: Duration = Duration::from_secs(2);
 
+/// The log, which the Raft thread may also append to while the log thread is idle.
+pub struct Log {
+    pub wal: Mutex<Wal>,
+    /// Writes that were sent to the log thread and have not succeeded yet.
+    pub queued: AtomicUsize,
+    pub gauges: Arc<Gauges>,
+}
+
 pub struct LogWriter {
-    pub wal: Wal,
+    pub log: Arc<Log>,
     pub writes: Receiver<Write>,
     pub inputs: UnboundedSender<Input>,
-    pub gauges: Arc<Gauges>,
 }
 
 impl LogWriter {
     /// Runs until the raft thread is gone, or the disk fails.
-    pub fn run(mut self) {
+    pub fn run(self) {
         if let Err(error) = self.write_all() {
             // The receiver may be gone already; then nobody is left to tell.
             let _ = self.inputs.send(Input::Failed(error.into()));
         }
     }
 
-    fn write_all(&mut self) -> Result<(), raftlog::Error> {
+    fn write_all(&self) -> Result<(), raftlog::Error> {
+        let log = &self.log;
         while let Ok(first) = self.writes.recv() {
             let mut records = Vec::new();
             let mut newest = None;
             let mut last = None;
-            let mut bytes = 0;
+            let (mut taken, mut bytes) = (0, 0);
             let mut next = Some(first);
             while let Some(write) = next {
+                taken += 1;
                 match write {
                     Write::Append { number, entries, hard_state } => {
                         bytes += entries.iter().map(|e| e.data.len()).sum::<usize>();
@@ -61,31 +72,40 @@ impl LogWriter {
             if let Some((number, hard_state)) = newest {
                 // Of several only the last counts: the batch is kept whole or not at all.
                 records.push(state_record(&hard_state));
-                self.append(&records)?;
+                log.append(&records)?;
                 // Without a raft thread the next `recv` ends this one.
                 let _ = self.inputs.send(Input::Persisted { number });
             }
             match last {
                 Some(Write::Cut(mark)) => {
-                    let removed = self.gauges.log_disk.during(MAY_TAKE, || self.wal.cut(mark))?;
+                    let removed = log.gauges.log_disk.during(MAY_TAKE, || log.wal.lock().cut(mark))?;
                     tracing::debug!(index = mark.index, removed, "purged WAL segments covered by a checkpoint");
                 }
                 Some(Write::Jump(mark)) => {
-                    self.gauges.log_disk.during(MAY_TAKE, || self.wal.jump(mark))?;
+                    log.gauges.log_disk.during(MAY_TAKE, || log.wal.lock().jump(mark))?;
                     tracing::debug!(index = mark.index, "reset the WAL after installing a snapshot");
                 }
                 _ => {}
             }
+            log.queued.fetch_sub(taken, Ordering::Release);
         }
         Ok(())
     }
+}
 
-    fn append(&mut self, records: &[Record]) -> Result<(), raftlog::Error> {
+impl Log {
+    /// Appends and syncs on the calling thread.
+    pub fn append_now(&self, entries: Vec<Entry>, hard_state: &HardState) -> Result<(), raftlog::Error> {
+        self.append(&Vec::from_iter(entries.into_iter().map(entry_record).chain([state_record(hard_state)])))
+    }
+
+    fn append(&self, records: &[Record]) -> Result<(), raftlog::Error> {
+        let mut wal = self.wal.lock();
         let start = Instant::now();
-        self.gauges.log_disk.during(MAY_TAKE, || self.wal.append(records))?;
+        self.gauges.log_disk.during(MAY_TAKE, || wal.append(records))?;
         let took = start.elapsed();
         self.gauges.syncs.observe(took);
-        self.gauges.set_log_bytes(self.wal.appended_bytes());
+        self.gauges.set_log_bytes(wal.appended_bytes());
         if took.as_millis() > SLOW_SYNC_MS {
             tracing::warn!(took_ms = took.as_millis(), records = records.len(), "slow fdatasync");
         }

@@ -1,10 +1,12 @@
 //! The member on threads: one drives the core and applies, one writes the log, one writes checkpoints.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::RwLock;
 use raft::prelude::{Message, MessageType};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +16,7 @@ use super::checkpointer;
 use super::core::{Config, Core, Input};
 use super::effects::{Delivery, Job, Outgoing, Write};
 use super::handle::Handle;
-use super::log_writer::LogWriter;
+use super::log_writer::{Log, LogWriter};
 use super::threads::{RaftThread, Threads, spawn};
 use crate::checkpoint::Checkpoint;
 use crate::pb::etcdserverpb as pb;
@@ -75,17 +77,19 @@ pub fn start(
     let next_tick = Instant::now() + tick;
     let (deliveries, deliveries_rx) = unbounded_channel();
     tokio::spawn(deliver(deliveries_rx, shared.clone()));
-    let node = Node { core, inputs, writes, jobs, deliveries, peers, failed, tick, next_tick, removed_at: None };
-    let gauges = shared.gauges.clone();
-    let writer = LogWriter { wal, writes: writes_rx, inputs: inputs_tx.clone(), gauges };
+    let election_ticks = u32::try_from(config.election_ticks).unwrap_or(u32::MAX);
+    let handle = Handle::new(inputs_tx.clone(), tick.saturating_mul(election_ticks));
+    let log = Arc::new(Log { wal: wal.into(), queued: 0.into(), gauges: shared.gauges.clone() });
+    let writer = LogWriter { log: log.clone(), writes: writes_rx, inputs: inputs_tx.clone() };
+    let syncing = handle.syncing.clone();
+    let node =
+        Node { core, inputs, log, syncing, writes, jobs, deliveries, peers, failed, tick, next_tick, removed_at: None };
     let (checkpoint_inputs, gauges) = (inputs_tx.clone(), shared.gauges.clone());
     let others = vec![
         spawn("log", move || writer.run())?,
         spawn("checkpoint", move || checkpointer::run(checkpoint, &jobs_rx, &checkpoint_inputs, &gauges))?,
     ];
-    let threads = raft.begin(node, inputs_tx.clone(), others);
-    let election_ticks = u32::try_from(config.election_ticks).unwrap_or(u32::MAX);
-    Ok((Handle::new(inputs_tx, tick.saturating_mul(election_ticks)), threads))
+    Ok((handle, raft.begin(node, inputs_tx, others)))
 }
 
 /// Ends when the raft thread has. The queue is short by itself: who is answered waits for that before asking again.
@@ -98,6 +102,8 @@ async fn deliver(mut deliveries: UnboundedReceiver<Delivery>, shared: Arc<Shared
 pub(super) struct Node {
     core: Core,
     inputs: UnboundedReceiver<Input>,
+    log: Arc<Log>,
+    syncing: Arc<RwLock<bool>>,
     writes: Sender<Write>,
     jobs: Sender<Job>,
     deliveries: UnboundedSender<Delivery>,
@@ -124,6 +130,9 @@ impl Node {
         let grace = self.tick.saturating_mul(ticks).saturating_mul(REMOVED_ELECTIONS);
         loop {
             let done = self.core.drive()?;
+            if self.write_directly()? {
+                continue;
+            }
             let tells_followers = self.core.effects.messages.iter().any(|m| m.msg_type() == MessageType::MsgAppend);
             let deliveries = std::mem::take(&mut self.core.effects.deliveries);
             let carried_out = self.carry_out();
@@ -142,6 +151,33 @@ impl Node {
             }
             self.take_inputs().await?;
         }
+    }
+
+    /// Writes a single entry on this thread if a sole member has nothing else to do, which saves two thread wake-ups.
+    /// Returns whether it did. Under load the log thread writes, so that applying and syncing overlap.
+    fn write_directly(&mut self) -> Result<bool> {
+        let effects = &mut self.core.effects;
+        let is_single = matches!(&effects.writes[..], [Write::Append { entries, .. }] if entries.len() == 1);
+        let is_idle = effects.deliveries.is_empty() && effects.messages.is_empty() && effects.jobs.is_empty();
+        if !(is_single && is_idle && self.core.shared.status.is_alone()) || self.log.queued.load(Ordering::Acquire) > 0
+        {
+            return Ok(false);
+        }
+        let mut syncing = self.syncing.write();
+        // This also ensures that the log thread's last `Persisted` has been handled.
+        if !self.inputs.is_empty() {
+            return Ok(false);
+        }
+        *syncing = true;
+        drop(syncing);
+        let Some(Write::Append { number, entries, hard_state }) = effects.writes.pop() else {
+            unreachable!("matched above")
+        };
+        let appended = self.log.append_now(entries, &hard_state);
+        *self.syncing.write() = false;
+        appended?;
+        self.core.take(Input::Persisted { number })?;
+        Ok(true)
     }
 
     fn carry_out(&mut self) -> Result<()> {
@@ -164,6 +200,7 @@ impl Node {
         effects.snapshots.into_iter().for_each(|outgoing| self.peers.send_snapshot(outgoing));
         failpoint!("raft-after-send");
         for write in effects.writes {
+            self.log.queued.fetch_add(1, Ordering::Relaxed);
             if self.writes.send(write).is_err() {
                 return Err(self.why_the_log_ended());
             }

@@ -77,9 +77,10 @@ impl Kv {
         let reading = self.read(!r.range_end.is_empty(), move |shared| {
             let state = shared.state.read();
             state.auth.guard(&asker).range(&r)?;
-            let result = state.kv.range(&convert::range(r)?)?;
+            let range = convert::range(r)?;
+            let selection = state.kv.select(&range)?;
             drop(state);
-            Ok(convert::range_response(&result))
+            Ok(convert::range_response(&selection.load()))
         });
         let mut response = reading.await?;
         self.0.shared.gauges.operations.ranges.inc();

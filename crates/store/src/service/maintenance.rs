@@ -156,10 +156,11 @@ impl pb::maintenance_server::Maintenance for Maintenance {
         Ok(Response::new(self.status()))
     }
 
-    /// Space is reused online; what can be done on demand is a checkpoint and a cut of the log.
+    /// Saves a checkpoint and truncates the log. A sparse file is then rewritten in the background.
     async fn defragment(&self, r: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
         self.0.admit_admin(r).await?;
         let start = Instant::now();
+        self.0.shared.gauges.defragmentation_pending.store(true, std::sync::atomic::Ordering::Relaxed);
         self.0.node.checkpoint().await?;
         self.0.shared.gauges.defragmentations.observe(start.elapsed());
         Ok(Response::new(pb::DefragmentResponse { header: self.0.shared.header_now() }))

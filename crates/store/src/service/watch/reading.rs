@@ -90,7 +90,10 @@ impl Task {
         while let Some(place) = self.watches.get_mut(&id) {
             let (read, revision) = {
                 let state = self.context.shared.state.read();
-                (state.kv.history().read(place.next..end, &place.filter, LIMITS), state.kv.revision())
+                (
+                    state.kv.history().read_with(place.next..end, &place.filter, LIMITS, place.prev_kv),
+                    state.kv.revision(),
+                )
             };
             let batch = match read {
                 Ok(batch) => batch,

@@ -1,0 +1,100 @@
+//! Loads and verifies a checkpoint in one pass. Worker threads read and compress parts of it, and the caller's thread
+//! indexes them in order.
+
+use std::num::NonZeroUsize;
+use std::sync::mpsc::sync_channel;
+use std::thread;
+
+use anyhow::{Context, Result, ensure};
+use mvcc::{Compressor, Record, Revision};
+use prost::Message;
+use redb::{TableHandle, Value};
+use redbscan::{ReadAt, Table};
+
+use super::record::{Joiner, Key, PIECE_BYTES};
+use super::redb::{HEAD, META, RECORDS, entry_bytes};
+use crate::pb::kvraft;
+use crate::state::State;
+
+/// Small in tests, so that records span parts.
+const PART_LEAVES: usize = if cfg!(test) { 5 } else { 512 };
+/// Finished parts that may wait, per worker.
+const PARTS_AHEAD: usize = 8;
+/// More would only wait for the indexing thread.
+const MAX_WORKERS: usize = 6;
+
+/// The records whose first piece is in a range of leaves.
+#[derive(Default)]
+struct Part {
+    records: Vec<(Revision, Record)>,
+    entries: u64,
+    entry_bytes: u64,
+}
+
+/// Returns the state and the bytes of its entries. On success, every page in use has been verified.
+pub fn scan(read: &ReadAt<'_>) -> Result<(State, u64)> {
+    let tables = redbscan::open(read)?;
+    let (meta, records) = tables.get(META.name()).zip(tables.get(RECORDS.name())).context("a table is missing")?;
+    ensure!(tables.len() == 2, "there is an unknown table");
+    let mut head = None;
+    meta.visit(0..meta.leaves(), &mut |key, value| {
+        if key == HEAD.as_bytes() {
+            head = Some(kvraft::Head::decode(value));
+        }
+    })?;
+    let head = head.context("the header is missing")??;
+    let parts = records.leaves().div_ceil(PART_LEAVES);
+    let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_WORKERS).min(parts);
+    thread::scope(|scope| {
+        let queues = Vec::from_iter((0..workers).map(|first| {
+            let (finished, queue) = sync_channel(PARTS_AHEAD);
+            scope.spawn(move || {
+                let mut compressor = Compressor::default();
+                for number in (first..parts).step_by(workers) {
+                    if finished.send(read_part(records, number, &mut compressor)).is_err() {
+                        return;
+                    }
+                }
+            });
+            queue
+        }));
+        let (mut entries, mut bytes, mut outcome) = (0, 0, Ok(()));
+        let in_order = queues.iter().cycle().take(parts).map_while(|queue| {
+            let part = queue.recv().ok()?.map_err(|error| outcome = Err(error)).ok()?;
+            entries += part.entries;
+            bytes += part.entry_bytes;
+            Some(part.records)
+        });
+        let state = State::from_records(head, in_order.flatten())?;
+        outcome?;
+        ensure!(entries == records.entries(), "records are missing");
+        Ok((state, bytes))
+    })
+}
+
+fn read_part(table: &Table<'_>, number: usize, compressor: &mut Compressor) -> Result<Part> {
+    let (mut part, mut joiner, mut outcome) = (Part::default(), Joiner::default(), Ok(()));
+    let own = number * PART_LEAVES..table.leaves().min((number + 1) * PART_LEAVES);
+    let following = (own.end..table.leaves()).map(|leaf| (leaf..leaf + 1, false));
+    let mut in_record = false;
+    for (leaves, is_own) in std::iter::once((own, true)).chain(following) {
+        table.visit(leaves, &mut |key, piece| {
+            let key = <Key as Value>::from_bytes(key);
+            if !(in_record || (is_own && key.2 == 0)) {
+                return;
+            }
+            in_record = piece.len() >= PIECE_BYTES;
+            part.entries += 1;
+            part.entry_bytes += entry_bytes(piece);
+            match joiner.join_with(key, piece, |kv, value| compressor.record(kv, value)) {
+                Ok(record) => part.records.extend(record),
+                Err(error) => outcome = Err(error),
+            }
+        })?;
+        if !in_record {
+            break;
+        }
+    }
+    ensure!(!in_record, "the last record is incomplete");
+    outcome.map(|()| part)
+}
