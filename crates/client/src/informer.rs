@@ -1,7 +1,7 @@
 //! A local copy of one kind, kept current by a watch, with callbacks for what changed.
 //!
 //! Invariants: readers never wait for the network; a callback sees every difference between two states of the copy,
-//! with the old object at hand; after a lost connection the copy is re-listed and the differences are reported like
+//! with the old object at hand; after an expired watch the copy is re-listed and the differences are reported like
 //! any other change, deletions included.
 
 mod cached;
@@ -28,6 +28,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::backoff::wait;
 pub use cached::Cached;
 use cached::Decoder;
 use reflector::{Ask, Cache, Reflector};
@@ -35,8 +36,10 @@ pub use skim::Fields;
 
 /// An informer packs objects only while it has at least this many.
 const PACK_FROM: usize = 64;
-const RETRY_FIRST: Duration = Duration::from_millis(100);
-const RETRY_MOST: Duration = Duration::from_secs(5);
+const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Makes [`Informer::catch_up`] ask the server for the current resourceVersion of its own resource.
+pub const LATEST: u64 = u64::MAX;
 
 /// The events of a watch that never ends. After an error it is asked again later and later, until something has come: that it
 /// has begun anew is nothing.
@@ -59,17 +62,13 @@ where
     })
 }
 
-/// The store's, for [`Informer::catch_up`]; if it cannot be had, one that only a new list reaches.
+/// Returns the current resourceVersion of Namespaces, or [`LATEST`] if the request fails.
+///
+/// Prefer [`LATEST`]: this value means nothing to a resource in another store, as Leases and Events can be.
 pub async fn revision(client: &kube::Client) -> u64 {
     let (namespaces, one) = (Api::<Namespace>::all(client.clone()), ListParams::default().limit(1));
-    let listed = tokio::time::timeout(RETRY_MOST, namespaces.list_metadata(&one)).await;
-    listed.ok().and_then(|list| list.ok()?.metadata.resource_version?.parse().ok()).unwrap_or(u64::MAX)
-}
-
-/// Doubles with every error, with jitter.
-fn wait(errors: u32) -> Duration {
-    let base = RETRY_FIRST.saturating_mul(1 << errors.saturating_sub(1).min(10)).min(RETRY_MOST);
-    base.mul_f64(1.0 + 0.2 * rand::random::<f64>())
+    let listed = tokio::time::timeout(REVISION_TIMEOUT, namespaces.list_metadata(&one)).await;
+    listed.ok().and_then(|list| list.ok()?.metadata.resource_version?.parse().ok()).unwrap_or(LATEST)
 }
 
 /// `namespace/name`, or `name` for cluster-scoped objects.
@@ -187,7 +186,8 @@ where
         all.iter().map(Cached::get).collect()
     }
 
-    /// Waits until the handlers have heard of all changes up to a revision that the store has reached, or the informer is stopped.
+    /// Waits until the handlers have heard of all changes up to a resourceVersion of this resource, or the informer is
+    /// stopped. [`LATEST`] includes every write that completed before the call.
     pub async fn catch_up(&self, revision: u64) {
         let (waits, done) = oneshot::channel();
         // In both cases the answer is that it is dropped.
@@ -299,7 +299,7 @@ struct State<K> {
     objects: Arc<RwLock<Objects<K>>>,
     handlers: Arc<Mutex<Vec<Handler<K>>>>,
     trim: Option<Trim<K>>,
-    /// The keys seen in the list under way.
+    /// The keys seen in the list under way, unless the copy was empty before it.
     fresh: Option<HashSet<Key>>,
     fields: Option<Fields>,
     packing: Option<(Packer, Arc<Decoder<K>>)>,
@@ -355,7 +355,7 @@ impl<K: Resource + Clone> State<K> {
     /// `json` is the text from which the event's object was decoded.
     fn step_with(&mut self, event: Event<K>, json: Option<&[u8]>) {
         match event {
-            Event::Init => self.fresh = Some(HashSet::new()),
+            Event::Init => self.fresh = (self.count > 0).then(HashSet::new),
             Event::InitApply(object) => {
                 if let Some(fresh) = &mut self.fresh {
                     fresh.insert(Key::of(&object));
@@ -365,7 +365,7 @@ impl<K: Resource + Clone> State<K> {
             Event::Apply(object) => self.put(object, json),
             Event::Delete(object) => self.remove(&Key::of(&object), Some(object)),
             Event::InitDone => {
-                let fresh = self.fresh.take().unwrap_or_default();
+                let Some(fresh) = self.fresh.take() else { return };
                 for key in self.keys().into_iter().filter(|key| !fresh.contains(key)) {
                     self.remove(&key, None);
                 }
@@ -465,17 +465,6 @@ mod tests {
             state.step(event);
         }
         assert_eq!(*seen.lock(), expected);
-    }
-
-    #[test]
-    fn waits_grow() {
-        let close = |errors, millis: u64| {
-            let waited = wait(errors).as_millis() as u64;
-            assert!((millis..=millis * 6 / 5).contains(&waited), "{errors}: {waited}");
-        };
-        close(1, 100);
-        close(3, 400);
-        close(100, 5_000);
     }
 
     /// A kind that is not served is not asked for ten times a second.

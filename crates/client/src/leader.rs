@@ -36,7 +36,7 @@ const CALM: u32 = 120;
 const STANDBY: &str = "coxswain.io/standby";
 /// Renewals without a standby before the leader asks for the solo duration.
 const SOLO_AFTER: u32 = 5;
-/// The longest pause after a failed attempt to acquire the Lease, for example while the API server starts.
+/// The longest pause after a failed attempt to acquire or renew the Lease, for example while the API server starts.
 const ACQUIRE_RETRY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
@@ -323,7 +323,7 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
                 break;
             }
             // Also when somebody else wrote to it: whose it is then is seen the next time.
-            Ok(Err(error)) => (why, pause) = (error.to_string(), election.retry_period),
+            Ok(Err(error)) => (why, pause) = (error.to_string(), election.retry_period.min(ACQUIRE_RETRY)),
             Err(_) => break,
         }
     }

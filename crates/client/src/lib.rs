@@ -2,6 +2,7 @@
 //! queue, leader election and events. Thin over kube-rs.
 
 pub mod accounts;
+pub mod backoff;
 pub mod connect;
 pub mod delegation;
 pub mod in_cluster;

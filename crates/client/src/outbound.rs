@@ -3,6 +3,7 @@
 //! It follows redirects, but never from HTTPS to HTTP. Tokens, client certificates and impersonation headers go only
 //! to the scheme, host and port of the original URL.
 
+mod coalesce;
 mod dial;
 mod proxy;
 mod redirect;

@@ -42,7 +42,7 @@ pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client, token: Cancella
                 }
                 Err(error) => {
                     tracing::debug!(%error, "failed to renew node lease");
-                    tokio::time::sleep(retry).await;
+                    tokio::time::sleep(client::backoff::jitter(retry)).await;
                     retry = (retry * 2).min(RETRY_MOST);
                 }
             }

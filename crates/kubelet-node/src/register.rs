@@ -96,7 +96,7 @@ impl Registrar {
                     Ok(()) => UNREADY,
                     Err(error) => {
                         tracing::warn!(%error, "failed to register node or update node status");
-                        RETRY
+                        client::backoff::jitter(RETRY)
                     }
                 };
                 tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().report_is_due() => {} }

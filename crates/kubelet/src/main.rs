@@ -42,6 +42,7 @@ fn run(settings: Settings) -> anyhow::Result<()> {
         // A node may wait long for its first certificate.
         if let Some(app) = token.run_until_cancelled(Box::pin(kubelet::app::build(settings, &token))).await {
             app?.run(token).await;
+            client::recorder::flush().await;
         }
         Ok(())
     });

@@ -116,8 +116,10 @@ fn writers(
 ) -> Writers {
     Box::new(move |tenure: Tenure| {
         let fence = |client| fenced(client, tenure.clone());
-        Writer::new(fence(client.clone()), names.iter().map(String::as_str), rate())
-            .with_extenders(extenders.behind(fence))
+        // Events report what has already happened, so they are still written after the term.
+        let mut writer = Writer::new(client.clone(), names.iter().map(String::as_str), rate());
+        writer.client = fence(client.clone());
+        writer.with_extenders(extenders.behind(fence))
     })
 }
 
@@ -178,7 +180,7 @@ struct Worker {
 impl Worker {
     async fn take_over(&self, tenure: Tenure, leading: CancellationToken) {
         // Else room would be given away that the last leader has filled.
-        self.work(client::informer::revision(&self.client).await, tenure, leading).await;
+        self.work(client::informer::LATEST, tenure, leading).await;
     }
 
     async fn work(&self, revision: u64, tenure: Tenure, leading: CancellationToken) {

@@ -32,5 +32,7 @@ fn start(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
     let running =
         runtime.spawn(async { scheduler::run_with(flags, options, config, daemon::shutdown::token()?).await });
-    runtime.block_on(running)?
+    let outcome = runtime.block_on(running)?;
+    runtime.block_on(client::recorder::flush());
+    outcome
 }

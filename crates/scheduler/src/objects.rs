@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Debug;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
@@ -12,6 +13,7 @@ use k8s_openapi::api::scheduling::v1alpha2 as workloads;
 use k8s_openapi::api::storage::v1 as storage;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::core::{ClusterResourceScope, NamespaceResourceScope};
+use parking_lot::Mutex;
 use scheduling::labels::Labels;
 use scheduling::selector::Selector;
 use scheduling::snapshot::Budget;
@@ -103,8 +105,25 @@ impl Reduced for Pod {
     const PLURAL: &'static str = "pods";
 
     fn reduce(pod: core::Pod) -> (ObjectMeta, Self) {
-        let info = Arc::new(PodInfo::new(&pod));
-        (pod.metadata, Pod(info))
+        let mut info = PodInfo::new(&pod);
+        info.labels = shared(info.labels);
+        (pod.metadata, Pod(Arc::new(info)))
+    }
+}
+
+/// Returns the equal labels of a recently received pod, if any, so that replicas hold one copy.
+fn shared(labels: Labels) -> Labels {
+    const SLOTS: usize = 2048;
+    /// Bounds the memory that the labels of deleted pods can keep.
+    const MAX_LABELS: usize = 32;
+    static RECENT: Mutex<[Option<Labels>; SLOTS]> = Mutex::new([const { None }; SLOTS]);
+    if labels.iter().count() > MAX_LABELS {
+        return labels;
+    }
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&labels);
+    match &mut RECENT.lock()[hash as usize % SLOTS] {
+        Some(recent) if *recent == labels => recent.clone(),
+        slot => slot.insert(labels).clone(),
     }
 }
 
@@ -311,6 +330,16 @@ mod tests {
         assert!(set.meta().annotations.is_none());
         assert!(set.object.selector().matches(&Labels::from([("app", "web")])));
         assert!(!set.object.selector().matches(&Labels::from([("app", "db")])));
+    }
+
+    #[test]
+    fn replicas_share_their_labels() {
+        let pods = ["shop", "shop", "blog"].map(|app| {
+            serde_json::from_value::<Watched<Pod>>(json!({"metadata": {"labels": {"app": app}}})).expect("a pod")
+        });
+        let apps = pods.each_ref().map(|pod| pod.object.0.labels.get("app").expect("labelled"));
+        assert_eq!(apps, ["shop", "shop", "blog"]);
+        assert!(std::ptr::eq(apps[0], apps[1]));
     }
 
     #[test]

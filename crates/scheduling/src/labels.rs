@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,9 +15,9 @@ pub fn digest(annotations: Option<&BTreeMap<String, String>>) -> u64 {
     annotations.map_or(0, |all| BuildHasherDefault::<DefaultHasher>::new().hash_one(all))
 }
 
-/// An immutable set of labels, sorted by key.
+/// An immutable set of labels, sorted by key. Clones share their memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
-pub struct Labels(Box<[(Box<str>, Box<str>)]>);
+pub struct Labels(Arc<[(Box<str>, Box<str>)]>);
 
 impl Labels {
     pub fn get(&self, key: &str) -> Option<&str> {

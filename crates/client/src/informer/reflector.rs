@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use futures::{AsyncBufReadExt as _, FutureExt as _, StreamExt as _};
+use futures::{AsyncBufReadExt as _, FutureExt as _, StreamExt as _, TryStreamExt as _};
+use http_body_util::BodyExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::Error::{BuildRequest, ReadEvents, SerdeError};
 use kube::api::{ListParams, WatchEvent, WatchParams};
@@ -17,9 +18,10 @@ use kube::core::{Request, Status};
 use kube::runtime::watcher::Config;
 use serde::de::IgnoredAny;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::wait;
+use super::LATEST;
+use crate::backoff;
 
 /// A revision, and who waits for it.
 pub type Ask = (u64, oneshot::Sender<()>);
@@ -30,9 +32,20 @@ struct Span {
     silence: Duration,
 }
 
-const LONG: Span = Span { seconds: 290, silence: Duration::from_secs(295) };
+/// The range of `timeoutSeconds`, as in client-go. Watches that began together after a restart then end apart.
+const LONG_SECONDS: std::ops::Range<u32> = 300..600;
+const LONG_SILENCE: Duration = Duration::from_secs(295);
+/// A server that has just restarted can take this long to begin a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this many consecutive errors, a watch that cannot reach its resourceVersion is replaced by a list.
+const MAX_RESUME_ERRORS: u32 = 5;
 /// Our API server sends such a watch a bookmark as soon as it has caught up.
 const BRIEF: Span = Span { seconds: 2, silence: Duration::from_secs(1) };
+
+#[derive(serde::Deserialize)]
+struct ListHead {
+    metadata: ListMeta,
+}
 
 /// The typed half of an informer, which decodes and stores objects and calls the handlers.
 pub(super) trait Cache: Send {
@@ -97,25 +110,69 @@ impl Reflector {
     }
 
     async fn follow(&mut self) {
-        if let Err(error) = self.watch(LONG, None).await {
-            self.back_off(error).await;
+        let (seconds, began) = (rand::random_range(LONG_SECONDS), Instant::now());
+        match self.watch(Span { seconds, silence: LONG_SILENCE }, None).await {
+            Err(error) => self.back_off(error).await,
+            // A server that shuts down ends all watches at once.
+            Ok(()) if began.elapsed() < LONG_SILENCE => sleep(backoff::wait(1)).await,
+            Ok(()) => {}
         }
     }
 
-    /// Leaves it to a list if the server does not tell.
+    /// Watches until the cache has reached a revision. If the server does not confirm that, a list follows.
     async fn catch_up(&mut self, revision: u64) {
         if self.version.is_none() {
             return;
         }
-        let error = self.watch(BRIEF, Some(revision)).await.err();
-        if !self.has_reached(revision) {
-            tracing::info!(?error, kind = self.kind, "informer cache may be stale; relisting");
+        let outcome = self.reach(revision).await;
+        if !matches!(outcome, Ok(true)) {
+            tracing::info!(error = ?outcome.err(), kind = self.kind, "informer cache may be stale; relisting");
             self.version = None;
         }
     }
 
+    async fn reach(&mut self, mut revision: u64) -> kube::Result<bool> {
+        if revision == LATEST {
+            // A lower one means that the resource was restored, or moved to another store.
+            let latest = self.latest().await?.filter(|latest| Some(*latest) >= self.revision());
+            let Some(latest) = latest else { return Ok(false) };
+            revision = latest;
+        }
+        while self.version.is_some() && !self.has_reached(revision) {
+            let before = self.revision();
+            match self.watch(BRIEF, Some(revision)).await {
+                Ok(()) if self.revision() > before => {}
+                Err(error) if backoff::is_transient(&error) && self.errors < MAX_RESUME_ERRORS => {
+                    self.back_off(error).await;
+                }
+                ended => return ended.map(|()| false),
+            }
+        }
+        Ok(self.has_reached(revision))
+    }
+
+    /// Returns the server's current resourceVersion of this resource, waiting out any outage.
+    async fn latest(&mut self) -> kube::Result<Option<u64>> {
+        let Config { label_selector, field_selector, .. } = self.config.clone();
+        let params = ListParams { label_selector, field_selector, limit: Some(1), ..ListParams::default() };
+        loop {
+            match backoff::send(&self.client, self.requests.list_metadata(&params).map_err(BuildRequest)?).await {
+                Err(error) if backoff::is_transient(&error) => self.back_off(error).await,
+                body => {
+                    let list: ListHead = serde_json::from_slice(&body?.collect_bytes().await?).map_err(SerdeError)?;
+                    self.errors = 0;
+                    return Ok(list.metadata.resource_version.and_then(|version| version.parse().ok()));
+                }
+            }
+        }
+    }
+
+    fn revision(&self) -> Option<u64> {
+        self.version.as_ref()?.parse().ok()
+    }
+
     fn has_reached(&self, revision: u64) -> bool {
-        self.version.as_ref().and_then(|version| version.parse().ok()) >= Some(revision)
+        self.revision() >= Some(revision)
     }
 
     async fn list(&mut self) -> kube::Result<()> {
@@ -146,17 +203,19 @@ impl Reflector {
     /// One request. It can be dropped between any two events.
     async fn watch(&mut self, span: Span, until: Option<u64>) -> kube::Result<()> {
         let Config { label_selector, field_selector, .. } = self.config.clone();
-        let params = WatchParams { label_selector, field_selector, ..WatchParams::default() }.timeout(span.seconds);
+        let params = WatchParams { label_selector, field_selector, ..WatchParams::default() }.timeout(1);
         let is_done = |this: &Self| until.is_some_and(|revision| this.has_reached(revision));
-        if is_done(self) {
-            return Ok(());
-        }
         let build = if self.is_metadata_only { Request::watch_metadata } else { Request::watch };
         let from = self.version.as_deref().unwrap_or_default();
         let mut request = build(&self.requests, &params, from).map_err(BuildRequest)?;
         request.extensions_mut().insert("watch");
-        let Ok(body) = timeout(span.silence, self.client.request_stream(request)).await else { return Ok(()) };
-        let mut lines = body?.lines().boxed();
+        // kube refuses to build a request with a timeout of five minutes or more.
+        let uri =
+            request.uri().to_string().replacen("timeoutSeconds=1", &format!("timeoutSeconds={}", span.seconds), 1);
+        *request.uri_mut() = uri.parse().expect("only a number has changed");
+        let response = timeout(span.silence.max(RESPONSE_TIMEOUT), backoff::send(&self.client, request));
+        let Ok(body) = response.await else { return Ok(()) };
+        let mut lines = body?.map_err(std::io::Error::other).into_data_stream().into_async_read().lines().boxed();
         while !is_done(self)
             && let Ok(Some(line)) = timeout(span.silence, lines.next()).await
         {
@@ -188,14 +247,20 @@ impl Reflector {
         let kind = self.kind;
         match &error {
             kube::Error::Api(status) if status.code == 410 => self.version = None,
+            kube::Error::Api(status) if is_too_large(status) && self.errors >= MAX_RESUME_ERRORS => self.version = None,
             kube::Error::Api(status) if status.code == 403 || (status.code == 404 && self.errors == 0) => {
                 tracing::warn!(%error, kind, "failed to list or watch resource; will retry");
             }
             _ => tracing::debug!(%error, kind, "watch interrupted"),
         }
         self.errors = self.errors.saturating_add(1);
-        sleep(wait(self.errors)).await;
+        sleep(backoff::after(&error, self.errors)).await;
     }
+}
+
+/// Returns whether the server has not reached the resourceVersion of a request.
+fn is_too_large(status: &Status) -> bool {
+    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == "ResourceVersionTooLarge")
 }
 
 /// Doubles the size of short pages. A list of hundreds of pages would outlast the server's watch history, so that the
@@ -268,6 +333,51 @@ mod tests {
         assert_eq!(caught_up(9, &[json!({"type": "ADDED", "object": 1}), event("ADDED", "10")]).await, (1, 1));
         assert_eq!(caught_up(9, &[event("ADDED", "7"), event("BOOKMARK", "8")]).await, (2, 0));
         assert_eq!(caught_up(9, &[json!({"type": "ERROR", "object": {"code": 410}})]).await, (2, 0));
+    }
+
+    fn list(version: &str) -> (u16, Value) {
+        (200, json!({"metadata": {"resourceVersion": version}, "items": []}))
+    }
+
+    /// Sends the responses in order, and then hangs. Returns the `limit` of each list and `@version` for each watch.
+    async fn requests(responses: Vec<(u16, Value)>, catches_up: bool) -> String {
+        let ((log, logged), mut responses) = (std::sync::mpsc::channel(), responses.into_iter());
+        let service = tower::service_fn(move |request: http::Request<Body>| {
+            let value = |name: &str| request.uri().query()?.split('&').find_map(|pair| pair.strip_prefix(name));
+            let watch = value("resourceVersion=").map(|version| format!("@{version}"));
+            log.send(watch.or(value("limit=").map(str::to_owned)).expect("a list or watch")).expect("running");
+            let response = responses.next();
+            async move {
+                let Some((code, body)) = response else { return std::future::pending().await };
+                http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes()))
+            }
+        });
+        let api = Api::<ConfigMap>::all(kube::Client::new(service, "default"));
+        let informer = Informer::builder(api, Config::default()).start(CancellationToken::new());
+        if catches_up {
+            informer.catch_up(LATEST).await;
+        }
+        sleep(Duration::from_secs(60)).await;
+        Vec::from_iter(logged.try_iter()).join(" ")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_resumes_after_an_outage_unless_its_version_is_unknown() {
+        let outage = vec![list("5"), (200, event("BOOKMARK", "7")), (503, json!({})), (429, json!("busy"))];
+        assert_eq!(requests(outage, false).await, "500 @5 @7 @7 @7");
+        assert_eq!(requests(vec![list("5"), (410, json!({})), list("9")], false).await, "500 @5 500 @9");
+        let too_large = (504, json!({"details": {"causes": [{"reason": "ResourceVersionTooLarge"}]}}));
+        let moved = [vec![list("5")], vec![too_large; 6], vec![list("2")]].concat();
+        assert_eq!(requests(moved, false).await, "500 @5 @5 @5 @5 @5 @5 500 @2");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_latest_version_is_that_of_the_informers_own_resource() {
+        assert_eq!(requests(vec![list("5"), list("5")], true).await, "500 1 @5");
+        assert_eq!(requests(vec![list("5"), list("2"), list("2")], true).await, "500 1 500 @2");
+        let (added, bookmark) = ((200, event("ADDED", "7")), (200, event("BOOKMARK", "9")));
+        let busy = vec![list("5"), (503, json!({})), list("9"), (429, json!({})), added, bookmark];
+        assert_eq!(requests(busy, true).await, "500 1 1 @5 @5 @7 @9");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tower::BoxError;
 use tower::timeout::Timeout;
 
+use super::coalesce::coalesce;
 use super::dial::Dial;
 use super::proxy::Proxy;
 use super::tls;
@@ -187,7 +188,8 @@ impl Transport {
         } else {
             https.enable_http1().wrap_connector(dial)
         };
-        let client = self.settings.builder.build(Dial::new(Timeout::new(https, self.settings.connect_timeout)));
+        let dial = Dial::new(Timeout::new(https, self.settings.connect_timeout));
+        let client = self.settings.builder.build(if self.settings.http2 { coalesce(dial) } else { dial });
         *connections = Some((identity.cloned(), client.clone()));
         client
     }
