@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::Change;
@@ -15,6 +16,7 @@ use controllers::garbage::{Graph, Node, OwnerState, Uid};
 use controllers::plan::{Kind, Target};
 use daemon::CancellationToken;
 use futures::StreamExt;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use parking_lot::{Mutex, RwLock};
@@ -22,7 +24,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::discovery::Discovered;
 use crate::executor::Executor;
-use crate::informers::{Feed, Informers, Object};
+use crate::informers::{Feed, Informers, NODE_LEASES, Object};
 use crate::namespace::Wake;
 use crate::ownership::Ownership;
 use crate::request;
@@ -43,6 +45,8 @@ pub struct Collector {
     watched: Mutex<HashMap<String, Watched>>,
     /// Kinds that the controllers' informers report, which need no watch here.
     shared: Mutex<Vec<Kind>>,
+    /// Whether an informer reports the Leases of nodes, so that only other Leases need a watch here.
+    shares_node_leases: AtomicBool,
     /// Rung when kinds may have come or gone.
     rediscover: Arc<Notify>,
     namespaces: Option<Wake>,
@@ -64,12 +68,13 @@ impl Collector {
             discovered: RwLock::default(),
             watched: Mutex::default(),
             shared: Mutex::default(),
+            shares_node_leases: false.into(),
             rediscover,
             namespaces,
         })
     }
 
-    /// Takes the busiest kinds from the controllers' informers. These must be unfiltered, and synced before work starts.
+    /// Takes the busiest kinds from the controllers' informers. These must be synced before work starts.
     pub fn share_informers(self: &Arc<Self>, informers: &mut Informers) {
         self.share(&mut informers.pods);
         self.share(&mut informers.nodes);
@@ -79,11 +84,18 @@ impl Collector {
         self.share(&mut informers.deployments);
         self.share(&mut informers.replica_sets);
         self.share(&mut informers.jobs);
+        self.observe_feed(&mut informers.leases);
+        self.shares_node_leases.store(true, Ordering::Relaxed);
     }
 
+    /// The feed must be unfiltered.
     fn share<K: Object>(self: &Arc<Self>, feed: &mut Feed<K>) {
+        self.shared.lock().push(Kind::of::<K>());
+        self.observe_feed(feed);
+    }
+
+    fn observe_feed<K: Object>(self: &Arc<Self>, feed: &mut Feed<K>) {
         let (this, cache, kind) = (self.clone(), feed.cache.clone(), Kind::of::<K>());
-        self.shared.lock().push(kind.clone());
         feed.on_change(move |change| match change {
             Change::Deleted(old) => {
                 // An owner that is only missing from a list is looked up before its dependents are deleted.
@@ -154,7 +166,11 @@ impl Collector {
 
     async fn watch_version(&self, kind: &Kind, seen: &mut Seen, synced: &watch::Sender<bool>) {
         let api = request::metadata(self.executor.client(), kind);
-        let mut events = client::informer::events(api, watcher::Config::default()).boxed();
+        let mut config = watcher::Config::default();
+        if *kind == Kind::of::<Lease>() && self.shares_node_leases.load(Ordering::Relaxed) {
+            config = config.fields(&format!("metadata.namespace!={NODE_LEASES}"));
+        }
+        let mut events = client::informer::events(api, config).boxed();
         while let Some(event) = events.next().await {
             match event {
                 Ok(event) => {

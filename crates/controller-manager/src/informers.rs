@@ -6,9 +6,10 @@
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use client::informer::{Cached, Fields, Handler};
-use client::kube::api::Api;
+use client::kube::api::{Api, ListParams};
 use client::kube::runtime::watcher;
 use client::kube::{Client, Resource};
 use client::{Change, Informer, Key};
@@ -44,18 +45,12 @@ const METADATA: (&str, Fields) = ("metadata", Fields::Except(&[("managedFields",
 
 /// Skips the decoding of the largest fields that [`controllers::pods::trim`] removes.
 const POD_FIELDS: Fields = {
-    use Fields::{Except, None};
-    const CONTAINER: Fields = Except(&[
-        ("args", None),
-        ("command", None),
-        ("env", None),
-        ("livenessProbe", None),
-        ("readinessProbe", None),
-        ("startupProbe", None),
-        ("volumeMounts", None),
-    ]);
+    use Fields::{All, Except, None, Only};
+    const CONTAINER: Fields = Only(&[("name", All), ("ports", All), ("resources", All), ("restartPolicy", All)]);
     const VOLUME: Fields = Except(&[("configMap", None), ("projected", None), ("secret", None)]);
-    const STATUS: Fields = Except(&[("volumeMounts", None)]);
+    // Container IDs are random, so they would be much of a compressed pod.
+    const STATUS: Fields =
+        Except(&[("containerID", None), ("image", None), ("imageID", None), ("user", None), ("volumeMounts", None)]);
     Except(&[
         METADATA,
         ("spec", Except(&[("containers", CONTAINER), ("initContainers", CONTAINER), ("volumes", VOLUME)])),
@@ -97,6 +92,8 @@ pub struct Cache<K> {
 
 struct Inner<K> {
     informer: OnceLock<Informer<K>>,
+    /// The API and the stop token of the informer.
+    source: OnceLock<(Api<K>, CancellationToken)>,
     /// The highest resourceVersion any event carried.
     newest: AtomicU64,
     /// The only name that its objects have.
@@ -111,7 +108,14 @@ impl<K> Clone for Cache<K> {
 
 impl<K: Object> Cache<K> {
     fn new(name: Option<&'static str>) -> Self {
-        Self { inner: Arc::new(Inner { informer: OnceLock::new(), newest: AtomicU64::new(0), name }) }
+        Self {
+            inner: Arc::new(Inner {
+                informer: OnceLock::new(),
+                source: OnceLock::new(),
+                newest: AtomicU64::new(0),
+                name,
+            }),
+        }
     }
 
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
@@ -143,9 +147,29 @@ impl<K: Object> Cache<K> {
         self.inner.informer.get().is_some()
     }
 
-    async fn catch_up(&self, revision: u64) {
+    pub async fn catch_up(&self, revision: u64) {
         if let Some(informer) = self.inner.informer.get() {
             informer.catch_up(revision).await;
+        }
+    }
+
+    /// Waits until the server answers a list, and catches up if that took at most `tolerance`.
+    ///
+    /// Catching up stops the watch until a list succeeds, so on an overloaded server it would freeze the cache.
+    pub async fn catch_up_if_responsive(&self, tolerance: Duration) {
+        /// Longer than the API server's default `--request-timeout`.
+        const TIMEOUT: Duration = Duration::from_secs(70);
+        const RETRY: Duration = Duration::from_secs(1);
+        let Some((api, token)) = self.inner.source.get() else { return };
+        let (started, one) = (tokio::time::Instant::now(), ListParams::default().limit(1));
+        let answered = async {
+            while !matches!(tokio::time::timeout(TIMEOUT, api.list(&one)).await, Ok(Ok(_))) {
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        token.run_until_cancelled(answered).await;
+        if started.elapsed() <= tolerance {
+            self.catch_up(client::informer::LATEST).await;
         }
     }
 }
@@ -223,6 +247,7 @@ impl<K: Object> Startable for Feed<K> {
             trim(object);
         });
         let builder = if is_packed { builder.packed() } else { builder };
+        cache.inner.source.get_or_init(|| (api(client), token.clone()));
         let told = cache.clone();
         let tell = move |change: &Change<K>| {
             // Handlers read the cache, which gets its informer a moment after that has started.
@@ -264,7 +289,8 @@ macro_rules! informers {
         }
 
         impl Caches {
-            /// Waits until all but the Secret caches are listed, and have every change up to that revision of the store.
+            /// Waits until all but the Secret caches are listed. `revision` is 0, or [`client::informer::LATEST`] to
+            /// include all completed writes: resources in different stores share no other.
             pub async fn catch_up(&self, revision: u64) {
                 self.catch_up_kinds(revision, |kind| kind != "Secret").await;
             }
@@ -372,5 +398,53 @@ impl Pending {
 
     pub fn kinds(&self) -> Vec<String> {
         self.feeds.iter().map(|feed| feed.kind().plural.into_owned()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn pruning_a_pod_removes_only_what_trimming_does() {
+        let container = json!({"name": "a", "image": "i", "ports": [{"containerPort": 1}], "restartPolicy": "Always",
+            "resources": {"limits": {"cpu": "1"}}, "securityContext": {}});
+        let status =
+            json!({"name": "a", "image": "i", "imageID": "d", "containerID": "c", "user": {}, "restartCount": 2});
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [container]},
+            "status": {"containerStatuses": [status]}});
+        let mut list = Some(json!({"metadata": {"resourceVersion": "1"}, "items": [pod]}).to_string());
+        let service = tower::service_fn(move |_: http::Request<client::kube::client::Body>| {
+            std::future::ready(list.take().map(http::Response::new).ok_or("no watch"))
+        });
+        let feed = Informers::default().pods;
+        let cache = feed.cache.clone();
+        Box::new(feed).start(&Client::new(service, "default"), &CancellationToken::new());
+        cache.catch_up(0).await;
+        let mut expected: Pod = serde_json::from_value(pod).expect("a pod");
+        controllers::pods::trim(&mut expected);
+        assert_eq!(cache.list(), [Arc::new(expected)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_watch_keeps_running_while_lists_fail() {
+        let mut list = Some(json!({"metadata": {"resourceVersion": "1"}, "items": []}));
+        let event = json!({"type": "ADDED", "object": {"metadata": {"name": "a", "resourceVersion": "2"}}});
+        let service = tower::service_fn(move |request: http::Request<client::kube::client::Body>| {
+            let body = if request.uri().to_string().contains("watch=true") { Some(event.clone()) } else { list.take() };
+            async move {
+                tokio::time::sleep(Duration::from_secs(10)).await;
+                body.map(|body| http::Response::new(format!("{body}\n"))).ok_or("overloaded")
+            }
+        });
+        let feed = Informers::default().leases;
+        let cache = feed.cache.clone();
+        Box::new(feed).start(&Client::new(service, "default"), &CancellationToken::new());
+        cache.catch_up(0).await;
+        let check = cache.catch_up_if_responsive(Duration::from_secs(5));
+        assert!(tokio::time::timeout(Duration::from_secs(60), check).await.is_err());
+        assert_eq!(cache.count(), 1);
     }
 }

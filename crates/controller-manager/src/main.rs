@@ -20,6 +20,7 @@ async fn main() -> anyhow::Result<()> {
     }
     let token = daemon::shutdown::token()?;
     Box::pin(controller_manager::run(args, token)).await?;
+    client::recorder::flush().await;
     // The runtime would first free what every task holds.
     std::process::exit(0)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::informer::revision;
+use client::informer::LATEST;
 use client::kube::Client;
 use client::leader::Tenure;
 use client::queue::Outcome;
@@ -170,13 +170,8 @@ impl Standby<'_> {
 
     /// As [`Manager::run`], once the caches have all that the last leader has written: else pods would be made twice.
     pub async fn take_over(&self, leading: CancellationToken) {
-        let work = async {
-            if let Some(revision) = self.term.run_until_cancelled(revision(&self.manager.client)).await {
-                self.work(revision).await;
-            }
-        };
         let end = self.term.run_until_cancelled(leading.cancelled()).map(|_| self.term.cancel());
-        tokio::join!(work, end);
+        tokio::join!(self.work(LATEST), end);
     }
 
     async fn work(&self, revision: u64) {

@@ -18,6 +18,10 @@ pub struct Signer {
     key: jws::SigningKey,
 }
 
+// Released API. The key is immutable, so a panic cannot leave it inconsistent.
+impl std::panic::UnwindSafe for Signer {}
+impl std::panic::RefUnwindSafe for Signer {}
+
 impl Signer {
     /// Fails on a key that cannot sign, so that no Secret waits in vain.
     pub fn load(pem: &[u8]) -> Result<Self, Error> {

@@ -5,6 +5,8 @@
 //! this controller's own clock, from when it saw the change: clocks of nodes are not compared with ours, and a
 //! restart of the controller grants every node a full grace period.
 
+pub mod lease_checks;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,11 +37,26 @@ pub struct Config {
     pub startup_grace: Duration,
 }
 
+impl Config {
+    /// Returns how long this node may go without a heartbeat.
+    pub fn grace_of(&self, node: &Node) -> Duration {
+        let has_reported = find(node, "Ready").is_some_and(|ready| ready.last_heartbeat_time.is_some());
+        if has_reported { self.grace } else { self.startup_grace }
+    }
+}
+
 /// What was last heard of a node, and when.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
     signs: (Option<Timestamp>, Option<Timestamp>),
     pub seen: Timestamp,
+}
+
+impl Heartbeat {
+    /// Records that the Lease's `renewTime` changed at `seen`, when no plan was made.
+    pub fn note_renewal(&mut self, renew_time: Timestamp, seen: Timestamp) {
+        (self.signs.1, self.seen) = (Some(renew_time), seen);
+    }
 }
 
 pub struct Observed<'a> {
@@ -53,16 +70,25 @@ pub struct Observed<'a> {
 
 /// `heartbeat` is kept by the caller per node; `None` for a node not seen before.
 pub fn plan(observed: &Observed, heartbeat: &mut Option<Heartbeat>, config: &Config, now: Timestamp) -> Plan {
+    plan_with(observed, heartbeat, config, true, now)
+}
+
+/// Like [`plan`], but an expired grace period counts only if `is_confirmed`: see [`lease_checks`].
+pub fn plan_with(
+    observed: &Observed,
+    heartbeat: &mut Option<Heartbeat>,
+    config: &Config,
+    is_confirmed: bool,
+    now: Timestamp,
+) -> Plan {
     let mut plan = Plan::default();
     let beat = listen(observed, heartbeat, &mut plan, now);
     let mut node = observed.node.clone();
-    let reported = find(&node, "Ready").is_some_and(|ready| ready.last_heartbeat_time.is_some());
-    let grace = if reported { config.grace } else { config.startup_grace };
-    let deadline = beat.checked_add(grace).unwrap_or(Timestamp::MAX);
-    if deadline <= now {
-        silence(&mut node, now);
-    } else {
+    let deadline = beat.checked_add(config.grace_of(&node)).unwrap_or(Timestamp::MAX);
+    if deadline > now {
         plan.requeue_at(deadline, now);
+    } else if is_confirmed {
+        silence(&mut node, now);
     }
     // One write of the node at a time: the change it makes brings the next plan about.
     if !write_conditions(observed, &node, &mut plan) {
@@ -296,6 +322,13 @@ mod tests {
     fn a_silent_node_is_marked_and_its_pods_with_it() {
         check(&node("True", json!([])), 990, Turn::Now, &[]);
         check(&node("True", json!([])), 950, Turn::Now, &["update nodes/n/status", "patch pods/p/status"]);
+    }
+
+    #[test]
+    fn an_unconfirmed_timeout_changes_nothing() {
+        let mut heartbeat = Some(Heartbeat { signs: (Some(at(0)), None), seen: at(0) });
+        let observed = Observed { node: &node("True", json!([])), lease: None, pods: &[], turn: Turn::Now };
+        assert!(plan_with(&observed, &mut heartbeat, &CONFIG, false, at(1000)).ops.is_empty());
     }
 
     #[test]

@@ -24,13 +24,22 @@ pub fn trim(pod: &mut Pod) {
                 || volume.ephemeral.is_some()
                 || csi_translation::Plugin::of_inline(volume).is_some()
         });
+        // A decoder leaves room for at least four, and each takes kilobytes.
+        volumes.shrink_to_fit();
     }
+    spec.containers.shrink_to_fit();
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         let Container { name, ports, resources, restart_policy, .. } = std::mem::take(container);
         *container = Container { name, ports, resources, restart_policy, ..Container::default() };
     }
     let statuses = pod.status.iter_mut().flat_map(|of| [&mut of.init_container_statuses, &mut of.container_statuses]);
-    statuses.flatten().flatten().for_each(|container| container.volume_mounts = None);
+    for statuses in statuses.flatten() {
+        statuses.shrink_to_fit();
+        for status in statuses {
+            (status.image, status.image_id) = Default::default();
+            (status.container_id, status.user, status.volume_mounts) = (None, None, None);
+        }
+    }
 }
 
 pub fn phase(pod: &Pod) -> &str {

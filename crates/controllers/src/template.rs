@@ -15,7 +15,14 @@ const SELECTORS: [&str; 2] = ["labelSelector", "namespaceSelector"];
 pub fn same(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
     let canonical =
         |template: &PodTemplateSpec| canonical(codec::to_value(template).expect("a template has string keys only"));
-    a == b || canonical(a) == canonical(b)
+    a == b || (!clearly_differ(a, b) && canonical(a) == canonical(b))
+}
+
+/// Detects the usual causes of a rollout, a new image or annotation, without encoding the templates.
+pub(crate) fn clearly_differ(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
+    let [images, other_images] = [a, b].map(|it| it.spec.iter().flat_map(|spec| &spec.containers).map(|c| &c.image));
+    let [annotations, others] = [a, b].map(|it| it.metadata.iter().flat_map(|meta| &meta.annotations).flatten());
+    images.ne(other_images) || annotations.ne(others)
 }
 
 /// Without what says nothing: nulls, empty lists and objects, and the booleans above when false.
@@ -52,6 +59,20 @@ mod tests {
             serde_json::from_value::<PodTemplateSpec>(json!({"spec": spec})).expect("a template")
         };
         assert_eq!(same(&template(a.clone()), &template(b.clone())), expected, "{a} {b}");
+    }
+
+    #[test]
+    fn the_quick_comparison_agrees_with_the_canonical_form() {
+        let annotated = [json!(null), json!({}), json!({"a": ""})].map(|all| json!({"metadata": {"annotations": all}}));
+        let images =
+            [json!(null), json!(""), json!("a")].map(|image| json!({"spec": {"containers": [{"image": image}]}}));
+        let all = [annotated, images].concat();
+        let typed = |value: &Value| serde_json::from_value::<PodTemplateSpec>(value.clone()).expect("a template");
+        for a in &all {
+            for b in &all {
+                assert_eq!(same(&typed(a), &typed(b)), canonical(a.clone()) == canonical(b.clone()), "{a} {b}");
+            }
+        }
     }
 
     #[test]

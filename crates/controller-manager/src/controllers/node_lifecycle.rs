@@ -1,16 +1,20 @@
 //! Woken by nodes, their Leases, and the clock when one falls silent.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use client::{Change, Key};
 use controllers::eviction_rate::{Rates, Turn, Turns};
 use controllers::meta::Meta;
 use controllers::metrics::{NODE_CHECK, NODE_EVICTIONS, Sample};
+use controllers::node_lifecycle::lease_checks::{Checks, TOLERANCE};
 use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_turn, zone_of};
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{Built, Setup, built};
 use crate::index::{Index, Indexes};
@@ -23,16 +27,50 @@ struct Shell {
     counted: Index<Node>,
     config: Config,
     heartbeats: Mutex<HashMap<String, Heartbeat>>,
+    checks: Arc<Mutex<Checks>>,
+    healthy: Arc<HealthyNodes>,
     rates: Rates,
     turns: Mutex<Turns>,
+}
+
+/// Ready nodes whose next plan is already scheduled, with the last Lease renewal since their previous plan.
+#[derive(Default)]
+struct HealthyNodes(Mutex<HashMap<String, Option<(Timestamp, Instant)>>>);
+
+impl HealthyNodes {
+    /// Records the renewal of a healthy node's Lease. Returns false for any other change, which needs a plan.
+    fn absorb(&self, change: &Change<Lease>) -> bool {
+        let renew_time = |lease: &Lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0);
+        let Change::Updated { old, new } = change else { return false };
+        let Some(renewed) = renew_time(new).filter(|time| Some(*time) != renew_time(old)) else { return false };
+        let mut nodes = self.0.lock();
+        let Some(last) = nodes.get_mut(new.name()) else { return false };
+        *last = Some((renewed, Instant::now()));
+        true
+    }
+
+    fn insert(&self, node: &str) {
+        self.0.lock().insert(node.to_owned(), None);
+    }
+
+    /// Removes the node. Returns the `renewTime` of its last recorded renewal, and when that was seen.
+    fn remove(&self, node: &str, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
+        let (renew_time, seen) = self.0.lock().remove(node)??;
+        Some((renew_time, now.checked_sub(seen.elapsed()).unwrap_or(now)))
+    }
 }
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("node_lifecycle_controller");
     let counted = Index::follow(&mut setup.informers.nodes, node_lifecycle::headings);
     work.on_self(&mut setup.informers.nodes);
-    let waker = work.clone();
-    setup.informers.leases.on_change(move |change| waker.add(Key::new("", &Key::of(change.object().as_ref()).name)));
+    let healthy = Arc::new(HealthyNodes::default());
+    let (waker, renewals) = (work.clone(), healthy.clone());
+    setup.informers.leases.on_change(move |change| {
+        if !renewals.absorb(change) {
+            waker.add(Key::new("", change.object().name()));
+        }
+    });
     wake_unready(&mut setup.informers.nodes, work.clone());
     setup.informers.nodes.on_change(log_readiness);
     setup.informers.pods.on_change(log_eviction);
@@ -46,7 +84,17 @@ pub fn build(setup: &mut Setup) -> Built {
         large: setup.flags.large_cluster_size_threshold,
     };
     let turns = Mutex::new(Turns::new(config.grace));
-    let shell = Shell { caches, indexes, counted, config, heartbeats: Mutex::default(), rates, turns };
+    let shell = Shell {
+        caches,
+        indexes,
+        counted,
+        config,
+        heartbeats: Mutex::default(),
+        checks: Arc::default(),
+        healthy,
+        rates,
+        turns,
+    };
     built(work, 4, shell)
 }
 
@@ -107,22 +155,53 @@ impl Controller for Shell {
     }
 
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        // First, so that a renewal that arrives during this plan queues another.
+        let renewal = self.healthy.remove(&key.name, now);
         let Some(node) = self.caches.nodes.get(key) else {
             self.turns.lock().withdraw(&key.name);
             let known = self.heartbeats.lock().remove(&key.name);
             return known.map(|_| node_lifecycle::removed(&key.name)).unwrap_or_default();
         };
+        let (mut heartbeat, grace) = (self.heartbeats.lock().remove(&key.name), self.config.grace_of(&node));
+        if let Some((heartbeat, (renew_time, seen))) = heartbeat.as_mut().zip(renewal) {
+            heartbeat.note_renewal(renew_time, seen);
+            self.checks.lock().note_renewal(seen, self.config.grace);
+        }
+        let is_marked = ready_condition(&node).is_some_and(|ready| ready.status == "Unknown");
+        let is_confirmed =
+            is_marked || heartbeat.as_ref().is_some_and(|beat| self.checks.lock().confirms(beat.seen, grace));
         let lease = self.caches.leases.get(&Key::new(NODE_LEASES, &key.name));
         let pods = if is_ready(&node) { Vec::new() } else { self.indexes.pods_by_node.get(&key.name) };
         let observed = Observed { node: &node, lease: lease.as_deref(), pods: &pods, turn: self.turn(&node, now) };
-        let mut heartbeat = self.heartbeats.lock().remove(&key.name);
-        let plan = node_lifecycle::plan(&observed, &mut heartbeat, &self.config, now);
+        let mut plan = node_lifecycle::plan_with(&observed, &mut heartbeat, &self.config, is_confirmed, now);
+        if let Some(beat) = heartbeat.as_ref().filter(|_| !is_marked) {
+            let mut checks = self.checks.lock();
+            if !checks.confirms(beat.seen, grace) || !is_confirmed {
+                plan.requeue(checks.requeue_after(beat.seen, grace, now));
+                if checks.start(beat.seen, grace, now) {
+                    self.check_leases(now);
+                }
+            }
+        }
+        if is_ready(&node) && plan.ops.is_empty() && plan.requeue_after.is_some() {
+            self.healthy.insert(&key.name);
+        }
         self.heartbeats.lock().extend(heartbeat.map(|beat| (key.name.clone(), beat)));
         plan
     }
 }
 
 impl Shell {
+    /// Checks the Lease cache in the background. The task ends with the informer at the latest.
+    fn check_leases(&self, now: Timestamp) {
+        let (leases, checks, grace) = (self.caches.leases.clone(), self.checks.clone(), self.config.grace);
+        let started = tokio::time::Instant::now();
+        tokio::spawn(async move {
+            leases.catch_up_if_responsive(TOLERANCE).await;
+            checks.lock().finish(now, started.elapsed(), grace);
+        });
+    }
+
     /// Whether the node may be given up, if it is silent.
     fn turn(&self, node: &Node, now: Timestamp) -> Turn {
         let zone = || node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node));
@@ -139,8 +218,6 @@ impl Shell {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::json;
 
     use super::*;
@@ -149,6 +226,23 @@ mod tests {
     fn node(name: &str, ready: &str) -> Arc<Node> {
         let node = json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
         Arc::new(serde_json::from_value(node).expect("a node"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_healthy_nodes_renewal_needs_no_plan_and_counts_from_its_arrival() {
+        let lease = |second: u8| {
+            let spec = json!({"renewTime": format!("1970-01-01T00:00:{second:02}.000000Z")});
+            Arc::new(serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).expect("a Lease"))
+        };
+        let (healthy, at) = (HealthyNodes::default(), |second| Timestamp::from_second(second).expect("in range"));
+        let absorbs = |old, new| healthy.absorb(&Change::Updated { old: lease(old), new: lease(new) });
+        assert!(!absorbs(0, 1));
+        healthy.insert("a");
+        assert!(absorbs(1, 2));
+        tokio::time::advance(std::time::Duration::from_secs(30)).await;
+        assert!(!absorbs(2, 2));
+        assert_eq!(healthy.remove("a", at(100)), Some((at(2), at(70))));
+        assert!(!absorbs(2, 3));
     }
 
     #[test]

@@ -58,7 +58,12 @@ pub fn split(deployment: &Deployment, mine: &[Arc<ReplicaSet>]) -> (Option<Repli
 }
 
 pub fn same_template(a: Option<&PodTemplateSpec>, b: Option<&PodTemplateSpec>) -> bool {
-    a.zip(b).is_some_and(|(a, b)| template::same(&without_hash(a), &without_hash(b)))
+    let Some((a, b)) = a.zip(b).filter(|(a, b)| !template::clearly_differ(a, b)) else { return false };
+    if a.spec != b.spec {
+        return template::same(&without_hash(a), &without_hash(b));
+    }
+    let [a, b] = [a, b].map(|it| without_hash(&PodTemplateSpec { metadata: it.metadata.clone(), spec: None }));
+    template::same(&a, &b)
 }
 
 pub fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
@@ -75,15 +80,17 @@ impl Rollout<'_> {
     pub(super) fn number_sets(&mut self) {
         let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
         let Some(new) = &mut self.new else { return };
-        let spec = self.deployment.spec.clone().unwrap_or_default();
-        let before = new.clone();
+        let min_ready_seconds = self.deployment.spec.as_ref().and_then(|spec| spec.min_ready_seconds);
+        let before = new.metadata.annotations.clone();
         annotate(new, self.deployment, next);
+        let mut changed = new.metadata.annotations != before;
         if let Some(new_spec) = &mut new.spec
-            && new_spec.min_ready_seconds.unwrap_or_default() != spec.min_ready_seconds.unwrap_or_default()
+            && new_spec.min_ready_seconds.unwrap_or_default() != min_ready_seconds.unwrap_or_default()
         {
-            new_spec.min_ready_seconds = spec.min_ready_seconds;
+            new_spec.min_ready_seconds = min_ready_seconds;
+            changed = true;
         }
-        let (changed, number) = (*new != before, new.annotation(REVISION).map(str::to_owned));
+        let number = new.annotation(REVISION).map(str::to_owned);
         let name = new.name().to_owned();
         if changed {
             self.update_new_set();
