@@ -9,6 +9,8 @@ use std::sync::LazyLock;
 use schema::{Field, Node, Scalar, Schemas, Shape};
 use serde_json::{Map, Value, json};
 
+use crate::Changed;
+
 /// What there is to do at one field of an object.
 struct Step {
     name: &'static str,
@@ -28,31 +30,48 @@ static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
 });
 
 /// `written` is what a generated type made of an object, which had a `spec.selector` or had none.
-pub(crate) fn settle(written: &mut Value, had_selector: bool) {
+///
+/// Returns the parts that may now decode to something other than that object.
+pub(crate) fn settle(written: &mut Value, had_selector: bool) -> Changed {
+    let mut changed = Changed::Nothing;
     let [api_version, kind] =
         ["apiVersion", "kind"].map(|field| written[field].as_str().unwrap_or_default().to_owned());
     let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
-    if let Some(steps) = PLANS.get(&[group, version, &kind]) {
-        follow(steps, written);
+    for step in PLANS.get(&[group, version, &kind]).into_iter().flatten() {
+        let mut is_exact = true;
+        follow(std::slice::from_ref(step), written, &mut is_exact);
+        if !is_exact {
+            changed = changed.max(if step.name == "spec" { Changed::Spec } else { Changed::Anything });
+        }
     }
     // A workload without a selector is refused in other words than one with `{}`, and the types read both alike.
     if group == "apps" && written["spec"]["selector"].as_object().is_some_and(Map::is_empty) {
         let marked = had_selector.then(|| json!({"matchLabels": {}}));
         written["spec"]["selector"] = marked.into();
+        changed = changed.max(Changed::Spec);
     }
+    changed
 }
 
-fn follow(steps: &[Step], value: &mut Value) {
+fn follow(steps: &[Step], value: &mut Value, is_exact: &mut bool) {
     let members = match value {
-        Value::Array(items) if !steps.is_empty() => return items.iter_mut().for_each(|item| follow(steps, item)),
+        Value::Array(items) if !steps.is_empty() => {
+            return items.iter_mut().for_each(|item| follow(steps, item, is_exact));
+        }
         Value::Object(members) => members,
         _ => return,
     };
     for step in steps {
         match (members.get_mut(step.name), &step.zero) {
-            (Some(member), Some(zero)) if member.as_array().is_some_and(Vec::is_empty) => member.clone_from(zero),
-            (Some(member), _) => follow(&step.inside, member),
-            (None, Some(zero)) => drop(members.insert(step.name.to_owned(), zero.clone())),
+            (Some(member), Some(zero)) if member.as_array().is_some_and(Vec::is_empty) => {
+                member.clone_from(zero);
+                *is_exact = false;
+            }
+            (Some(member), _) => follow(&step.inside, member, is_exact),
+            (None, Some(zero)) => {
+                members.insert(step.name.to_owned(), zero.clone());
+                *is_exact &= zero.is_null();
+            }
             (None, None) => {}
         }
     }

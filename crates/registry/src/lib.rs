@@ -21,4 +21,4 @@ pub mod warnings;
 
 pub use decode::unowned_metadata;
 pub use kinds::{Row, TABLE, strategy_for};
-pub use strategy::{Context, Erased, Strategy, check_size};
+pub use strategy::{Changed, Context, Draft, Erased, Strategy, check_size};

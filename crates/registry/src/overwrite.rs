@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde::ser::{Error as _, Impossible, SerializeMap, SerializeSeq, SerializeStruct, Serializer};
 use serde_json::{Error, Map, Value};
 
-/// After an error, the value is partly written.
-pub fn overwrite(value: &mut Value, typed: &impl Serialize) -> Result<(), Error> {
-    typed.serialize(Place { value, written: &mut Vec::new() })
+/// Leaves out the top-level field `skipped`. After an error, the value is partly written.
+pub fn overwrite(value: &mut Value, typed: &impl Serialize, skipped: Option<&'static str>) -> Result<(), Error> {
+    typed.serialize(Place { value, written: &mut Vec::with_capacity(64), skipped })
 }
 
 /// The members that have been written so far, of all objects that are still open.
@@ -17,6 +17,7 @@ type Written = Vec<Cow<'static, str>>;
 
 struct Place<'a> {
     value: &'a mut Value,
+    skipped: Option<&'static str>,
     written: &'a mut Written,
 }
 
@@ -99,7 +100,13 @@ impl<'a> Serializer for Place<'a> {
             *self.value = Map::new().into();
         }
         let members = self.value.as_object_mut().expect("it was just made one");
-        Ok(Members { members, first: self.written.len(), written: self.written, key: String::new() })
+        Ok(Members {
+            members,
+            skipped: self.skipped,
+            first: self.written.len(),
+            written: self.written,
+            key: String::new(),
+        })
     }
 
     fn serialize_struct(self, _: &str, _: usize) -> Result<Members<'a>, Error> {
@@ -139,7 +146,7 @@ impl Items<'_> {
             self.items.push(Value::Null);
         }
         self.count += 1;
-        Place { value: &mut self.items[self.count - 1], written: self.written }
+        Place { value: &mut self.items[self.count - 1], written: self.written, skipped: None }
     }
 }
 
@@ -159,6 +166,7 @@ impl SerializeSeq for Items<'_> {
 
 struct Members<'a> {
     members: &'a mut Map<String, Value>,
+    skipped: Option<&'static str>,
     written: &'a mut Written,
     /// Where its own begin among those.
     first: usize,
@@ -169,12 +177,15 @@ struct Members<'a> {
 impl Members<'_> {
     // Not generic, or it would be compiled once for each field of the API.
     fn write(&mut self, name: Cow<'static, str>, write: &dyn Fn(Place<'_>) -> Result<(), Error>) -> Result<(), Error> {
+        if self.skipped == Some(&*name) {
+            return Ok(());
+        }
         let value = match self.members.get_mut(&*name) {
             Some(value) => value,
             None => self.members.entry(&*name).or_insert(Value::Null),
         };
         self.written.push(name);
-        write(Place { value, written: self.written })
+        write(Place { value, written: self.written, skipped: None })
     }
 
     /// Takes away the members that have not been written.
@@ -237,7 +248,7 @@ mod tests {
         let nested: Vec<Value> = values.iter().flat_map(around).chain(values.clone()).collect();
         for (before, after) in nested.iter().flat_map(|before| nested.iter().map(move |after| (before, after))) {
             let mut value = before.clone();
-            overwrite(&mut value, after).expect("JSON");
+            overwrite(&mut value, after, None).expect("JSON");
             assert_eq!(value, *after, "over {before}");
         }
     }
@@ -250,7 +261,7 @@ mod tests {
         (secret.type_, secret.immutable) = (None, Some(true));
         let place = |value: &Value| value["metadata"]["labels"]["x"].as_str().map(str::as_ptr);
         let before = place(&value);
-        overwrite(&mut value, &secret).expect("JSON");
+        overwrite(&mut value, &secret, None).expect("JSON");
         assert_eq!(value, serde_json::to_value(&secret).expect("JSON"));
         assert_eq!(place(&value), before);
     }

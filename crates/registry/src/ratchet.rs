@@ -4,20 +4,25 @@
 use std::collections::BTreeSet;
 
 use api::ErrorList;
+use k8s_openapi::Metadata;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::{Error, Value};
 
-use crate::strategy::{Context, Strategy};
+use crate::strategy::{Changed, Context, Strategy};
 
 pub(crate) struct Ratchet<S>(pub S);
 
 // A method that is not handed on would silently lose what the kind says.
 #[deny(clippy::missing_trait_methods)]
-impl<S: Strategy> Strategy for Ratchet<S> {
+impl<S: Strategy<Object: Metadata<Ty = ObjectMeta>>> Strategy for Ratchet<S> {
     type Object = S::Object;
 
     const FRACTIONS: bool = S::FRACTIONS;
     const STATUS_APART: bool = S::STATUS_APART;
     const PREPARES_WITHOUT_SPEC: bool = S::PREPARES_WITHOUT_SPEC;
     const STATUS_NEEDS_SPEC: bool = S::STATUS_NEEDS_SPEC;
+    const PREPARES: bool = S::PREPARES;
+    const PREPARE_KEEPS_SPEC: bool = S::PREPARE_KEEPS_SPEC;
 
     fn validate_update(&self, new: &S::Object, old: &S::Object, ctx: &Context) -> ErrorList {
         if self.0.validate_update(new, old, ctx).is_empty() {
@@ -29,6 +34,22 @@ impl<S: Strategy> Strategy for Ratchet<S> {
         let known: BTreeSet<_> = self.0.validate_update(&old, &old, ctx).iter().map(ToString::to_string).collect();
         let found = self.0.validate_update(&new, &old, ctx);
         found.iter().filter(|error| found.is_full() || !known.contains(&error.to_string())).cloned().collect()
+    }
+
+    fn metadata_mut<'a>(&self, object: &'a mut S::Object) -> Option<&'a mut ObjectMeta> {
+        Some(Metadata::metadata_mut(object))
+    }
+
+    fn refresh_spec(&self, object: &mut S::Object, spec: &Value, changed: Changed) -> Result<bool, Error> {
+        self.0.refresh_spec(object, spec, changed)
+    }
+
+    fn prepare_create_keeps_spec(&self, object: &S::Object) -> bool {
+        self.0.prepare_create_keeps_spec(object)
+    }
+
+    fn is_prepared(&self, new: &S::Object, old: Option<&S::Object>, ctx: &Context) -> bool {
+        self.0.is_prepared(new, old, ctx)
     }
 
     fn default(&self, object: &mut S::Object) {

@@ -4,9 +4,17 @@
 //! Order on update: decode → `default` → admission → `prepare_update(old)` → `validate_update(old)` → write, for the main
 //! resource and, with `status: true`, for the status subresource (which keeps the old spec).
 
+mod changes;
+mod draft;
+mod steps;
+
 use api::ErrorList;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+
+pub use self::changes::Changed;
+pub use self::draft::{Conversions, Decoded, Draft};
 
 /// Three bytes of a body, `{},`, are kilobytes as a container with its defaults. No real object of 1.5 MiB has this many.
 const MAX_PARTS: usize = 100_000;
@@ -40,6 +48,40 @@ pub trait Strategy: Send + Sync + 'static {
 
     /// Whether `validate_update` of the status reads the old spec. Only [`Self::STATUS_APART`] kinds may turn this off.
     const STATUS_NEEDS_SPEC: bool = true;
+
+    /// Whether `prepare_create` or `prepare_update` can change a defaulted object. Turning this off saves an encoding.
+    const PREPARES: bool = true;
+
+    /// Whether preparation changes no spec, apart from restoring the old one in a status write. The spec is then
+    /// encoded only once.
+    const PREPARE_KEEPS_SPEC: bool = false;
+
+    /// Returns the object's metadata. Without it, an edit of the metadata decodes the whole object again.
+    fn metadata_mut<'a>(&self, _object: &'a mut Self::Object) -> Option<&'a mut ObjectMeta> {
+        None
+    }
+
+    /// Decodes the `changed` parts of `spec` into the object. Returns false to have the whole object decoded instead.
+    fn refresh_spec(
+        &self,
+        _object: &mut Self::Object,
+        _spec: &Value,
+        _changed: Changed,
+    ) -> Result<bool, serde_json::Error> {
+        Ok(false)
+    }
+
+    /// Returns true if `prepare_create` would not change this object's spec, which is then not encoded again.
+    fn prepare_create_keeps_spec(&self, _object: &Self::Object) -> bool {
+        Self::PREPARE_KEEPS_SPEC
+    }
+
+    /// Returns true if preparation would not change this defaulted object, which is then not encoded again.
+    ///
+    /// `old` is `None` for a create. A status write of a [`Self::STATUS_APART`] kind must ignore both specs.
+    fn is_prepared(&self, _new: &Self::Object, _old: Option<&Self::Object>, _ctx: &Context) -> bool {
+        false
+    }
 
     /// Fills in what upstream's defaulting fills in. Must be idempotent.
     fn default(&self, object: &mut Self::Object);
@@ -118,8 +160,9 @@ pub trait Erased: Send + Sync {
         object: &mut Value,
         ctx: &Context,
     ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        self.prepare_create(object, ctx)?;
-        self.check(object, None, ctx)
+        let decoded = &mut Decoded::default();
+        self.prepare_create_with(object, ctx, decoded)?;
+        self.check_with(object, None, ctx, decoded)
     }
 
     /// The faults of a new or a changed object, and its warnings.
@@ -132,52 +175,98 @@ pub trait Erased: Send + Sync {
         let errors = old.map_or_else(|| self.validate_create(new, ctx), |old| self.validate_update(new, old, ctx))?;
         Ok((errors, self.warnings(new)?))
     }
+
+    /// Like [`Self::default`], sharing typed objects with the other steps of a [`Draft`].
+    fn default_with(&self, object: &mut Value, _decoded: &mut Decoded) -> Result<(), serde_json::Error> {
+        self.default(object)
+    }
+
+    /// Like [`Self::prepare_create`], sharing typed objects with the other steps of a [`Draft`].
+    fn prepare_create_with(
+        &self,
+        object: &mut Value,
+        ctx: &Context,
+        _decoded: &mut Decoded,
+    ) -> Result<(), serde_json::Error> {
+        self.prepare_create(object, ctx)
+    }
+
+    /// Like [`Self::prepare_update`], sharing typed objects with the other steps of a [`Draft`].
+    fn prepare_update_with(
+        &self,
+        new: &mut Value,
+        old: &Value,
+        ctx: &Context,
+        _decoded: &mut Decoded,
+    ) -> Result<(), serde_json::Error> {
+        self.prepare_update(new, old, ctx)
+    }
+
+    /// Like [`Self::check`], sharing typed objects with the other steps of a [`Draft`].
+    fn check_with(
+        &self,
+        new: &Value,
+        old: Option<&Value>,
+        ctx: &Context,
+        _decoded: &mut Decoded,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        self.check(new, old, ctx)
+    }
 }
 
 impl<S: Strategy> Erased for S {
     fn default(&self, object: &mut Value) -> Result<(), serde_json::Error> {
-        check_size(object)?;
-        edit::<S>(object, &mut |typed| Strategy::default(self, typed))
+        self.default_with(object, &mut Decoded::default())
+    }
+
+    fn default_with(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), serde_json::Error> {
+        steps::default(self, object, decoded)
     }
 
     fn prepare_create(&self, object: &mut Value, ctx: &Context) -> Result<(), serde_json::Error> {
-        edit::<S>(object, &mut |typed| Strategy::prepare_create(self, typed, ctx))
+        self.prepare_create_with(object, ctx, &mut Decoded::default())
     }
 
-    fn prepare_and_check_create(
+    fn prepare_create_with(
         &self,
         object: &mut Value,
         ctx: &Context,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        let (mut errors, mut warnings) = (ErrorList::new(), Vec::new());
-        edit::<S>(object, &mut |typed| {
-            Strategy::prepare_create(self, typed, ctx);
-            errors = Strategy::validate_create(self, typed, ctx);
-            if errors.is_empty() {
-                warnings = Strategy::warnings(self, typed);
-            }
-        })?;
-        Ok((errors, warnings))
+        decoded: &mut Decoded,
+    ) -> Result<(), serde_json::Error> {
+        steps::prepare_create(self, object, ctx, decoded)
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), serde_json::Error> {
-        let mut spec = None;
-        if S::STATUS_APART && ctx.status {
-            let sent = new.as_object_mut().and_then(|new| new.remove("spec"));
-            spec = sent.filter(|sent| *sent == old["spec"]).or_else(|| old.get("spec").cloned());
-        } else if S::PREPARES_WITHOUT_SPEC && !ctx.status && new["spec"] == old["spec"] {
-            spec = new.as_object_mut().and_then(|new| new.remove("spec"));
-        }
-        let old = if S::PREPARES_WITHOUT_SPEC && !ctx.status {
-            crate::decode::without_spec(old)?
-        } else {
-            writable::<S>(old, ctx)?
-        };
-        edit::<S>(new, &mut |typed| Strategy::prepare_update(self, typed, &old, ctx))?;
-        if let Some(spec) = spec {
-            new["spec"] = spec;
-        }
-        Ok(())
+        self.prepare_update_with(new, old, ctx, &mut Decoded::default())
+    }
+
+    fn prepare_update_with(
+        &self,
+        new: &mut Value,
+        old: &Value,
+        ctx: &Context,
+        decoded: &mut Decoded,
+    ) -> Result<(), serde_json::Error> {
+        steps::prepare_update(self, new, old, ctx, decoded)
+    }
+
+    fn check(
+        &self,
+        new: &Value,
+        old: Option<&Value>,
+        ctx: &Context,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        self.check_with(new, old, ctx, &mut Decoded::default())
+    }
+
+    fn check_with(
+        &self,
+        new: &Value,
+        old: Option<&Value>,
+        ctx: &Context,
+        decoded: &mut Decoded,
+    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+        steps::check(self, new, old, ctx, decoded)
     }
 
     fn is_status_apart(&self) -> bool {
@@ -194,25 +283,6 @@ impl<S: Strategy> Erased for S {
 
     fn warnings(&self, object: &Value) -> Result<Vec<String>, serde_json::Error> {
         Ok(Strategy::warnings(self, &typed::<S>(object)?))
-    }
-
-    fn check(
-        &self,
-        new: &Value,
-        old: Option<&Value>,
-        ctx: &Context,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        let new = writable::<S>(new, ctx)?;
-        let errors = match old {
-            Some(old) => {
-                let old = if S::STATUS_NEEDS_SPEC { typed::<S>(old)? } else { writable::<S>(old, ctx)? };
-                Strategy::validate_update(self, &new, &old, ctx)
-            }
-            None => Strategy::validate_create(self, &new, ctx),
-        };
-        let warn = if ctx.status { Strategy::status_warnings } else { Strategy::warnings };
-        let warnings = if errors.is_empty() { warn(self, &new) } else { Vec::new() };
-        Ok((errors, warnings))
     }
 
     fn has_generation(&self) -> bool {
@@ -257,52 +327,6 @@ fn typed<S: Strategy>(value: &Value) -> Result<S::Object, serde_json::Error> {
     crate::decode::unowned(value)
 }
 
-/// What of an object this write may be about.
-fn writable<S: Strategy>(value: &Value, ctx: &Context) -> Result<S::Object, serde_json::Error> {
-    if S::STATUS_APART && ctx.status { crate::decode::without_spec(value) } else { typed::<S>(value) }
-}
-
-fn edit<S: Strategy>(value: &mut Value, f: &mut dyn FnMut(&mut S::Object)) -> Result<(), serde_json::Error> {
-    let mut object = typed::<S>(value)?;
-    f(&mut object);
-    write_back(value, S::FRACTIONS, &|value| crate::overwrite::overwrite(value, &object))
-}
-
-/// Brings what a type writes into the form that Go gives it. The owners of fields, of which the type knows nothing, stay.
-fn write_back(
-    value: &mut Value,
-    has_fractions: bool,
-    write: &dyn Fn(&mut Value) -> Result<(), serde_json::Error>,
-) -> Result<(), serde_json::Error> {
-    let had_selector = value["spec"]["selector"].is_object();
-    let owners = value.get_mut("metadata").and_then(Value::as_object_mut).and_then(|m| m.remove("managedFields"));
-    write(value)?;
-    omit_empty_metadata(value);
-    crate::form::settle(value, had_selector);
-    if has_fractions {
-        api::meta::whole_numbers(value);
-    }
-    if let (Some(owners), Some(metadata)) = (owners, value.get_mut("metadata").and_then(Value::as_object_mut)) {
-        metadata.insert("managedFields".to_owned(), owners);
-    }
-    Ok(())
-}
-
-/// Go's encoder omits what is empty here; controllers and people compare with that.
-fn omit_empty_metadata(object: &mut Value) {
-    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
-    for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
-        let empty = match metadata.get(field) {
-            Some(Value::Array(items)) => items.is_empty(),
-            Some(Value::Object(entries)) => entries.is_empty(),
-            _ => false,
-        };
-        if empty {
-            metadata.remove(field);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -311,7 +335,7 @@ mod tests {
     #[test]
     fn empty_metadata_is_omitted() {
         let mut object = json!({"metadata": {"name": "a", "ownerReferences": [], "labels": {}, "finalizers": ["x"]}});
-        omit_empty_metadata(&mut object);
+        assert!(steps::omit_empty_metadata(&mut object));
         assert_eq!(object, json!({"metadata": {"name": "a", "finalizers": ["x"]}}));
     }
 

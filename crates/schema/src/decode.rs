@@ -79,9 +79,24 @@ pub fn decode_json(
     node: &Node,
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), DecodeError> {
-    check_kind(&read_header(bytes, expected)?, expected)?;
-    let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    finish(&mut deserializer, expected, node, validation)
+    let mut state = State::default();
+    let seed = Seed { state: &mut state, node };
+    // One UTF-8 check of the whole body is faster than one for each string.
+    let (decoded, is_complete) = match std::str::from_utf8(bytes) {
+        Ok(text) => {
+            let mut deserializer = serde_json::Deserializer::from_str(text);
+            (seed.deserialize(&mut deserializer), deserializer.end().is_ok())
+        }
+        Err(_) => (seed.deserialize(&mut serde_json::Deserializer::from_slice(bytes)), false),
+    };
+    let is_expected =
+        |object: &Value| object["kind"] == *expected.kind && object["apiVersion"] == expected.api_version();
+    let is_clean = is_complete && state.type_error.is_none() && state.strict.is_empty();
+    // Syntax errors and a wrong kind are reported before all other errors, which takes a second scan.
+    if !is_clean || !matches!(&decoded, Ok(Some(object)) if is_expected(object)) {
+        check_kind(&read_header(bytes, expected)?, expected)?;
+    }
+    outcome(decoded, state, expected, validation)
 }
 
 /// The same for a kind without a type of its own, whose objects have to say what they are.
@@ -135,14 +150,24 @@ fn finish<'de, D: Deserializer<'de, Error = serde_json::Error>>(
     node: &Node,
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), DecodeError> {
+    let mut state = State::default();
+    let decoded = Seed { state: &mut state, node }.deserialize(deserializer);
+    outcome(decoded, state, expected, validation)
+}
+
+/// Turns the findings of a walk into an error, or into the object and its warnings.
+fn outcome(
+    decoded: Result<Option<Value>, serde_json::Error>,
+    state: State<'_>,
+    expected: &Gvk,
+    validation: FieldValidation,
+) -> Result<(Value, Vec<String>), DecodeError> {
     let unfit = |cause: String| DecodeError::Unfit {
         found: expected.kind.to_string(),
         version: expected.version.to_string(),
         expected: expected.kind.to_string(),
         cause,
     };
-    let mut state = State::default();
-    let decoded = Seed { state: &mut state, node }.deserialize(deserializer);
     let decoded = decoded.map_err(|e| unfit(e.to_string()))?;
     if let Some(error) = state.type_error {
         return Err(unfit(error));

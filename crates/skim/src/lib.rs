@@ -2,6 +2,7 @@
 //! (docs/design/api-server.md). It checks only what it needs to find its way: any other text gives an error or
 //! nonsense, never a panic.
 
+mod lists;
 mod prune;
 
 use std::borrow::Cow;
@@ -9,6 +10,7 @@ use std::marker::PhantomData;
 
 use serde_json::Number;
 
+pub use lists::without_lists;
 pub use prune::{Fields, prune};
 
 /// The reason why a text cannot be scanned.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec};
+use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec, WeightedPodAffinityTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 use crate::validation::selector::Labels;
@@ -17,6 +17,28 @@ pub fn merge(spec: &mut PodSpec, labels: &Labels) {
     for spread in spec.topology_spread_constraints.iter_mut().flatten() {
         add(&mut spread.label_selector, &spread.match_label_keys, "In", labels);
     }
+}
+
+/// Returns whether [`merge`] may change the spec.
+pub(crate) fn are_used(spec: &PodSpec) -> bool {
+    let have_keys = |required: &Option<Vec<PodAffinityTerm>>, preferred: &Option<Vec<WeightedPodAffinityTerm>>| {
+        let mut terms = preferred.iter().flatten().map(|term| &term.pod_affinity_term).chain(required.iter().flatten());
+        terms.any(|term| term.match_label_keys.is_some() || term.mismatch_label_keys.is_some())
+    };
+    let affinity = spec.affinity.as_ref();
+    spec.topology_spread_constraints.iter().flatten().any(|spread| spread.match_label_keys.is_some())
+        || affinity.and_then(|all| all.pod_affinity.as_ref()).is_some_and(|of| {
+            have_keys(
+                &of.required_during_scheduling_ignored_during_execution,
+                &of.preferred_during_scheduling_ignored_during_execution,
+            )
+        })
+        || affinity.and_then(|all| all.pod_anti_affinity.as_ref()).is_some_and(|of| {
+            have_keys(
+                &of.required_during_scheduling_ignored_during_execution,
+                &of.preferred_during_scheduling_ignored_during_execution,
+            )
+        })
 }
 
 fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {

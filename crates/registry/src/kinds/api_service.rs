@@ -20,6 +20,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = APIService;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut APIService) {
         if let Some(service) = object.spec.as_mut().and_then(|spec| spec.service.as_mut()) {
             fill(&mut service.port, HTTPS_PORT);

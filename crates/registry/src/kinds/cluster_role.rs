@@ -10,6 +10,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ClusterRole;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut ClusterRole) {}
 
     fn validate_create(&self, object: &ClusterRole, _ctx: &Context) -> ErrorList {

@@ -14,6 +14,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ConfigMap;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut ConfigMap) {}
 
     fn validate_create(&self, object: &ConfigMap, _ctx: &Context) -> ErrorList {

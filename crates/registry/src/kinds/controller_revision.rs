@@ -10,6 +10,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ControllerRevision;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut ControllerRevision) {}
 
     fn validate_create(&self, object: &ControllerRevision, _ctx: &Context) -> ErrorList {

@@ -15,6 +15,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CronJob;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut CronJob) {
         let spec = &mut object.spec;
         fill_text(&mut spec.concurrency_policy, "Allow");

@@ -19,6 +19,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CSIDriver;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut CSIDriver) {
         let spec = &mut object.spec;
         fill(&mut spec.attach_required, true);

@@ -16,6 +16,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CSINode;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut CSINode) {}
 
     fn validate_create(&self, object: &CSINode, _ctx: &Context) -> ErrorList {

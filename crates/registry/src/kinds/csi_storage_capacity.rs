@@ -12,6 +12,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CSIStorageCapacity;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut CSIStorageCapacity) {}
 
     fn validate_create(&self, object: &CSIStorageCapacity, _ctx: &Context) -> ErrorList {

@@ -20,6 +20,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = DaemonSet;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut DaemonSet) {
         let spec = object.spec.get_or_insert_with(DaemonSetSpec::default);
         let strategy = spec.update_strategy.get_or_insert_with(DaemonSetUpdateStrategy::default);

@@ -15,6 +15,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Deployment;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
     const STATUS_APART: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
@@ -33,6 +34,12 @@ impl Strategy for Rules {
         }
         template::template(&mut spec.template);
         object.status.get_or_insert_default();
+    }
+
+    fn is_prepared(&self, new: &Deployment, old: Option<&Deployment>, ctx: &Context) -> bool {
+        old.is_some_and(
+            |old| if ctx.status { new.metadata.labels == old.metadata.labels } else { new.status == old.status },
+        )
     }
 
     fn prepare_create(&self, object: &mut Deployment, _ctx: &Context) {

@@ -10,6 +10,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = DeviceClass;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut DeviceClass) {}
 
     fn validate_create(&self, object: &DeviceClass, _ctx: &Context) -> ErrorList {

@@ -22,6 +22,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = EndpointSlice;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut EndpointSlice) {
         // It cannot be written through this version.
         object.endpoints.iter_mut().flatten().for_each(|endpoint| endpoint.deprecated_topology = None);

@@ -14,6 +14,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Endpoints;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut Endpoints) {
         for subset in object.subsets.iter_mut().flatten() {
             for p in subset.ports.iter_mut().flatten() {

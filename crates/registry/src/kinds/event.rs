@@ -14,6 +14,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Event;
 
+    const PREPARES: bool = false;
+
     /// Upstream always writes these two out, null and empty.
     fn default(&self, object: &mut Event) {
         object.source.get_or_insert_default();

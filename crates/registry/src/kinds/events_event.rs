@@ -12,6 +12,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Event;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut Event) {}
 
     fn validate_create(&self, object: &Event, ctx: &Context) -> ErrorList {

@@ -20,6 +20,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = FlowSchema;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut FlowSchema) {
         fill_number(&mut object.spec.get_or_insert_default().matching_precedence, 1000);
     }

@@ -22,6 +22,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = HorizontalPodAutoscaler;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut HorizontalPodAutoscaler) {
         fill(&mut object.spec.min_replicas, 1);
         if object.spec.metrics.as_ref().is_none_or(Vec::is_empty) {

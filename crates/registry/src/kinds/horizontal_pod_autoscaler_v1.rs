@@ -11,6 +11,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = HorizontalPodAutoscaler;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut HorizontalPodAutoscaler) {
         fill(&mut object.spec.min_replicas, 1);
         object.status.get_or_insert_default();

@@ -21,6 +21,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Ingress;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut Ingress) {
         object.spec.get_or_insert_with(IngressSpec::default);
         let status = object.status.get_or_insert_with(IngressStatus::default);

@@ -13,6 +13,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = IngressClass;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut IngressClass) {
         let spec = object.spec.get_or_insert_default();
         if let Some(parameters) = &mut spec.parameters {

@@ -12,6 +12,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = IPAddress;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut IPAddress) {}
 
     fn validate_create(&self, object: &IPAddress, _ctx: &Context) -> ErrorList {

@@ -28,6 +28,13 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Job;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
+    /// A new Job gets a generated selector.
+    fn prepare_create_keeps_spec(&self, _object: &Job) -> bool {
+        false
+    }
+
     fn default(&self, object: &mut Job) {
         let spec = object.spec.get_or_insert_with(JobSpec::default);
         defaults(spec);

@@ -10,6 +10,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Lease;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut Lease) {
         let spec = object.spec.get_or_insert_default();
         // Coordinated elections are behind a feature gate that is off in 1.36.

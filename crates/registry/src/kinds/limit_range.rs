@@ -14,6 +14,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = LimitRange;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut LimitRange) {
         for item in &mut object.spec.get_or_insert_with(LimitRangeSpec::default).limits {
             round([&mut item.max, &mut item.min, &mut item.max_limit_request_ratio]);

@@ -110,6 +110,14 @@ macro_rules! keep_other_half {
 }
 pub(crate) use keep_other_half;
 
+/// Returns whether `keep_other_half` would change nothing.
+macro_rules! has_other_half {
+    ($new:expr, $old:expr, $ctx:expr) => {
+        if $ctx.status { $new.spec == $old.spec } else { $new.status == $old.status }
+    };
+}
+pub(crate) use has_other_half;
+
 /// For kinds where the right to report a status is no right to relabel the object, or to have it collected.
 fn keep_metadata(new: &mut ObjectMeta, old: &ObjectMeta, ctx: &Context) {
     if ctx.status {

@@ -18,6 +18,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = MutatingAdmissionPolicy;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut MutatingAdmissionPolicy) {
         let spec = object.spec.get_or_insert_default();
         fill(&mut spec.failure_policy, "Fail".to_owned());

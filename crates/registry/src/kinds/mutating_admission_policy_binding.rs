@@ -11,6 +11,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = MutatingAdmissionPolicyBinding;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut MutatingAdmissionPolicyBinding) {
         object.spec.get_or_insert_default().match_resources.iter_mut().for_each(matching::default);
     }

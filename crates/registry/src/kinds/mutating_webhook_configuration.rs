@@ -11,6 +11,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = MutatingWebhookConfiguration;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut MutatingWebhookConfiguration) {
         for hook in object.webhooks.iter_mut().flatten() {
             webhook::default(hook);

@@ -21,6 +21,10 @@ impl Strategy for Rules {
         crate::defaults::fill_text(&mut object.status.get_or_insert_with(NamespaceStatus::default).phase, "Active");
     }
 
+    fn is_prepared(&self, new: &Namespace, old: Option<&Namespace>, ctx: &Context) -> bool {
+        old.is_some_and(|old| new.spec == old.spec && (ctx.status || new.status == old.status))
+    }
+
     fn prepare_create(&self, object: &mut Namespace, _ctx: &Context) {
         // A generated name is known only now.
         Strategy::default(self, object);

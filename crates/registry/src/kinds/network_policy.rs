@@ -18,6 +18,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = NetworkPolicy;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut NetworkPolicy) {
         let spec = object.spec.get_or_insert_with(NetworkPolicySpec::default);
         fill(&mut spec.pod_selector, LabelSelector::default());

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 use serde_json::{Map, Value};
 
-use super::keep_other_half;
+use super::{has_other_half, keep_other_half};
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -32,6 +32,12 @@ impl Strategy for Rules {
         if status.allocatable.is_none() {
             status.allocatable.clone_from(&status.capacity);
         }
+    }
+
+    fn is_prepared(&self, new: &Node, old: Option<&Node>, ctx: &Context) -> bool {
+        new.spec.iter().all(|spec| spec.config_source.is_none())
+            && new.status.iter().all(|status| status.config.is_none())
+            && old.is_none_or(|old| has_other_half!(new, old, ctx))
     }
 
     fn prepare_create(&self, object: &mut Node, _ctx: &Context) {

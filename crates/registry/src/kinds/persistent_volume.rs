@@ -27,6 +27,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PersistentVolume;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut PersistentVolume) {
         let spec = object.spec.get_or_insert_with(PersistentVolumeSpec::default);
         fill_text(&mut spec.persistent_volume_reclaim_policy, "Retain");

@@ -3,8 +3,8 @@
 use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
 
-use super::keep_other_half;
 use super::persistent_volume::{access_modes, positive};
+use super::{has_other_half, keep_other_half};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{Amount, ResourceList};
@@ -37,6 +37,12 @@ impl Strategy for Rules {
         let status = object.status.get_or_insert_with(PersistentVolumeClaimStatus::default);
         fill_text(&mut status.phase, "Pending");
         round([&mut status.capacity, &mut status.allocated_resources]);
+    }
+
+    fn is_prepared(&self, new: &PersistentVolumeClaim, old: Option<&PersistentVolumeClaim>, ctx: &Context) -> bool {
+        let pending = || PersistentVolumeClaimStatus { phase: Some("Pending".to_owned()), ..Default::default() };
+        new.spec.as_ref().is_some_and(|spec| spec.data_source.is_none() && spec.data_source_ref.is_none())
+            && old.map_or_else(|| new.status == Some(pending()), |old| has_other_half!(new, old, ctx))
     }
 
     fn prepare_create(&self, object: &mut PersistentVolumeClaim, _ctx: &Context) {

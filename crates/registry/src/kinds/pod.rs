@@ -1,13 +1,16 @@
 //! Pod. Its spec is all but immutable once written; its status belongs to the kubelet.
 
+mod additions;
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodIP, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::Value;
 
 use crate::defaults::{fill_text, label_keys, pod_spec as defaults, round};
-use crate::strategy::{Context, Strategy};
-use crate::validation::pod_annotations::MIRROR;
+use crate::strategy::{Changed, Context, Strategy};
+use crate::validation::pod_annotations::{APP_ARMOR, MIRROR};
 use crate::validation::{Error, ErrorList, Path, pod_annotations, pod_spec, pod_update, resources, spec, text, volume};
 use crate::warnings;
 
@@ -26,6 +29,10 @@ impl Strategy for Rules {
         let status = object.status.get_or_insert_with(PodStatus::default);
         drop_gated(status);
         round_amounts(status);
+        for container in containers(status) {
+            container.state.get_or_insert_default();
+            container.last_state.get_or_insert_default();
+        }
         // `podIP` is the first of `podIPs`; where they differ, the client knew only the singular field.
         let first = status.pod_ips.iter().flatten().next().map(|first| first.ip.clone());
         match status.pod_ip.clone().filter(|ip| !ip.is_empty()) {
@@ -35,6 +42,22 @@ impl Strategy for Rules {
         }
     }
 
+    fn refresh_spec(&self, object: &mut Pod, spec: &Value, changed: Changed) -> Result<bool, serde_json::Error> {
+        if let (Some(typed), Changed::PodAdditions) = (&mut object.spec, changed) {
+            return additions::decode(typed, spec);
+        }
+        object.spec = crate::decode::from_value(spec)?;
+        Ok(true)
+    }
+
+    fn prepare_create_keeps_spec(&self, object: &Pod) -> bool {
+        let Some(spec) = &object.spec else { return false };
+        spec.service_account == spec.service_account_name
+            && !label_keys::are_used(spec)
+            && !object.metadata.annotations.iter().flatten().any(|(key, _)| key.starts_with(APP_ARMOR))
+    }
+
+    // Every change to the spec needs a condition in `prepare_create_keeps_spec`.
     fn prepare_create(&self, object: &mut Pod, ctx: &Context) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);
         defaults::service_account(spec);
@@ -51,6 +74,16 @@ impl Strategy for Rules {
             conditions: gated.then(|| vec![waiting_for_gates(ctx.now)]),
             ..PodStatus::default()
         });
+    }
+
+    fn is_prepared(&self, new: &Pod, old: Option<&Pod>, ctx: &Context) -> bool {
+        let (Some(old), Some(status), true) = (old, &new.status, ctx.status) else { return false };
+        let is_set = |generation: Option<i64>| generation.is_some_and(|generation| generation != 0);
+        new.metadata.owner_references == old.metadata.owner_references
+            && new.metadata.deletion_timestamp == old.metadata.deletion_timestamp
+            && !text(&status.qos_class).is_empty()
+            && is_set(status.observed_generation)
+            && status.conditions.iter().flatten().all(|condition| is_set(condition.observed_generation))
     }
 
     fn prepare_update(&self, new: &mut Pod, old: &Pod, ctx: &Context) {

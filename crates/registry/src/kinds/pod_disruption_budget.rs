@@ -13,6 +13,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PodDisruptionBudget;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut PodDisruptionBudget) {
         object.spec.get_or_insert_default();
         counted(object.status.get_or_insert_default());

@@ -15,6 +15,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PodGroup;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     /// Drops the fields of further gates, which cannot be switched on.
     fn default(&self, object: &mut PodGroup) {
         let spec = &mut object.spec;
@@ -82,15 +84,18 @@ pub(super) fn policy(policy: &PodGroupSchedulingPolicy, path: &Path, errs: &mut 
 /// While the gate is off no pod and no template gets a group, unless it had one before. For kinds that are built in.
 pub fn drop_membership(new: &mut Value, old: Option<&Value>) {
     for pointer in POD_SPECS {
-        let has = |object: &Value| {
-            pointer
-                .split('/')
-                .skip(1)
-                .try_fold(object, Value::get)
-                .is_some_and(|of| of.get("schedulingGroup").is_some())
-        };
+        let has = |object: &Value| names_group(object, pointer);
         if has(new) && !old.is_some_and(has) {
             new.pointer_mut(pointer).and_then(Value::as_object_mut).and_then(|of| of.remove("schedulingGroup"));
         }
     }
+}
+
+/// Returns whether a pod or pod template has a `schedulingGroup`, which [`drop_membership`] may remove.
+pub fn has_membership(object: &Value) -> bool {
+    POD_SPECS.iter().any(|pointer| names_group(object, pointer))
+}
+
+fn names_group(object: &Value, pod_spec: &str) -> bool {
+    pod_spec.split('/').skip(1).try_fold(object, Value::get).is_some_and(|spec| spec.get("schedulingGroup").is_some())
 }

@@ -12,6 +12,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PodTemplate;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut PodTemplate) {
         template::template(object.template.get_or_insert_default());
     }

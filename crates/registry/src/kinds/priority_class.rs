@@ -14,6 +14,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PriorityClass;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut PriorityClass) {
         fill(&mut object.preemption_policy, "PreemptLowerPriority".to_owned());
         fill(&mut object.value, 0);

@@ -16,6 +16,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PriorityLevelConfiguration;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut PriorityLevelConfiguration) {
         let spec = object.spec.get_or_insert_default();
         if spec.type_ == "Exempt" {

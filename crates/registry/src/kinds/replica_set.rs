@@ -13,6 +13,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ReplicaSet;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
     const STATUS_APART: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
@@ -22,6 +23,10 @@ impl Strategy for Rules {
         fill(&mut spec.replicas, 1);
         template::template(spec.template.get_or_insert_default());
         object.status.get_or_insert_default();
+    }
+
+    fn is_prepared(&self, new: &ReplicaSet, old: Option<&ReplicaSet>, ctx: &Context) -> bool {
+        old.is_some_and(|old| ctx.status || new.status == old.status)
     }
 
     fn prepare_create(&self, object: &mut ReplicaSet, _ctx: &Context) {
@@ -73,10 +78,11 @@ impl Strategy for Rules {
 fn validate(s: &ReplicaSetSpec, errs: &mut ErrorList) {
     maybe_non_negative(s.replicas, &spec().child("replicas"), errs);
     maybe_non_negative(s.min_ready_seconds, &spec().child("minReadySeconds"), errs);
-    let (path, t) = (spec().child("template"), s.template.clone().unwrap_or_default());
-    check::workload(&s.selector, &t, "deployment", errs);
-    check::template(&t, &path, errs);
-    check::long_running(&t, "ReplicaSet", &path, errs);
+    let empty = Default::default();
+    let (path, t) = (spec().child("template"), s.template.as_ref().unwrap_or(&empty));
+    check::workload(&s.selector, t, "deployment", errs);
+    check::template(t, &path, errs);
+    check::long_running(t, "ReplicaSet", &path, errs);
 }
 
 /// The counts of a status: replicas first, then what is part of them, ready before available last.

@@ -14,6 +14,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ReplicationController;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut ReplicationController) {
         let spec = object.spec.get_or_insert_with(ReplicationControllerSpec::default);
         fill(&mut spec.replicas, 1);

@@ -11,6 +11,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ResourceClaimTemplate;
 
+    const PREPARES: bool = false;
+
     /// Upstream always writes the metadata out.
     fn default(&self, object: &mut ResourceClaimTemplate) {
         object.spec.metadata.get_or_insert_default();

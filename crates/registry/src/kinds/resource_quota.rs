@@ -30,6 +30,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ResourceQuota;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut ResourceQuota) {
         let status = object.status.get_or_insert_default();
         round([&mut object.spec.get_or_insert_default().hard, &mut status.hard, &mut status.used]);

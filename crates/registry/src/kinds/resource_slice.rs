@@ -23,6 +23,10 @@ impl Strategy for Rules {
         }
     }
 
+    fn is_prepared(&self, new: &ResourceSlice, _old: Option<&ResourceSlice>, _ctx: &Context) -> bool {
+        new.spec.devices.iter().flatten().all(is_prepared)
+    }
+
     fn prepare_create(&self, object: &mut ResourceSlice, ctx: &Context) {
         object.spec.devices.iter_mut().flatten().for_each(|device| prepare(device, ctx));
     }
@@ -72,4 +76,12 @@ fn prepare(device: &mut Device, ctx: &Context) {
     for attribute in device.attributes.iter_mut().flat_map(|all| all.values_mut()) {
         (attribute.bools, attribute.ints, attribute.strings, attribute.versions) = (None, None, None, None);
     }
+}
+
+/// Returns whether [`prepare`] would change nothing.
+fn is_prepared(device: &Device) -> bool {
+    let mut attributes = device.attributes.iter().flat_map(|all| all.values());
+    device.taints.iter().flatten().all(|taint| taint.time_added.is_some())
+        && device.node_allocatable_resource_mappings.is_none()
+        && attributes.all(|it| it.bools.is_none() && it.ints.is_none() && it.strings.is_none() && it.versions.is_none())
 }

@@ -10,6 +10,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Role;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut Role) {}
 
     fn validate_create(&self, object: &Role, _ctx: &Context) -> ErrorList {

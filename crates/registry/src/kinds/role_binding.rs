@@ -10,6 +10,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = RoleBinding;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut RoleBinding) {
         rbac::default_ref(&mut object.role_ref);
         rbac::default_subjects(&mut object.subjects);

@@ -12,6 +12,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = RuntimeClass;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut RuntimeClass) {}
 
     fn validate_create(&self, object: &RuntimeClass, _ctx: &Context) -> ErrorList {

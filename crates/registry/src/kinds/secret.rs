@@ -14,6 +14,9 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Secret;
 
+    // Defaulting has already set the type.
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut Secret) {
         fill_text(&mut object.type_, "Opaque");
         if let Some(strings) = object.string_data.take() {

@@ -10,10 +10,11 @@ use k8s_openapi::api::core::v1::{
     ClientIPConfig, LoadBalancerStatus, Service, ServicePort, ServiceSpec, ServiceStatus, SessionAffinityConfig,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde_json::Value;
 
 use super::keep_other_half;
 use crate::defaults::{fill, fill_text};
-use crate::strategy::{Context, Strategy};
+use crate::strategy::{Changed, Context, Strategy};
 use crate::validation::{Error, ErrorList, balancer, items, spec, status, text};
 use crate::warnings;
 
@@ -49,6 +50,21 @@ impl Strategy for Rules {
                 fill(&mut ingress.ip_mode, "VIP".to_owned());
             }
         }
+    }
+
+    fn refresh_spec(&self, object: &mut Service, spec: &Value, _changed: Changed) -> Result<bool, serde_json::Error> {
+        object.spec = crate::decode::from_value(spec)?;
+        Ok(true)
+    }
+
+    fn is_prepared(&self, new: &Service, old: Option<&Service>, ctx: &Context) -> bool {
+        // Many fields decide this, and a Service is small.
+        let mut prepared = new.clone();
+        match old {
+            Some(old) => self.prepare_update(&mut prepared, old, ctx),
+            None => self.prepare_create(&mut prepared, ctx),
+        }
+        prepared == *new
     }
 
     fn prepare_create(&self, object: &mut Service, _ctx: &Context) {

@@ -13,6 +13,10 @@ impl Strategy for Rules {
 
     fn default(&self, _object: &mut ServiceAccount) {}
 
+    fn is_prepared(&self, new: &ServiceAccount, _old: Option<&ServiceAccount>, _ctx: &Context) -> bool {
+        new.secrets.is_none()
+    }
+
     fn prepare_create(&self, object: &mut ServiceAccount, _ctx: &Context) {
         names_only(object);
     }

@@ -13,6 +13,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ServiceCIDR;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     /// Upstream always writes the status out.
     fn default(&self, object: &mut ServiceCIDR) {
         object.status.get_or_insert_default();

@@ -28,6 +28,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = StatefulSet;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut StatefulSet) {
         let spec = object.spec.get_or_insert_with(StatefulSetSpec::default);
         fill_text(&mut spec.pod_management_policy, "OrderedReady");

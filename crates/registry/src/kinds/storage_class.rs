@@ -15,6 +15,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = StorageClass;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut StorageClass) {
         fill(&mut object.reclaim_policy, "Delete".to_owned());
         fill(&mut object.volume_binding_mode, "Immediate".to_owned());

@@ -28,6 +28,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ValidatingAdmissionPolicy;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     fn default(&self, object: &mut ValidatingAdmissionPolicy) {
         let spec = object.spec.get_or_insert_default();
         fill(&mut spec.failure_policy, "Fail".to_owned());

@@ -19,6 +19,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ValidatingAdmissionPolicyBinding;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut ValidatingAdmissionPolicyBinding) {
         object.spec.match_resources.iter_mut().for_each(matching::default);
     }

@@ -11,6 +11,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ValidatingWebhookConfiguration;
 
+    const PREPARES: bool = false;
+
     fn default(&self, object: &mut ValidatingWebhookConfiguration) {
         for hook in object.webhooks.iter_mut().flatten() {
             let mut filled = webhook::as_mutating(std::mem::take(hook));

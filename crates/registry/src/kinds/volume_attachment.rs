@@ -17,6 +17,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = VolumeAttachment;
 
+    const PREPARE_KEEPS_SPEC: bool = true;
+
     /// Upstream always writes the status out.
     fn default(&self, object: &mut VolumeAttachment) {
         object.status.get_or_insert_with(VolumeAttachmentStatus::default);

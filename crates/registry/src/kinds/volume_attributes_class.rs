@@ -15,6 +15,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = VolumeAttributesClass;
 
+    const PREPARES: bool = false;
+
     fn default(&self, _object: &mut VolumeAttributesClass) {}
 
     fn validate_create(&self, object: &VolumeAttributesClass, _ctx: &Context) -> ErrorList {

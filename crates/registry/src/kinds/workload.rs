@@ -13,6 +13,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Workload;
 
+    const PREPARES: bool = false;
+
     /// Drops the fields of further gates, which cannot be switched on.
     fn default(&self, object: &mut Workload) {
         for template in &mut object.spec.pod_group_templates {

@@ -182,7 +182,8 @@ fn narrows(now: &NodeSelectorTerm, was: &NodeSelectorTerm) -> bool {
 /// left to check is the status itself.
 pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     let path = Path::new("status");
-    let (Some(now), before) = (&new.status, old.status.clone().unwrap_or_default()) else { return };
+    let empty = PodStatus::default();
+    let (Some(now), before) = (&new.status, old.status.as_ref().unwrap_or(&empty)) else { return };
     if text(&now.nominated_node_name) != text(&before.nominated_node_name) && !text(&now.nominated_node_name).is_empty()
     {
         let name = text(&now.nominated_node_name);
@@ -199,7 +200,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     }
     let claims = old.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
-    old.spec.iter().for_each(|spec| restarts(now, &before, spec, &path, errs));
+    old.spec.iter().for_each(|spec| restarts(now, before, spec, &path, errs));
     pod_status::reported(now, &path, errs);
     old.spec.iter().for_each(|spec| pod_status::mappings(now, spec, &path, errs));
     old.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));

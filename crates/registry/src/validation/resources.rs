@@ -192,25 +192,18 @@ fn splits_a_page(name: &str, quantity: &Quantity) -> bool {
 
 /// The quality of service that a pod's requests and limits earn it.
 pub fn qos_class(spec: &k8s_openapi::api::core::v1::PodSpec) -> &'static str {
-    let counted = |list: &Option<ResourceList>| -> BTreeMap<String, Amount> {
-        let known = |(name, q): (&String, &Quantity)| {
-            let amount = value(&q.0).filter(|v| !v.is_zero() && !v.is_negative())?;
-            matches!(name.as_str(), "cpu" | "memory").then(|| (name.clone(), amount))
-        };
-        list.iter().flatten().filter_map(known).collect()
+    let counted = |list: Option<&ResourceList>| -> [Option<Amount>; 2] {
+        ["cpu", "memory"].map(|name| value(&list?.get(name)?.0).filter(|v| !v.is_zero() && !v.is_negative()))
     };
-    let own = spec.resources.iter().filter(|r| r.limits.is_some() || r.requests.is_some());
-    let of_containers = || {
-        let all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-        all.map(|c| c.resources.clone().unwrap_or_default()).collect::<Vec<_>>()
-    };
-    let pod_level: Vec<_> = own.cloned().collect();
-    let parts = if pod_level.is_empty() { of_containers() } else { pod_level };
+    let pod_level = spec.resources.as_ref().filter(|r| r.limits.is_some() || r.requests.is_some());
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let parts = containers.filter(|_| pod_level.is_none()).map(|c| c.resources.as_ref()).chain(pod_level.map(Some));
     let (mut any, mut guaranteed) = (false, true);
     for part in parts {
-        let (requests, limits) = (counted(&part.requests), counted(&part.limits));
-        any |= !requests.is_empty() || !limits.is_empty();
-        guaranteed &= limits.len() == 2 && requests == limits;
+        let requests = counted(part.and_then(|part| part.requests.as_ref()));
+        let limits = counted(part.and_then(|part| part.limits.as_ref()));
+        any |= requests.iter().chain(&limits).any(Option::is_some);
+        guaranteed &= limits.iter().all(Option::is_some) && requests == limits;
     }
     match (any, guaranteed) {
         (false, _) => "BestEffort",

@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod container;
 mod device;
+mod draft;
 mod endpoints;
 mod event;
 mod namespace;

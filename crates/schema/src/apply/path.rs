@@ -56,6 +56,11 @@ impl Element {
         }
     }
 
+    /// Returns whether [`Self::decode`] accepts this text and leaves it unchanged.
+    pub(super) fn is_canonical(encoded: &str) -> bool {
+        encoded.starts_with(FIELD) || Self::decode(encoded).is_some_and(|step| step.0 == encoded)
+    }
+
     /// From the text of another one.
     pub(super) fn canonical(text: &str) -> Self {
         Self(text.to_owned())

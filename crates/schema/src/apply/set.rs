@@ -97,9 +97,25 @@ impl<'a> Paths<'a> {
     }
 }
 
+fn is_canonical(steps: &Map<String, Value>) -> bool {
+    steps.iter().all(|(step, below)| match below {
+        Value::Object(below) if step == SELF => below.is_empty() && steps.len() > 1,
+        Value::Object(below) => Element::is_canonical(step) && is_canonical(below),
+        _ => false,
+    })
+}
+
 impl FieldSet {
     /// From `FieldsV1` as anybody may have written it; `None` for what is no tree of objects.
     pub fn decode(fields: &Value) -> Option<Self> {
+        match fields.as_object()? {
+            // Stored sets are canonical, and cloning a map is faster than inserting each key.
+            steps if !steps.contains_key(SELF) && is_canonical(steps) => Some(Self(steps.clone())),
+            _ => Self::rebuild(fields),
+        }
+    }
+
+    fn rebuild(fields: &Value) -> Option<Self> {
         let mut set = Self::default();
         for (name, below) in fields.as_object()? {
             if name != SELF && name.as_bytes().get(1) != Some(&b':') {
@@ -110,7 +126,7 @@ impl FieldSet {
                 continue;
             }
             let step = Element::decode(name)?;
-            set.put(step, Branch { member: Paths(below.as_object()?).is_member(), below: Self::decode(below)? });
+            set.put(step, Branch { member: Paths(below.as_object()?).is_member(), below: Self::rebuild(below)? });
         }
         Some(set)
     }
@@ -236,5 +252,23 @@ impl<'a> FromIterator<&'a str> for FieldSet {
             set.insert(&path.split('.').map(Element::field).collect::<Vec<_>>());
         }
         set
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_copied_set_equals_a_rebuilt_one() {
+        let steps = [".", "f:a", "x:a", "f", "i:01", "v:1.0", r#"k:{"a":"b"}"#, r#"k:{"b":1,"a":2}"#, "k:{"];
+        let mut sets = vec![json!({}), json!(1)];
+        for _ in 0..3 {
+            let above = |below: &Value| steps.map(|step| [json!({step: below}), json!({step: below, "f:b": {}})]);
+            sets = sets.iter().flat_map(above).flatten().collect();
+            sets.iter().for_each(|set| assert_eq!(FieldSet::decode(set), FieldSet::rebuild(set), "{set}"));
+        }
     }
 }

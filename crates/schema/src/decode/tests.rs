@@ -186,3 +186,21 @@ fn trailing_text_and_leap_seconds_are_refused() {
         assert!(decode(POD, body, FieldValidation::Warn).is_err_and(|words| words.contains(why)), "{body}");
     }
 }
+
+#[test]
+fn one_scan_gives_the_same_result_as_reading_the_kind_first() {
+    let (gvk, validation) = (Gvk::new("", "v1", "Pod"), FieldValidation::Warn);
+    let node = Schemas::builtin().get(&gvk).expect("a known kind");
+    let body = br#"{"kind":"Pod","apiVersion":"v1","spec":{"containers":[{"name":"a"}],"priority":1}}"#;
+    for at in 0..=body.len() {
+        for inserted in [&b""[..], b"x", b"\xff", b"}", br#""kind":"Node","#, br#""kind":1,"#, br#""kind":null,"#] {
+            for rest in [&body[at..], &[]] {
+                let bytes = [&body[..at], inserted, rest].concat();
+                let expected = read_header(&bytes, &gvk)
+                    .and_then(|header| check_kind(&header, &gvk))
+                    .and_then(|()| finish(&mut serde_json::Deserializer::from_slice(&bytes), &gvk, node, validation));
+                assert_eq!(decode_json(&bytes, &gvk, node, validation), expected, "{}", bytes.escape_ascii());
+            }
+        }
+    }
+}

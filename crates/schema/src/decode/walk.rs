@@ -7,7 +7,7 @@ use serde_json::{Map, Number, Value};
 
 use super::scalar::{Found, Refusal};
 use super::{go, scalar};
-use crate::node::{Node, Object, Shape};
+use crate::node::{Field, Node, Object, Shape};
 
 /// How many unknown or duplicate fields are reported.
 const STRICT_MAX: usize = 100;
@@ -43,7 +43,9 @@ pub(super) struct State<'n> {
     path: String,
     /// The names of the fields only, and the struct that holds the last.
     fields: Vec<&'n str>,
-    holder: &'n str,
+    holder: Option<&'n Node>,
+    /// The fields read so far, of all objects that are still open.
+    seen: Vec<&'n Field>,
 }
 
 impl State<'_> {
@@ -61,7 +63,8 @@ impl State<'_> {
             format!("json: cannot unmarshal {found} into Go value of type {wanted}")
         } else {
             let path = self.fields.join(".");
-            format!("json: cannot unmarshal {found} into Go struct field {}.{path} of type {wanted}", self.holder)
+            let holder = self.holder.and_then(Node::definition).map_or("", |definition| definition.short_name());
+            format!("json: cannot unmarshal {found} into Go struct field {holder}.{path} of type {wanted}")
         };
         self.refuse(error);
     }
@@ -120,9 +123,8 @@ impl<'n> Seed<'_, 'n> {
     }
 
     fn object<'de, A: MapAccess<'de>>(mut self, object: &'n Object, mut map: A) -> Result<Value, A::Error> {
-        let holder = self.node.definition().map_or("", |definition| definition.short_name());
         let mut out = Map::new();
-        let mut seen: Vec<&str> = Vec::new();
+        let first = self.state.seen.len();
         while let Some(key) = map.next_key::<String>()? {
             let Some(field) = object.field(&key) else {
                 if object.open {
@@ -133,12 +135,12 @@ impl<'n> Seed<'_, 'n> {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            if seen.contains(&&*field.name) {
+            if self.state.seen[first..].iter().any(|seen| std::ptr::eq(*seen, field)) {
                 self.state.report("duplicate", &key);
             } else {
-                seen.push(&field.name);
+                self.state.seen.push(field);
             }
-            let outer = std::mem::replace(&mut self.state.holder, holder);
+            let outer = self.state.holder.replace(self.node);
             self.state.fields.push(&field.name);
             let value = self.child(&mut map, &key, &field.node)?;
             self.state.fields.pop();
@@ -148,6 +150,7 @@ impl<'n> Seed<'_, 'n> {
                 None => out.remove(&key),
             };
         }
+        self.state.seen.truncate(first);
         Ok(Value::Object(out))
     }
 

@@ -1,0 +1,242 @@
+//! Runs the steps of a typed strategy on a JSON tree, converting only what an earlier step has not left in [`Decoded`].
+
+use api::ErrorList;
+use serde_json::{Error, Value};
+
+use super::changes::Changed;
+use super::draft::Decoded;
+use super::{Context, Strategy, check_size};
+use crate::decode;
+use crate::overwrite::overwrite;
+
+pub(super) fn default<S: Strategy>(rules: &S, tree: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {
+    check_size(tree)?;
+    let mut object = decode_new::<S>(tree, true, decoded)?;
+    rules.default(&mut object);
+    encode::<S>(object, tree, None, decoded)
+}
+
+pub(super) fn prepare_create<S: Strategy>(
+    rules: &S,
+    tree: &mut Value,
+    ctx: &Context,
+    decoded: &mut Decoded,
+) -> Result<(), Error> {
+    if is_prepared::<S>(decoded) {
+        return Ok(());
+    }
+    // After larger edits, only encoding brings the spec into canonical form.
+    let is_canonical = decoded.changed < Changed::Spec;
+    let mut reused = reuse(rules, tree, true, decoded)?;
+    if let Some(object) =
+        reused.take_if(|new| decoded.changed <= Changed::Metadata && rules.is_prepared(new, None, ctx))
+    {
+        keep::<S>(object, tree, decoded);
+        return Ok(());
+    }
+    let keeps_spec = is_canonical && reused.as_ref().is_some_and(|object| rules.prepare_create_keeps_spec(object));
+    let mut object = reused.map_or_else(|| decode_new::<S>(tree, true, decoded), Ok)?;
+    rules.prepare_create(&mut object, ctx);
+    let spec = if keeps_spec { take_spec(tree) } else { None };
+    encode::<S>(object, tree, spec, decoded)
+}
+
+pub(super) fn prepare_update<S: Strategy>(
+    rules: &S,
+    tree: &mut Value,
+    old: &Value,
+    ctx: &Context,
+    decoded: &mut Decoded,
+) -> Result<(), Error> {
+    if is_prepared::<S>(decoded) {
+        return Ok(());
+    }
+    let status_only = S::STATUS_APART && ctx.status;
+    let reused = reuse(rules, tree, !status_only, decoded)?;
+    let keeps_spec = S::PREPARE_KEEPS_SPEC && reused.is_some() && decoded.changed <= Changed::Metadata;
+    let mut spec = None;
+    if status_only {
+        spec = take_spec(tree).filter(|sent| *sent == old["spec"]).or_else(|| old.get("spec").cloned());
+    } else if (keeps_spec && !ctx.status)
+        || ((keeps_spec || !prepares_with_spec::<S>(ctx)) && tree["spec"] == old["spec"])
+    {
+        spec = take_spec(tree);
+    }
+    let lacks_spec = status_only || (reused.is_none() && spec.is_some());
+    let old = decode_old::<S>(old, prepares_with_spec::<S>(ctx), decoded)?;
+    let is_canonical = reused.is_some() && (decoded.changed <= Changed::Metadata || status_only);
+    let mut object = reused.map_or_else(|| decode_new::<S>(tree, true, decoded), Ok)?;
+    if is_canonical && (spec.is_some() || !status_only) && rules.is_prepared(&object, Some(&old), ctx) {
+        if let Some(spec) = spec {
+            tree["spec"] = spec;
+        }
+        keep::<S>(object, tree, decoded);
+    } else {
+        rules.prepare_update(&mut object, &old, ctx);
+        encode::<S>(object, tree, spec, decoded)?;
+    }
+    if lacks_spec {
+        decoded.changed = decoded.changed.max(Changed::Spec);
+    }
+    decoded.old = Some(old);
+    Ok(())
+}
+
+pub(super) fn check<S: Strategy>(
+    rules: &S,
+    tree: &Value,
+    old: Option<&Value>,
+    ctx: &Context,
+    decoded: &mut Decoded,
+) -> Result<(ErrorList, Vec<String>), Error> {
+    let with_spec = !(S::STATUS_APART && ctx.status);
+    let mut new =
+        reuse(rules, tree, with_spec, decoded)?.map_or_else(|| decode_new::<S>(tree, with_spec, decoded), Ok)?;
+    let mut old = old.map(|old| stored(rules, old, with_spec || S::STATUS_NEEDS_SPEC, ctx, decoded)).transpose()?;
+    let errors = match &old {
+        Some(old) => rules.validate_update(&new, old, ctx),
+        None => rules.validate_create(&new, ctx),
+    };
+    let warn = if ctx.status { S::status_warnings } else { S::warnings };
+    let warnings = if errors.is_empty() { warn(rules, &new) } else { Vec::new() };
+    let metadata = [Some(&mut *new), old.as_deref_mut()].map(|object| rules.metadata_mut(object?).map(std::mem::take));
+    decoded.metadata = Some(Box::new(metadata));
+    Ok((errors, warnings))
+}
+
+/// Returns whether the kind has nothing to prepare, and the tree is still as defaulting wrote it.
+fn is_prepared<S: Strategy>(decoded: &Decoded) -> bool {
+    !S::PREPARES && decoded.new.is_some() && decoded.changed <= Changed::Metadata
+}
+
+fn prepares_with_spec<S: Strategy>(ctx: &Context) -> bool {
+    if ctx.status { !S::STATUS_APART } else { !S::PREPARES_WITHOUT_SPEC }
+}
+
+fn take_spec(tree: &mut Value) -> Option<Value> {
+    tree.as_object_mut()?.remove("spec")
+}
+
+/// Returns the previous step's object with the edits since then, or `None` if the tree has to be decoded again.
+fn reuse<S: Strategy>(
+    rules: &S,
+    tree: &Value,
+    with_spec: bool,
+    decoded: &mut Decoded,
+) -> Result<Option<Box<S::Object>>, Error> {
+    let changed = decoded.changed;
+    let kept = decoded.new.take().filter(|_| changed < Changed::Anything && tree["metadata"].is_object());
+    let Some(mut object) = kept.and_then(|kept| kept.downcast::<S::Object>().ok()) else { return Ok(None) };
+    if with_spec && changed > Changed::Metadata && !rules.refresh_spec(&mut object, &tree["spec"], changed)? {
+        return Ok(None);
+    }
+    if changed > Changed::Nothing {
+        let Some(metadata) = rules.metadata_mut(&mut object) else { return Ok(None) };
+        *metadata = decode::unowned_metadata(&tree["metadata"])?;
+        decoded.conversions.partial += 1;
+    }
+    Ok(Some(object))
+}
+
+/// Returns the stored object for validation, reusing what preparation has decoded of it.
+fn stored<S: Strategy>(
+    rules: &S,
+    old: &Value,
+    with_spec: bool,
+    ctx: &Context,
+    decoded: &mut Decoded,
+) -> Result<Box<S::Object>, Error> {
+    if let Some(mut object) = decoded.old.take().and_then(|kept| kept.downcast::<S::Object>().ok())
+        && (!with_spec
+            || prepares_with_spec::<S>(ctx)
+            || rules.refresh_spec(&mut object, &old["spec"], Changed::Spec)?)
+    {
+        return Ok(object);
+    }
+    decode_old::<S>(old, with_spec, decoded)
+}
+
+fn decode_new<S: Strategy>(tree: &Value, with_spec: bool, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
+    decoded.conversions.decoded += 1;
+    boxed::<S>(tree, with_spec)
+}
+
+fn decode_old<S: Strategy>(tree: &Value, with_spec: bool, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
+    decoded.conversions.decoded_old += 1;
+    boxed::<S>(tree, with_spec)
+}
+
+fn boxed<S: Strategy>(tree: &Value, with_spec: bool) -> Result<Box<S::Object>, Error> {
+    Ok(Box::new(if with_spec { decode::unowned(tree)? } else { decode::without_spec(tree)? }))
+}
+
+/// Keeps an object that already matches its tree for the next step.
+fn keep<S: Strategy>(object: Box<S::Object>, tree: &mut Value, decoded: &mut Decoded) {
+    decoded.changed = if omit_empty_metadata(tree) { Changed::Metadata } else { Changed::Nothing };
+    decoded.new = Some(object);
+}
+
+/// Writes the object over its tree, and keeps it for the next step.
+///
+/// A given `spec` is used instead of the object's own.
+fn encode<S: Strategy>(
+    object: Box<S::Object>,
+    tree: &mut Value,
+    spec: Option<Value>,
+    decoded: &mut Decoded,
+) -> Result<(), Error> {
+    let skipped = spec.is_some().then_some("spec");
+    match skipped {
+        Some(_) => decoded.conversions.partial += 1,
+        None => decoded.conversions.encoded += 1,
+    }
+    decoded.changed = write_back(tree, spec, &|tree| overwrite(tree, &*object, skipped))?;
+    decoded.new = Some(object);
+    if S::FRACTIONS {
+        api::meta::whole_numbers(tree);
+        decoded.changed = Changed::Anything;
+    }
+    Ok(())
+}
+
+type Write<'a> = &'a dyn Fn(&mut Value) -> Result<(), Error>;
+
+/// Writes a typed object in the form that Go gives it, keeping the tree's `managedFields`.
+///
+/// Returns the parts of that form that may decode to something other than the object.
+fn write_back(tree: &mut Value, spec: Option<Value>, write: Write<'_>) -> Result<Changed, Error> {
+    let had_selector = tree["spec"]["selector"].is_object();
+    let metadata = tree.get_mut("metadata").and_then(Value::as_object_mut);
+    let owners = metadata.and_then(|metadata| metadata.remove_entry("managedFields"));
+    write(tree)?;
+    if spec.is_some() {
+        // An absent spec would be filled with zero values.
+        tree["spec"] = Value::Null;
+    }
+    let omitted = omit_empty_metadata(tree);
+    let changed = crate::form::settle(tree, had_selector);
+    if let Some(spec) = spec {
+        tree["spec"] = spec;
+    }
+    if let Some(metadata) = tree.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.extend(owners);
+    }
+    Ok(if omitted { changed.max(Changed::Metadata) } else { changed })
+}
+
+/// Removes empty lists and maps from the metadata, as Go's encoder does. Returns whether there were any.
+pub(super) fn omit_empty_metadata(object: &mut Value) -> bool {
+    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return false };
+    let before = metadata.len();
+    for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
+        let empty = match metadata.get(field) {
+            Some(Value::Array(items)) => items.is_empty(),
+            Some(Value::Object(entries)) => entries.is_empty(),
+            _ => false,
+        };
+        if empty {
+            metadata.remove(field);
+        }
+    }
+    metadata.len() != before
+}
