@@ -12,9 +12,11 @@ use crate::cluster::{Cluster, MAX_NODES, RECORD};
 const MAX_SOCKET_PATH: usize = 104;
 /// Characters that overlay mount options, KUBECONFIG or containerd's configuration cannot represent in a path.
 const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
+/// The snapshot that `down` takes of a Lease store in `--etcd-servers-overrides`.
+pub const LEASE_SNAPSHOT: &str = "lease-store-snapshot.db";
 /// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
 /// deletion can be repeated.
-const ENTRIES: [&str; 23] = [
+const ENTRIES: [&str; 24] = [
     "nodes",
     "volumes",
     "images",
@@ -24,6 +26,7 @@ const ENTRIES: [&str; 23] = [
     "store-4",
     "store-5",
     "etcd",
+    LEASE_SNAPSHOT,
     "decisions",
     "pki",
     "log",

@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cni_results, data_dir, network, shutdown, sweep, unit};
+use crate::{cni_results, data_dir, network, shutdown, sweep, unit, units};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ pub fn run(dir: &Path, wipe: bool) -> anyhow::Result<bool> {
     run_with(dir, wipe, Grace::default()).map(|warnings| warnings.is_some())
 }
 
-/// Like [`run`]. Returns the warnings about failed hooks and killed containers, or `None` if there is no cluster.
+/// Like [`run`]. Returns the warnings about hooks, containers and snapshots, or `None` if there is no cluster.
 ///
 /// With `wipe`, it waits for pods only if `grace` is set.
 pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<String>>> {
@@ -41,7 +41,12 @@ pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<V
         wipe && (cluster.is_legacy() || data_dir::check_unmounted(&data_dir::entries(&cluster.dir)).is_ok());
     let waits = cluster.has_nodes() && (!discards_data || grace.grace_period.is_some());
     let mut steps = Steps::new(1 + usize::from(waits) + usize::from(wipe));
-    let warnings = if waits { stop_all_pods(&mut steps, &cluster, grace)? } else { Vec::new() };
+    let mut warnings = if waits { stop_all_pods(&mut steps, &cluster, grace)? } else { Vec::new() };
+    if !discards_data && let Err(error) = save_lease_store(&cluster) {
+        let warning = format!("failed to save the Lease store, so the directory is not a complete backup: {error:#}");
+        eprintln!("warning: {warning}");
+        warnings.push(warning);
+    }
     steps.step("stop the cluster", &cluster, &[], || stop(&cluster))?;
     if wipe {
         steps.step("delete the cluster's data", &cluster, &[], || delete(&cluster))?;
@@ -52,6 +57,18 @@ pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<V
         }
     }
     Ok(Some(warnings))
+}
+
+/// Saves any outside Lease store into the directory, which serves as the cluster's backup. The store may be reachable
+/// only through the cluster's network.
+fn save_lease_store(cluster: &Cluster) -> anyhow::Result<()> {
+    let Some(extra) = cluster.settings.extra_args.get("kube-apiserver") else { return Ok(()) };
+    let own = units::apiserver(cluster).args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
+    let file = cluster.dir.join(data_dir::LEASE_SNAPSHOT);
+    if kubeadm::save_lease_store(&Vec::from_iter(own.chain(extra.iter().cloned())), &file)? {
+        eprintln!("Saved the Lease store to {}.", file.display());
+    }
+    Ok(())
 }
 
 /// The step that stops the pods of some nodes. Returns its warnings.

@@ -17,9 +17,8 @@ use crate::{node_cgroup, process};
 const GRACE: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
-const DAEMONS: [&str; 11] = [
+const DAEMONS: [&str; 9] = [
     "containerd",
-    "etcd",
     "kube-apiserver",
     "kube-controller-manager",
     "kube-dns",
@@ -27,7 +26,6 @@ const DAEMONS: [&str; 11] = [
     "kube-podnet",
     "kube-proxy",
     "kube-scheduler",
-    "kube-store",
     "kubelet",
 ];
 const SHIM_SOCKETS: &str = "/run/containerd/s/";
@@ -78,6 +76,8 @@ fn arguments(pid: i32) -> Vec<String> {
     cmdline.split(|b| *b == 0).map(|arg| String::from_utf8_lossy(arg).into_owned()).collect()
 }
 
+/// Returns whether a daemon uses the cluster's files. A separate store may share its certificates, so a store is judged
+/// by its data directory alone.
 fn is_daemon_of(arguments: &[String], own: &[PathBuf]) -> bool {
     let Some((program, flags)) = arguments.split_first() else { return false };
     let name = Path::new(program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -85,6 +85,10 @@ fn is_daemon_of(arguments: &[String], own: &[PathBuf]) -> bool {
         let path = Path::new(flag.split_once('=').map_or(flag.as_str(), |(_, value)| value));
         own.iter().any(|entry| path.starts_with(entry))
     };
+    if matches!(name, "etcd" | "kube-store") {
+        let is_data_dir = |pair: &&[String]| pair[0] == "--data-dir" || pair[1].starts_with("--data-dir=");
+        return arguments.windows(2).rfind(is_data_dir).is_some_and(|pair| value(&pair[1]));
+    }
     DAEMONS.contains(&name) && flags.iter().any(value)
 }
 
@@ -240,6 +244,8 @@ mod tests {
         check("/x/kube-store --name=a/d/c/", false);
         check("tail -f /d/c/log/kubelet.log", false);
         check("/x/kube-store --data-dir=/d/c/other/store", false);
+        check("kube-store --data-dir /leases --trusted-ca-file /d/c/pki/etcd/ca.crt", false);
+        check("etcd --data-dir /d/c/store", true);
         check("", false);
     }
 }

@@ -14,6 +14,7 @@ use std::io::{BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use apiserver_storage::store::lease_location::Marker;
 use ring::digest;
 
 use self::series::Series;
@@ -23,9 +24,11 @@ use crate::files::{self, PRIVATE};
 use crate::members::Members;
 use crate::paths::{self, CURRENT, SNAPSHOTS};
 use crate::shared::Shared;
-use crate::{belongings, daemons, sealed, system};
+use crate::{belongings, daemons, lease_store, sealed, system};
 
 const SNAPSHOT: &str = "snapshot.db";
+/// The snapshot of a separate Lease store.
+const LEASES: &str = "leases.db";
 const HOST: &str = "host.json";
 /// Before the absolute path of each of the [`belongings`].
 const BELONGINGS: &str = "files";
@@ -55,24 +58,32 @@ fn save_via(host: &Host, to: &Path, scratch: &Path) -> anyhow::Result<()> {
         "cannot create a restorable backup: {}; run `kubeadm doctor` for the fix",
         damaged.join("; ")
     );
+    let (separate, leases) = (lease_store::separate(host)?, scratch.with_extension(LEASES));
     Members::of(host)?.snapshot(scratch)?;
-    let saved = pack(host, to, Some(scratch));
-    files::remove(scratch).and(saved)
+    let mut snapshots = vec![(SNAPSHOT, scratch)];
+    match separate.map(|store| Members::of_external(&store)?.snapshot(&leases)) {
+        Some(Ok(())) => snapshots.push((LEASES, &leases)),
+        // The rest is still worth saving. Verification fails, so no older backup is pruned.
+        Some(Err(error)) => eprintln!("warning: cannot back up the Lease store: {error:#}"),
+        None => {}
+    }
+    let saved = pack(host, to, &snapshots);
+    files::remove(scratch).and(files::remove(&leases)).and(saved)
 }
 
-/// Without a snapshot it is all that is needed beside an external store.
-pub fn pack(host: &Host, to: &Path, snapshot: Option<&Path>) -> anyhow::Result<()> {
+/// Writes the archive with these named snapshots. Without any, it holds all that is needed beside an external store.
+pub fn pack(host: &Host, to: &Path, snapshots: &[(&str, &Path)]) -> anyhow::Result<()> {
     files::write_with(to, PRIVATE, |file| {
         let mut archive = tar::Builder::new(file);
         archive.append_path_with_name(Path::new(CURRENT).join(HOST), HOST)?;
-        for name in host.secrets().into_iter().filter(|name| snapshot.is_some() || paths::etc(name).exists()) {
+        for name in host.secrets().into_iter().filter(|name| !snapshots.is_empty() || paths::etc(name).exists()) {
             archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
         }
         for path in belongings::of(host)? {
             let name = Path::new(BELONGINGS).join(path.strip_prefix("/")?);
             archive.append_path_with_name(&path, name).with_context(|| path.display().to_string())?;
         }
-        snapshot.iter().try_for_each(|snapshot| archive.append_path_with_name(snapshot, SNAPSHOT))?;
+        snapshots.iter().try_for_each(|(name, path)| archive.append_path_with_name(path, name))?;
         Ok(archive.finish()?)
     })
 }
@@ -182,7 +193,11 @@ fn digest(backup: &Path) -> anyhow::Result<String> {
 
 /// Before anything is written. A snapshot ends with the SHA-256 of the rest.
 pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
-    entry(backup, SNAPSHOT, |entry| {
+    check_sum(backup, SNAPSHOT)
+}
+
+fn check_sum(backup: &Path, name: &str) -> anyhow::Result<()> {
+    entry(backup, name, |entry| {
         let (length, mut said) = (entry.size().saturating_sub(digest::SHA256_OUTPUT_LEN as u64), Vec::new());
         let found = sha256(entry.by_ref().take(length))?;
         entry.read_to_end(&mut said)?;
@@ -237,11 +252,32 @@ fn clear_partial_store() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Requires the Lease store that the backup refers to. One that survived is kept, since its Leases are newer.
+fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()> {
+    let Some(store) = lease_store::separate(host)? else { return Ok(()) };
+    let prefix = lease_store::prefix(host);
+    let Some(Marker::Moved(id)) = verify::marker(&verify::revisions(backup, SNAPSHOT)?, &prefix) else { return Ok(()) };
+    let expected = Marker::Active(id);
+    let checked = lease_store::marker(host, &store).and_then(|found| {
+        anyhow::ensure!(found.as_ref() == Some(&expected), "{prefix}/leases-location is not \"{expected}\"");
+        Ok(())
+    });
+    checked.with_context(|| {
+        format!(
+            "the Lease store at {} is not ready: start it, or restore {LEASES} from the archive there with \
+             --bump-revision={bump} --mark-compacted, then run this command again",
+            store.endpoints.join(",")
+        )
+    })
+}
+
 /// Makes the data of a store whose one member is this host, unless that store may have run.
 pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     if Path::new(paths::STORE_MEMBERS).exists() && !files::is_empty(paths::STORE) {
         return Ok(());
     }
+    let bump = jiff::Timestamp::now().as_second() * WRITES_PER_SECOND;
+    check_lease_store(host, backup, bump)?;
     clear_partial_store()?;
     files::write_with(&scratch(), PRIVATE, |file| {
         entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
@@ -250,7 +286,6 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
         daemons::of(host).next().context("internal error: kube-store is not configured on this host")?.args(host)?;
     args.push(format!("--initial-cluster={}={}", host.name(), daemons::peer_url(host)));
     args.extend(["restore".to_owned(), scratch().display().to_string()]);
-    let bump = jiff::Timestamp::now().as_second() * WRITES_PER_SECOND;
     args.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
     let restored = system::run(&format!("{CURRENT}/kube-store"), &args);
     files::remove(scratch()).and(restored.map(drop))

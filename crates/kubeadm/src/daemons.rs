@@ -173,13 +173,18 @@ fn store(host: &Host) -> (String, &[Arg]) {
     (flags, &host.cluster.etcd.local.extra_args)
 }
 
-fn store_client(host: &Host) -> String {
-    let store = host.cluster.etcd.external.clone().unwrap_or_else(|| External {
+/// Returns the API server's store and client files, before `extraArgs` apply.
+pub fn api_store(host: &Host) -> External {
+    host.cluster.etcd.external.clone().unwrap_or_else(|| External {
         endpoints: vec!["https://127.0.0.1:2379".to_owned()],
         ca_file: format!("{PKI}/etcd/ca.crt"),
         cert_file: format!("{PKI}/apiserver-etcd-client.crt"),
         key_file: format!("{PKI}/apiserver-etcd-client.key"),
-    });
+    })
+}
+
+fn store_client(host: &Host) -> String {
+    let store = api_store(host);
     let files: String = store.files().map(|(flag, path)| format!("\n{flag}={path}")).collect();
     format!("etcd-servers={}{files}", store.endpoints.join(","))
 }

@@ -24,6 +24,8 @@ mod health;
 mod images;
 pub mod ingress;
 mod keeper;
+mod lease_move;
+mod lease_store;
 mod members;
 mod migrate;
 mod node_addresses;
@@ -47,3 +49,5 @@ pub mod volumes;
 
 pub use config::documents as yaml_documents;
 pub use config::stored::render as stored_configuration;
+pub use lease_move::MoveLeases;
+pub use lease_store::save as save_lease_store;

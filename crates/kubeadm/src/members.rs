@@ -20,11 +20,30 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Members(Client);
 
 fn within<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
-    let answer = RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
-    match answer.context("store request timed out")? {
+    RUNTIME.block_on(timed(request))
+}
+
+/// Awaits a store request, for at most [`TIMEOUT`].
+pub async fn timed<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
+    match tokio::time::timeout(TIMEOUT, request).await.context("store request timed out")? {
         Err(etcd_client::Error::GRpcStatus(status)) => bail!("store request failed: {}", status.message()),
         answer => Ok(answer?),
     }
+}
+
+pub fn connect_options(url: &str, with: &External) -> anyhow::Result<ConnectOptions> {
+    let mut options = ConnectOptions::new().with_connect_timeout(Duration::from_secs(2));
+    if !with.ca_file.is_empty() && !url.starts_with("http://") {
+        daemon::tls::install_provider();
+        let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(files::text(&with.ca_file)?));
+        if !with.cert_file.is_empty() {
+            tls = tls.identity(Identity::from_pem(files::text(&with.cert_file)?, files::text(&with.key_file)?));
+        }
+        // That of a URL has brackets, if it is of IPv6.
+        options = options
+            .with_tls(tls.domain_name(url.parse::<http::Uri>()?.host().unwrap_or_default().trim_matches(['[', ']'])));
+    }
+    Ok(options)
 }
 
 pub fn is_at(member: &Member, host: &Host) -> bool {
@@ -40,27 +59,19 @@ impl Members {
     }
 
     pub fn connect(url: &str, with: &External) -> anyhow::Result<Self> {
-        let mut options = ConnectOptions::new().with_connect_timeout(Duration::from_secs(2));
-        if !with.ca_file.is_empty() {
-            daemon::tls::install_provider();
-            let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(files::text(&with.ca_file)?));
-            if !with.cert_file.is_empty() {
-                tls = tls.identity(Identity::from_pem(files::text(&with.cert_file)?, files::text(&with.key_file)?));
-            }
-            // That of a URL has brackets, if it is of IPv6.
-            options = options.with_tls(
-                tls.domain_name(url.parse::<http::Uri>()?.host().unwrap_or_default().trim_matches(['[', ']'])),
-            );
-        }
-        within(Client::connect([url], Some(options))).map(Self)
+        within(Client::connect([url], Some(connect_options(url, with)?))).map(Self)
     }
 
     /// The store of a control plane's API server.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
         match &host.cluster.etcd.external {
-            Some(external) => Self::first(external.endpoints.clone(), |url| Self::connect(url, external)),
+            Some(external) => Self::of_external(external),
             None => Self::at(host.address().ip()),
         }
+    }
+
+    pub fn of_external(external: &External) -> anyhow::Result<Self> {
+        Self::first(external.endpoints.clone(), |url| Self::connect(url, external))
     }
 
     pub fn among(addresses: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<Self> {
@@ -96,6 +107,10 @@ impl Members {
 
     pub fn has(&mut self, key: &str) -> anyhow::Result<bool> {
         Ok(within(self.0.get(key, None))?.count() > 0)
+    }
+
+    pub fn value(&mut self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
+        Ok(within(self.0.get(key, None))?.kvs().first().map(|kv| kv.value().to_vec()))
     }
 
     pub fn list(&mut self) -> anyhow::Result<Vec<Member>> {

@@ -227,7 +227,7 @@ impl Step {
             Self::ScheduleBackups => asked(&backup::schedule::follow_cluster_default),
             Self::StopBackups => backup::schedule::disable(),
             Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
-            Self::SaveKeys(to) => backup::pack(host, to, None),
+            Self::SaveKeys(to) => backup::pack(host, to, &[]),
             Self::Backup(to) => backup::save(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
             Self::RemoveNode(name) => removal::remove(host, name),

@@ -6,9 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use apiserver_storage::store::SecretVerifier;
+use apiserver_storage::store::lease_location::{self, Marker};
 use prost::Message;
 use prost::bytes::Bytes;
 
+use crate::lease_store;
 use crate::system::RUNTIME;
 
 /// The length of a revision in the snapshot. A longer one ends with the mark of a deletion.
@@ -23,16 +25,45 @@ struct KeyValue {
     value: Bytes,
 }
 
-/// Reads the keys and the whole snapshot, and decrypts every Secret. Returns the number of Secrets.
+/// Reads the keys and all snapshots, and decrypts every Secret. Returns the number of Secrets.
 pub fn verify(backup: &Path) -> anyhow::Result<usize> {
     let (host, keys) = super::open(backup)?;
-    super::check_snapshot(backup)?;
-    let mut snapshot = Vec::new();
-    super::entry(backup, super::SNAPSHOT, |entry| Ok(entry.read_to_end(&mut snapshot)?))?;
-    let prefix = format!("/{}", host.api_flag("etcd-prefix").unwrap_or("registry").trim_matches('/'));
+    let (main, prefix) = (revisions(backup, super::SNAPSHOT)?, lease_store::prefix(&host));
+    check_leases(backup, marker(&main, &prefix), lease_store::separate(&host)?.is_some(), &prefix)?;
     let name = host.api_flag("encryption-provider-config").unwrap_or("encryption.yaml");
     let configuration = keys.get(name).with_context(|| format!("the backup does not contain {name}"))?;
-    decrypt(bolt::Database::open(snapshot.into())?.bucket("key")?, configuration, &prefix)
+    decrypt(main, configuration, &prefix)
+}
+
+/// Checks a snapshot in the archive and returns its records, oldest first.
+pub(super) fn revisions(backup: &Path, name: &str) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
+    super::check_sum(backup, name)?;
+    let mut snapshot = Vec::new();
+    super::entry(backup, name, |entry| Ok(entry.read_to_end(&mut snapshot)?))?;
+    Ok(bolt::Database::open(snapshot.into())?.bucket("key")?)
+}
+
+/// Returns a snapshot's current Lease location marker. The record of a deletion has no value.
+pub(super) fn marker(revisions: &[(Bytes, Bytes)], prefix: &str) -> Option<Marker> {
+    let key = lease_location::key(prefix);
+    let mut records = revisions.iter().filter_map(|(_, record)| KeyValue::decode(record.clone()).ok());
+    Marker::parse(&records.rfind(|record| record.key == key)?.value)
+}
+
+/// Checks that the archive holds the Leases where the restored API server will look for them.
+fn check_leases(backup: &Path, main: Option<Marker>, has_override: bool, prefix: &str) -> anyhow::Result<()> {
+    let is_consistent = match main {
+        Some(Marker::Moved(id)) => {
+            has_override && marker(&revisions(backup, super::LEASES)?, prefix) == Some(Marker::Active(id))
+        }
+        _ => !has_override,
+    };
+    ensure!(
+        is_consistent,
+        "the Leases are not in the store that this node is configured for: finish `kubeadm move-leases`, update \
+         --etcd-servers-overrides, and back up again"
+    );
+    Ok(())
 }
 
 /// Decrypts the current version of each Secret. Earlier versions may use a key that has been retired.
@@ -87,6 +118,46 @@ mod tests {
             .replace("[secrets]", "[deployments.apps, '*.']")
             .replace("${KEY}", &BASE64_STANDARD.encode([1; 32]));
         decrypt(all, &configuration, prefix)
+    }
+
+    /// Returns an archive whose Lease snapshot has these versions of the marker, or no such snapshot.
+    fn archive(markers: &[&'static str], is_damaged: bool) -> tempfile::NamedTempFile {
+        let records = Vec::from_iter((0_u8..).zip(markers).map(|(n, marker)| {
+            (
+                vec![n; REVISION_BYTES],
+                KeyValue { key: "/r/leases-location".into(), value: (*marker).into() }.encode_to_vec(),
+            )
+        }));
+        let bucket = bolt::Bucket { name: "key", entries: Box::new(records) };
+        let mut snapshot = Vec::from_iter(bolt::Writer::new(vec![bucket]).flatten());
+        snapshot.extend_from_slice(ring::digest::digest(&ring::digest::SHA256, &snapshot).as_ref());
+        snapshot[1000] ^= u8::from(is_damaged);
+        let (mut archive, mut header) =
+            (tar::Builder::new(tempfile::NamedTempFile::new().expect("a file")), tar::Header::new_gnu());
+        header.set_size(snapshot.len() as u64);
+        if !markers.is_empty() {
+            archive.append_data(&mut header, "leases.db", &snapshot[..]).expect("written");
+        }
+        archive.into_inner().expect("written")
+    }
+
+    #[test]
+    fn a_backup_must_hold_the_store_that_serves_the_leases() {
+        for (main, has_override, markers, is_damaged, expected) in [
+            ("", false, &[][..], false, true),
+            ("active a", false, &[], false, true),
+            ("moved a", true, &["moved b", "active a"], false, true),
+            ("moved a", true, &["active a"], true, false),
+            ("moved a", true, &["active a", "moved b"], false, false),
+            ("moved a", true, &["active b"], false, false),
+            ("moved a", true, &[], false, false),
+            ("moved a", false, &[], false, false),
+            ("active a", true, &["moved a"], false, false),
+        ] {
+            let result =
+                check_leases(archive(markers, is_damaged).path(), Marker::parse(main.as_bytes()), has_override, "/r");
+            assert_eq!(result.is_ok(), expected, "{main:?} {has_override} {markers:?}: {result:?}");
+        }
     }
 
     #[test]

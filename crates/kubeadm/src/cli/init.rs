@@ -270,8 +270,8 @@ impl Restore {
         let run = self.steps.complete(Run::default());
         ensure!(
             host.has_store() || run.skip_phases.iter().any(|phase| phase == "etcd"),
-            "the backed-up cluster uses external etcd: restore snapshot.db from the archive with etcd's tools, then \
-             rerun with --skip-phases etcd"
+            "the backed-up cluster uses external etcd: restore snapshot.db from the archive with etcd's tools, and \
+             leases.db if a separate Lease store was lost, then rerun with --skip-phases etcd"
         );
         carry_out(
             self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file),

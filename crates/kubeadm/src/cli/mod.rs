@@ -78,6 +78,8 @@ enum Command {
     ScheduledBackups(backups::ScheduledBackups),
     /// Restore a cluster from a backup, with this host as its only control-plane node
     Restore(init::Restore),
+    /// Move Leases to a separate store for --etcd-servers-overrides, or back to the main store
+    MoveLeases(Box<crate::lease_move::MoveLeases>),
     /// List this host's volumes of the default StorageClass, and adopt or remove orphaned ones
     #[command(mut_arg("output", |arg| arg.global(true)))]
     Volumes {
@@ -334,6 +336,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         }
         Command::ScheduledBackups(args) => args.run(),
         Command::Restore(args) => args.run(),
+        Command::MoveLeases(args) => system::RUNTIME.block_on(Box::pin(args.run())),
         Command::Migrate(args) => args.run(),
         Command::Config(args) => args.run(),
         Command::Volumes { command, kubeconfig, output } => command

@@ -92,7 +92,12 @@ impl Target {
     }
 
     fn host(&self, now: &Host) -> anyhow::Result<(Host, Upgrading)> {
-        let mut new = shared::configured(now, &Api::own(now)?.get(shared::PATH)?)?;
+        let stored = match Api::own(now)?.get(shared::PATH) {
+            // After `move-leases`, a load balancer has no ready API server until this command has run.
+            Err(error) if now.is_control_plane => Api::at(now, now.address())?.get(shared::PATH).map_err(|_| error)?,
+            found => found?,
+        };
+        let mut new = shared::configured(now, &stored)?;
         let cluster_virtual_ip = new.virtual_ip();
         let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
         for phase in &run.skip_phases {
@@ -223,6 +228,7 @@ fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
     let name =
         release::behind(PREVIOUS).context("no previous release to roll back to: this host has not been upgraded")?;
     let old = release::host(&name)?;
+    crate::lease_store::check_rollback(&old)?;
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
     // The release that is left may be unreadable, which must not prevent the rollback.
     let retire = release::host(&left).map(|left| Plan::retire(&left, &old)).unwrap_or_default();

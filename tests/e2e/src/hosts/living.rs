@@ -241,6 +241,7 @@ fn upgrade_and_roll_back(h: &Hosts, release: &str) -> anyhow::Result<()> {
     h.sh("cp-1", DEPLOY)?;
     let inventory = Inventory::create(h)?;
     NAMES.into_iter().try_for_each(|host| h.install(host, "1"))?;
+    super::lease_store::check_move_is_refused(h)?;
     for (command, version) in [("kubeadm upgrade apply", "1"), ("kubeadm upgrade rollback", "0")] {
         let pods = || h.sh("cp-1", "kubectl get pods -l app=kept -o jsonpath={..containerID}");
         h.awaits("cp-1", "test $(kubectl get pods -l app=kept -o name | wc -l) = 1")?;

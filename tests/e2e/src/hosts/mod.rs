@@ -10,6 +10,7 @@ mod habits;
 mod installer;
 mod inventory;
 mod kubespray;
+mod lease_store;
 mod living;
 mod load;
 mod machine;
@@ -35,7 +36,7 @@ macro_rules! cases {
     ($($module:ident :: $name:ident),* $(,)?) => { &[$((stringify!($name), $module::$name)),*] };
 }
 
-/// Those that begin with `two_hosts` make a story by themselves, and so do those with `three_hosts` or `recovery`.
+/// The prefixes `two_hosts`, `three_hosts`, `recovery` and `lease_store` each select a story that can run alone.
 pub const ALL: &[Case] = cases![
     founding::two_hosts_become_a_cluster,
     founding::two_hosts_get_over_the_end_of_any_daemon,
@@ -79,6 +80,8 @@ pub const ALL: &[Case] = cases![
     backups::recovery_restores_from_s3,
     backups::recovery_is_scheduled_on_a_control_plane_that_joins,
     sa_rotation::recovery_rotates_the_service_account_key_under_load,
+    lease_store::lease_store_blocks_a_rollback_until_the_leases_are_back,
+    lease_store::lease_store_is_backed_up_and_restored,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     cloud::cloud_source_checks_pass_by_default,

@@ -1,0 +1,99 @@
+//! Finds the separate store that `--etcd-servers-overrides` names for Leases. kubeadm does not run that store.
+
+use std::path::Path;
+
+use anyhow::ensure;
+use apiserver_storage::store::Overrides;
+use apiserver_storage::store::lease_location::{self, Marker};
+
+use crate::config::{External, Host};
+use crate::daemons;
+use crate::members::Members;
+
+/// How the flag's entry for Leases begins.
+pub const ENTRY: &str = "coordination.k8s.io/leases#";
+
+/// Returns the API server's key prefix, such as `/registry`.
+pub fn prefix(host: &Host) -> String {
+    format!("/{}", host.api_flag("etcd-prefix").unwrap_or("registry").trim_matches('/'))
+}
+
+/// Returns the main store as the API server reaches it.
+pub fn main(host: &Host) -> External {
+    let store = daemons::api_store(host);
+    let flag = |name, default: String| host.api_flag(name).map_or(default, str::to_owned);
+    External {
+        endpoints: flag("etcd-servers", store.endpoints.join(",")).split(',').map(str::to_owned).collect(),
+        ca_file: flag("etcd-cafile", store.ca_file),
+        cert_file: flag("etcd-certfile", store.cert_file),
+        key_file: flag("etcd-keyfile", store.key_file),
+    }
+}
+
+/// Returns the Lease store, if there is one. Other entries are skipped: earlier releases did not validate them.
+pub fn separate(host: &Host) -> anyhow::Result<Option<External>> {
+    let flags = host.cluster.api_server.extra_args.iter().filter(|arg| arg.name == "etcd-servers-overrides");
+    find(flags.map(|arg| arg.value.as_str()).collect(), main(host))
+}
+
+/// Returns the Lease store that these values of `--etcd-servers-overrides` name, unless it is `main`.
+fn find(values: Vec<&str>, main: External) -> anyhow::Result<Option<External>> {
+    let entry = values.into_iter().flat_map(|value| value.split(',')).rfind(|entry| entry.starts_with(ENTRY));
+    let overrides: Overrides = entry.unwrap_or_default().parse().map_err(anyhow::Error::msg)?;
+    Ok(overrides
+        .leases
+        .filter(|urls| !urls.iter().any(|url| main.endpoints.contains(url)))
+        .map(|endpoints| External { endpoints, ..main }))
+}
+
+/// Saves a snapshot of the separate Lease store of an API server with these `--flag=value` arguments. Returns false if
+/// it has none. Fails, and keeps an existing file, if that store is unreachable or does not serve Leases.
+pub fn save(args: &[String], to: &Path) -> anyhow::Result<bool> {
+    let values = |flag: &str| Vec::from_iter(args.iter().filter_map(|arg| arg.strip_prefix(flag)?.strip_prefix('=')));
+    let [servers, ca_file, cert_file, key_file] =
+        ["--etcd-servers", "--etcd-cafile", "--etcd-certfile", "--etcd-keyfile"]
+            .map(|flag| values(flag).pop().unwrap_or_default().to_owned());
+    let main = External { endpoints: servers.split(',').map(str::to_owned).collect(), ca_file, cert_file, key_file };
+    let Some(store) = find(values("--etcd-servers-overrides"), main)? else { return Ok(false) };
+    let mut members = Members::of_external(&store)?;
+    let marker = members.value(&lease_location::key(values("--etcd-prefix").pop().unwrap_or("registry")))?;
+    let is_active = matches!(marker.as_deref().and_then(Marker::parse), Some(Marker::Active(_)));
+    ensure!(is_active, "{} does not hold the Leases", store.endpoints.join(","));
+    members.snapshot(to).map(|()| true)
+}
+
+pub fn marker(host: &Host, store: &External) -> anyhow::Result<Option<Marker>> {
+    let value = Members::of_external(store)?.value(&lease_location::key(&prefix(host)))?;
+    Ok(value.and_then(|value| Marker::parse(&value)))
+}
+
+/// Refuses to return to `old` if its API server would miss the Leases. Earlier releases would elect second leaders.
+/// An unreachable store does not prevent the rollback, which may be meant to repair it.
+pub fn check_rollback(old: &Host) -> anyhow::Result<()> {
+    if old.is_control_plane && separate(old)?.is_none() {
+        ensure!(
+            !matches!(marker(old, &main(old)), Ok(Some(Marker::Moved(_)))),
+            "the previous release expects the Leases in the main store: run `kubeadm move-leases --from URLS` first"
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Arg;
+
+    #[test]
+    fn only_a_lease_override_names_a_store_to_back_up() {
+        let mut host = crate::config::tests::host(true);
+        let mut add = |name: &str, value: &str| {
+            host.cluster.api_server.extra_args.push(Arg { name: name.into(), value: value.into() });
+            separate(&host).expect("valid").map(|store| format!("{} {}", store.endpoints.join(" "), store.ca_file))
+        };
+        assert_eq!(add("etcd-cafile", "/ca.crt"), None);
+        assert_eq!(add("etcd-servers-overrides", "/events#not-a-url"), None);
+        let found = add("etcd-servers-overrides", "coordination.k8s.io/leases#https://a;https://b,/events#https://c");
+        assert_eq!(found.as_deref(), Some("https://a https://b /ca.crt"));
+    }
+}
