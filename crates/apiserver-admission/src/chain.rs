@@ -11,6 +11,7 @@ use apiserver_model::options::Deletion;
 use apiserver_request::flow_control;
 use apiserver_request::request::Writer;
 use futures::future::BoxFuture;
+use registry::Changed;
 use schema::Gvk;
 use serde_json::{Value, json};
 
@@ -79,28 +80,58 @@ impl<P: Deref<Target: AdmissionContext> + Send + Sync> AdmissionContext for P {
     }
 }
 
+/// An object in the mutating phase, and the parts of it that may have been edited.
+struct Edited<'a> {
+    object: &'a mut Value,
+    changed: Changed,
+}
+
+impl Edited<'_> {
+    fn edit(&mut self, changed: Changed) -> &mut Value {
+        self.changed = self.changed.max(changed);
+        self.object
+    }
+}
+
 /// Runs the built-in mutating plugins in order.
-async fn mutating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    let provision = namespace_exists::provision(a, object, |name| api.create_namespace(name));
+///
+/// Each line declares the fields that its plugin may edit. Validation decodes those fields again, and also any
+/// undeclared edits. `Changed::Anything` is always correct.
+async fn mutating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, o: &mut Edited<'_>) -> Result<(), ApiError> {
+    let (nothing, metadata) = (Changed::Nothing, Changed::Metadata);
+    let anything_if = |condition: bool| if condition { Changed::Anything } else { nothing };
+    let creates =
+        |plurals: &[&str]| anything_if(a.operation == Operation::Create && plurals.contains(&&*a.kind.row.plural));
+    let pods_if = |condition: bool| anything_if(condition && a.kind.is("", "pods"));
+    let pods_with = |plugin: OptionalPlugin| pods_if(a.flags.enables(plugin));
+    let additions = if a.writes_pod() { Changed::PodAdditions } else { nothing };
+
+    let provision = namespace_exists::provision(a, o.object, |name| api.create_namespace(name));
     optional(api, a, NamespaceAutoProvision, Step::Admit, provision).await?;
-    admit::<namespace_lifecycle::NamespaceLifecycle>(api, a, object).await?;
-    admit::<limit_ranger::LimitRanger>(api, a, object).await?;
-    admit::<service_account::ServiceAccount>(api, a, object).await?;
+    admit::<namespace_lifecycle::NamespaceLifecycle>(api, a, o.edit(nothing)).await?;
+    if run(api, PluginId::LimitRanger, Step::Admit, a.operation, limit_ranger::apply_defaults(a, o.object)).await? {
+        o.changed = Changed::Anything;
+    }
+    admit::<service_account::ServiceAccount>(api, a, o.edit(additions)).await?;
     // Before validation, whose errors would reveal other nodes' pods to a node.
-    admit::<node_restriction::NodeRestriction>(api, a, object).await?;
-    admit::<taint_nodes::TaintNodesByCondition>(api, a, object).await?;
-    admit::<always_pull_images::AlwaysPullImages>(api, a, object).await?;
-    optional(api, a, PodNodeSelector, Step::Admit, pod_node_selector::admit(a, object)).await?;
-    admit::<priority::Priority>(api, a, object).await?;
-    admit::<default_tolerations::DefaultTolerationSeconds>(api, a, object).await?;
-    optional(api, a, PodTolerationRestriction, Step::Admit, toleration_restriction::admit(a, object)).await?;
-    optional(api, a, ExtendedResourceToleration, Step::Admit, extended_resource_toleration::admit(a, object)).await?;
-    admit::<storage_protection::StorageObjectInUseProtection>(api, a, object).await?;
-    admit::<pod_groups::PodGroupProtection>(api, a, object).await?;
-    admit::<runtime_class::RuntimeClass>(api, a, object).await?;
-    admit::<topology_labels::PodTopologyLabels>(api, a, object).await?;
-    admit::<certificates::Certificates>(api, a, object).await?;
-    admit::<default_classes::DefaultClasses>(api, a, object).await
+    admit::<node_restriction::NodeRestriction>(api, a, o.edit(nothing)).await?;
+    admit::<taint_nodes::TaintNodesByCondition>(api, a, o.edit(creates(&["nodes"]))).await?;
+    admit::<always_pull_images::AlwaysPullImages>(api, a, o.edit(pods_if(a.is_on(PluginId::AlwaysPullImages)))).await?;
+    let phase = pod_node_selector::admit(a, o.edit(pods_with(PodNodeSelector)));
+    optional(api, a, PodNodeSelector, Step::Admit, phase).await?;
+    admit::<priority::Priority>(api, a, o.edit(additions)).await?;
+    admit::<default_tolerations::DefaultTolerationSeconds>(api, a, o.edit(additions)).await?;
+    let phase = toleration_restriction::admit(a, o.edit(pods_with(PodTolerationRestriction)));
+    optional(api, a, PodTolerationRestriction, Step::Admit, phase).await?;
+    let phase = extended_resource_toleration::admit(a, o.edit(additions));
+    optional(api, a, ExtendedResourceToleration, Step::Admit, phase).await?;
+    admit::<storage_protection::StorageObjectInUseProtection>(api, a, o.edit(metadata)).await?;
+    admit::<pod_groups::PodGroupProtection>(api, a, o.edit(metadata)).await?;
+    let has_class = a.writes_pod() && o.object["spec"].get("runtimeClassName").is_some();
+    admit::<runtime_class::RuntimeClass>(api, a, o.edit(anything_if(has_class))).await?;
+    admit::<topology_labels::PodTopologyLabels>(api, a, o.edit(metadata)).await?;
+    admit::<certificates::Certificates>(api, a, o.edit(creates(&["certificatesigningrequests"]))).await?;
+    admit::<default_classes::DefaultClasses>(api, a, o.edit(creates(&["persistentvolumeclaims", "ingresses"]))).await
 }
 
 /// Runs the built-in validating plugins in order.
@@ -191,22 +222,37 @@ pub fn mutate<'a>(
     old: Option<&'a Value>,
     object: &'a mut Value,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move { mutate_tracked(api, kind, writer, operation, subresource, old, object).await.map(drop) })
+}
+
+/// Like [`mutate`], and returns the parts of the object that may have changed.
+pub fn mutate_tracked<'a>(
+    api: &'a dyn AdmissionContext,
+    kind: &'a Kind,
+    writer: &'a Writer<'a>,
+    operation: Operation,
+    subresource: &'a str,
+    old: Option<&'a Value>,
+    object: &'a mut Value,
+) -> BoxFuture<'a, Result<Changed, ApiError>> {
     Box::pin(async move {
         let attributes = attributes(api, kind, writer, operation, subresource, old);
         api.admission_metrics().timed(None, Step::Admit, operation, changes(api, &attributes, object)).await
     })
 }
 
-async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    mutating_plugins(api, a, object).await?;
-    let Some(mut asking) = DynamicAdmission::of(api, *a, object).await? else { return Ok(()) };
-    if !asking.mutate(object).await? {
-        return Ok(());
+async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Value) -> Result<Changed, ApiError> {
+    let mut edited = Edited { object, changed: Changed::Nothing };
+    mutating_plugins(api, a, &mut edited).await?;
+    let Some(mut asking) = DynamicAdmission::of(api, *a, edited.object).await? else { return Ok(edited.changed) };
+    if !Box::pin(asking.mutate(edited.object)).await? {
+        return Ok(edited.changed);
     }
-    // What was added may lack what plugins give.
-    let left = object.clone();
-    mutating_plugins(api, a, object).await?;
-    asking.mutate_again(object, left != *object).await
+    // A container that a webhook added needs the plugins' defaults too.
+    let before = edited.object.clone();
+    mutating_plugins(api, a, &mut edited).await?;
+    let differs = before != *edited.object;
+    Box::pin(asking.mutate_again(edited.object, differs)).await.map(|()| Changed::Anything)
 }
 
 /// Runs the mutating phase of a plugin, unless the plugin is disabled.
@@ -246,12 +292,9 @@ pub fn validate<'a>(
     Box::pin(async move {
         let attributes = attributes(api, kind, writer, operation, subresource, old);
         let verdict = async {
-            flow_control::check_mandatory(kind, object)?;
-            validating_plugins(api, &attributes, object).await?;
-            custom_warnings::warn(&attributes, object);
-            escalation::check(api.authorizer(), kind, writer, old, object)?;
+            built_in_checks(api, &attributes, object).await?;
             match DynamicAdmission::of(api, attributes, object).await? {
-                Some(asking) => asking.validate(Some(object)).await,
+                Some(asking) => Box::pin(asking.validate(Some(object))).await,
                 None => Ok(()),
             }
         };
@@ -259,7 +302,49 @@ pub fn validate<'a>(
     })
 }
 
-/// The same of a deletion, with its options.
+async fn built_in_checks(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
+    flow_control::check_mandatory(a.kind, object)?;
+    validating_plugins(api, a, object).await?;
+    custom_warnings::warn(a, object);
+    escalation::check(api.authorizer(), a.kind, a.writer, a.old, object)
+}
+
+/// Returns whether any webhook or policy has a rule that matches the update of a named object.
+pub fn has_dynamic_rules<'a>(
+    api: &'a dyn AdmissionContext,
+    a: Attributes<'a>,
+) -> BoxFuture<'a, Result<bool, ApiError>> {
+    Box::pin(async move {
+        let dynamic = DynamicAdmission::of(api, a, &Value::Null).await?;
+        Ok(dynamic.is_some_and(|dynamic| dynamic.has_rules(&[Step::Admit, Step::Validate])))
+    })
+}
+
+/// Like [`mutate_tracked`], for a request for which [`has_dynamic_rules`] returned false.
+pub fn mutate_built_in<'a>(
+    api: &'a dyn AdmissionContext,
+    a: Attributes<'a>,
+    object: &'a mut Value,
+) -> BoxFuture<'a, Result<Changed, ApiError>> {
+    Box::pin(async move {
+        let mut edited = Edited { object, changed: Changed::Nothing };
+        api.admission_metrics().timed(None, Step::Admit, a.operation, mutating_plugins(api, &a, &mut edited)).await?;
+        Ok(edited.changed)
+    })
+}
+
+/// Like [`validate`], for a request for which [`has_dynamic_rules`] returned false.
+pub fn validate_built_in<'a>(
+    api: &'a dyn AdmissionContext,
+    a: Attributes<'a>,
+    object: &'a Value,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        api.admission_metrics().timed(None, Step::Validate, a.operation, built_in_checks(api, &a, object)).await
+    })
+}
+
+/// Admits a deletion with its options.
 pub fn delete<'a>(
     api: &'a dyn AdmissionContext,
     kind: &'a Kind,
@@ -275,7 +360,7 @@ pub fn delete<'a>(
                 .await?;
             validating_plugins(api, &attributes, old).await?;
             match DynamicAdmission::of(api, attributes, old).await? {
-                Some(mut asking) => asking.delete().await,
+                Some(mut asking) => Box::pin(asking.delete()).await,
                 None => Ok(()),
             }
         };

@@ -1,18 +1,35 @@
 //! Who is connected. There is room for so many; when it is taken, a newcomer gets the place of the oldest connection on which
 //! nobody has authenticated, so that strangers cannot keep users out.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use daemon::CancellationToken;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// From connecting to the first request.
 const SILENCE: Duration = Duration::from_secs(90);
 /// For a displaced connection to close.
 const HAND_OVER: Duration = Duration::from_millis(100);
+
+thread_local! {
+    static IS_IDLE_WATCH: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Reports that the response being polled is a watch that has sent its initial state and waits for events.
+pub fn note_idle_watch() {
+    IS_IDLE_WATCH.set(true);
+}
+
+/// Runs `poll`, and also returns whether it called [`note_idle_watch`].
+pub fn detect_idle_watch<T>(poll: impl FnOnce() -> T) -> (T, bool) {
+    IS_IDLE_WATCH.set(false);
+    (poll(), IS_IDLE_WATCH.get())
+}
 
 pub struct Callers {
     room: usize,
@@ -27,6 +44,7 @@ pub struct Caller {
     has_asked: AtomicBool,
     is_known: AtomicBool,
     displaced: Notify,
+    stop: OnceLock<CancellationToken>,
 }
 
 impl Callers {
@@ -45,8 +63,13 @@ impl Callers {
         }
         // The stranger may have left already, and somebody else have its place.
         let place = tokio::time::timeout(HAND_OVER, self.places.clone().acquire_owned()).await.ok()?.ok()?;
-        let caller =
-            Arc::new(Caller { address, has_asked: false.into(), is_known: false.into(), displaced: Notify::new() });
+        let caller = Arc::new(Caller {
+            address,
+            has_asked: false.into(),
+            is_known: false.into(),
+            displaced: Notify::new(),
+            stop: OnceLock::new(),
+        });
         self.strangers.push_back(Arc::downgrade(&caller));
         Some((caller, place))
     }
@@ -68,6 +91,12 @@ impl Caller {
     /// Whether anybody has authenticated on it.
     pub fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
+    }
+
+    /// Returns this connection's child of the server's stop token. Polling a token locks it, so all watches must not
+    /// share one.
+    pub fn stop_token(&self, server: &CancellationToken) -> CancellationToken {
+        self.stop.get_or_init(|| server.child_token()).clone()
     }
 
     /// Ends when the connection is to be closed.

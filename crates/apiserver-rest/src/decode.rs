@@ -13,19 +13,41 @@ use serde_json::Value;
 
 /// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
 pub async fn object(request: &Request, form: Form<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
-    let encoding = body::encoding(&request.headers)?;
-    let bytes = request.read_unaudited().await?;
-    let decoded = match encoding {
-        Encoding::Json => from_json(request, form, &as_text(bytes.clone()), validation),
-        Encoding::Yaml => from_yaml(request, form, &bytes, validation),
-        Encoding::Protobuf => from_protobuf(form, &bytes),
-    };
+    audited(request, form, &read(request).await?, validation)
+}
+
+/// Reads the body, from which [`from_body`] can decode the object again for a retry.
+pub(crate) async fn read(request: &Request) -> Result<(Encoding, Bytes), ApiError> {
+    Ok((body::encoding(&request.headers)?, request.read_unaudited().await?))
+}
+
+/// Decodes the body and records it in the audit event.
+pub(crate) fn audited(
+    request: &Request,
+    form: Form<'_>,
+    sent: &(Encoding, Bytes),
+    validation: FieldValidation,
+) -> Result<Value, ApiError> {
+    let decoded = from_body(request, form, sent, validation);
     // A second reading might come to another object.
     request.audit(|trail| match &decoded {
         Ok(object) => trail.decoded(object),
-        Err(_) => trail.received(body::media_type(&request.headers), &bytes),
+        Err(_) => trail.received(body::media_type(&request.headers), &sent.1),
     });
     decoded
+}
+
+pub(crate) fn from_body(
+    request: &Request,
+    form: Form<'_>,
+    (encoding, bytes): &(Encoding, Bytes),
+    validation: FieldValidation,
+) -> Result<Value, ApiError> {
+    match encoding {
+        Encoding::Json => from_json(request, form, &as_text(bytes.clone()), validation),
+        Encoding::Yaml => from_yaml(request, form, bytes, validation),
+        Encoding::Protobuf => from_protobuf(form, bytes),
+    }
 }
 
 /// Protobuf knows no unknown fields: what the table has no tag for is newer than this server, and skipped.

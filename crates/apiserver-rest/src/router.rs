@@ -14,12 +14,12 @@ use crate::subresource::{self, binding};
 use crate::verbs::{component_status, mutating, patch, read, watch};
 use crate::websocket;
 
-/// Answers a resource request.
 /// Serves an authorized resource request.
 pub fn handle<'a>(api: &'a dyn RestContext, request: &'a Request) -> BoxFuture<'a, Result<Reply, ApiError>> {
     Box::pin(route(api, request))
 }
 
+/// Each handler is boxed, so that a request allocates only the state of its own verb.
 async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiError> {
     let info = &request.info;
     let Some(kind) = api.catalog().find(&info.group, &info.version, &info.resource).cloned() else {
@@ -39,11 +39,11 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
     }
     if !info.subresource.is_empty() {
         // Below `/watch/` any method is authorized as a watch.
-        return if info.verb == "watch" { nowhere(api, request) } else { subresource::handle(&call).await };
+        return if info.verb == "watch" { nowhere(api, request) } else { Box::pin(subresource::handle(&call)).await };
     }
     if kind.row.verbs == Verbs::Create {
         return match info.verb.as_str() {
-            "create" if info.name.is_empty() => review(&call).await,
+            "create" if info.name.is_empty() => Box::pin(review(&call)).await,
             _ => Err(ApiError::method_not_allowed()),
         };
     }
@@ -54,17 +54,17 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
         return Err(ApiError::method_not_allowed());
     }
     if kind.row.verbs == Verbs::Read {
-        return component_status::handle(&call).await;
+        return Box::pin(component_status::handle(&call)).await;
     }
     match (info.verb.as_str(), info.name.is_empty() || is_collection(request)) {
-        ("get", false) => read::get(&call).await,
-        ("list", _) => read::list(&call).await,
-        ("watch", _) => websocket::watch(request, watch::watch(&call).await?),
-        ("create", true) => mutating::create(&call).await,
-        ("update", false) => mutating::replace(&call, false).await,
-        ("patch", false) => patch::patch(&call, false).await,
-        ("delete", false) => mutating::delete(&call).await,
-        ("deletecollection", _) => mutating::collection(&call).await,
+        ("get", false) => Box::pin(read::get(&call)).await,
+        ("list", _) => Box::pin(read::list(&call)).await,
+        ("watch", _) => websocket::watch(request, Box::pin(watch::watch(&call)).await?),
+        ("create", true) => Box::pin(mutating::create(&call)).await,
+        ("update", false) => Box::pin(mutating::replace(&call, false)).await,
+        ("patch", false) => Box::pin(patch::patch(&call, false)).await,
+        ("delete", false) => Box::pin(mutating::delete(&call)).await,
+        ("deletecollection", _) => Box::pin(mutating::collection(&call)).await,
         _ => Err(ApiError::method_not_allowed()),
     }
 }

@@ -8,9 +8,9 @@ use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::object;
 use serde_json::Value;
 
-use crate::cache::{Cache, Caches, RawChange};
+use crate::cache::{Cache, Caches};
 
-/// Looks up kinds and cached objects. It cannot write.
+/// Looks up kinds and cached objects.
 pub trait Listers: Send + Sync {
     /// Returns the watch caches.
     fn caches(&self) -> &Caches;
@@ -69,10 +69,10 @@ impl<P: Deref<Target: Listers> + Send + Sync> Listers for P {
     }
 }
 
-/// [`Listers`] over a fixed set of objects, for tests that need no store.
+/// [`Listers`] over an in-memory store, for unit tests. [`Caches::resource`] writes to it.
 pub struct StaticListers {
     catalog: Arc<Catalog>,
-    caches: Caches,
+    caches: Arc<Caches>,
 }
 
 impl StaticListers {
@@ -84,15 +84,20 @@ impl StaticListers {
     pub fn new(objects: &[Value]) -> Self {
         let catalog = Arc::new(Catalog::builtin());
         let caches = Caches::without_store(catalog.stored().collect());
-        for (revision, object) in (1..).zip(objects) {
+        for object in objects {
             let holds = |cache: &Arc<Cache>| {
                 object["kind"] == *cache.kind.row.kind && object["apiVersion"] == cache.kind.row.api_version()
             };
             let cache = caches.all().find(holds).expect("the object is of a stored built-in kind");
-            let key = cache.kind.key(meta::namespace(object), meta::name(object));
-            cache.apply(vec![RawChange { key, revision, value: Some(object::encode(object)) }]);
+            let resource = caches.resource(&cache.kind);
+            resource.seed(&resource.key(meta::namespace(object), meta::name(object)), &object::encode(object));
         }
-        Self { catalog, caches }
+        Self { catalog, caches: Arc::new(caches) }
+    }
+
+    /// Returns the caches, for code that keeps a handle to them.
+    pub fn shared_caches(&self) -> &Arc<Caches> {
+        &self.caches
     }
 }
 

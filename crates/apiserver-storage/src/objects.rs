@@ -1,6 +1,7 @@
 //! Reads and compare-and-swap writes of single objects, converted to and from their storage version.
 
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::table::Resource;
@@ -11,7 +12,7 @@ use apiserver_model::webhook::WebhookTransport;
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::cache::Entry;
+use crate::cache::{Entry, ResourceStore};
 use crate::conversion;
 use crate::keyed_mutex::KeyGuard;
 use crate::listers::Listers;
@@ -63,7 +64,11 @@ pub struct Current {
 }
 
 impl Current {
-    async fn from_stored(api: &dyn Storage, kind: &Kind, stored: Option<Stored>) -> Result<Option<Self>, ApiError> {
+    async fn from_stored(
+        api: &dyn WebhookTransport,
+        kind: &Kind,
+        stored: Option<Stored>,
+    ) -> Result<Option<Self>, ApiError> {
         let Some(stored) = stored else { return Ok(None) };
         let value: Value = serde_json::from_slice(&stored.value)
             .map_err(|e| ApiError::internal(format!("failed to decode {}: {e}", stored.key)))?;
@@ -74,13 +79,13 @@ impl Current {
         Self { value, revision: stored.revision, live: true, renewed }.brought_up(api, kind).await.map(Some)
     }
 
-    async fn cached(api: &dyn Storage, kind: &Kind, entry: &Entry) -> Result<Self, ApiError> {
+    async fn cached(api: &dyn WebhookTransport, kind: &Kind, entry: &Entry) -> Result<Self, ApiError> {
         let Entry { revision, renewed, .. } = *entry;
         Self { value: entry.value(), revision, live: false, renewed }.brought_up(api, kind).await
     }
 
     /// A custom resource in the version of `kind`, whoever it takes to get there.
-    async fn brought_up(mut self, api: &dyn Storage, kind: &Kind) -> Result<Self, ApiError> {
+    async fn brought_up(mut self, api: &dyn WebhookTransport, kind: &Kind) -> Result<Self, ApiError> {
         if kind.custom.is_some() {
             self.renewed |= self.value["apiVersion"] != *kind.kept_as().row.api_version();
             self.value = conversion::served(api, kind, self.value).await?;
@@ -89,86 +94,205 @@ impl Current {
     }
 }
 
-/// The full key of an object in the store.
-pub fn store_key(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> String {
-    format!("{}/{}/{}", api.store().prefix(), kind.storage_path, kind.key(namespace, name))
-}
-
-/// The object as the cache has it, or as the store has it when the cache has not heard of it.
-pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
-    let cached = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name)));
-    match cached {
-        Some(entry) => Current::cached(api, kind, &entry).await.map(Some),
-        None => live(api, kind, namespace, name).await,
-    }
-}
-
-/// What a write starts from. A real one finds out when the cache was behind; a dry run would not.
-pub async fn first(
-    api: &dyn Storage,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    dry_run: bool,
-) -> Result<Option<Current>, ApiError> {
-    if dry_run { live(api, kind, namespace, name).await } else { current(api, kind, namespace, name).await }
-}
-
-pub async fn live(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
-    let (stored, _) = api.store().get(&store_key(api, kind, namespace, name)).await?;
-    Current::from_stored(api, kind, stored).await
-}
-
-/// The object to try again with after a refusal of what the cache had. When it was the newest, the refusal stands: webhooks
-/// are not asked twice for the same.
-pub async fn newer(
-    api: &dyn Storage,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    old: &Current,
-    refusal: ApiError,
-) -> Result<Option<Current>, ApiError> {
-    // What is newer may be this very write, whose answer was lost, and which must not be done twice.
-    if refusal.code() >= 500 {
-        return Err(refusal);
-    }
-    let live = live(api, kind, namespace, name).await?;
-    if live.as_ref().is_some_and(|live| live.revision == old.revision) { Err(refusal) } else { Ok(live) }
-}
-
-/// What a swap led to.
+/// The result of a compare-and-swap.
 pub enum Swapped {
     Done(Bytes),
-    /// Someone was faster; `None` when the object is gone.
+    /// A conflict, with the current object, or `None` if it was deleted.
     Clash(Option<Current>),
 }
 
-/// The object to try again with, when somebody was faster. Who has waited for a turn reads it anew.
-pub async fn after_clash(
-    api: &dyn Storage,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    turn: Option<&mut KeyGuard<'_>>,
-    newer: Option<Current>,
-) -> Result<Option<Current>, ApiError> {
-    let waited = match turn {
-        Some(turn) => turn.lost().await,
-        None => false,
-    };
-    if waited { live(api, kind, namespace, name).await } else { Ok(newer) }
+/// The decoded objects of one resource. Each method takes the `kind` of the version that the caller works in.
+pub struct Objects<'a> {
+    resource: Arc<ResourceStore>,
+    converters: &'a dyn WebhookTransport,
+    /// Provides the Event TTL, and records metrics and history.
+    server: Option<&'a dyn Storage>,
 }
 
-/// Writes an object and returns it as it is served.
-pub async fn swap(
-    api: &dyn Storage,
-    kind: &Kind,
-    object: &Value,
-    over: Precondition<'_>,
-    dry_run: bool,
-) -> Result<Swapped, ApiError> {
-    Encoded::new(api, kind, object).await?.swap(api, kind, over, dry_run).await
+impl<'a> Objects<'a> {
+    /// Accesses a store without a server. Writes are not recorded, and Events do not expire.
+    pub fn new(resource: Arc<ResourceStore>, converters: &'a dyn WebhookTransport) -> Self {
+        Self { resource, converters, server: None }
+    }
+
+    /// Accesses a server's store of `kind`.
+    pub fn of(api: &'a dyn Storage, kind: &Kind) -> Self {
+        Self { server: Some(api), ..Self::new(api.caches().resource_in(kind, api.store()), api) }
+    }
+
+    /// Returns the client for conversion webhooks.
+    pub fn converters(&self) -> &'a dyn WebhookTransport {
+        self.converters
+    }
+
+    /// Returns the full key of an object in the store.
+    pub fn key(&self, namespace: &str, name: &str) -> String {
+        self.resource.key(namespace, name)
+    }
+
+    /// Returns a cached object without decoding it.
+    pub fn cached(&self, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+        self.resource.cached(namespace, name)
+    }
+
+    /// Reads an object from the cache, or from the store if it is not cached.
+    pub async fn current(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
+        match self.resource.cached(namespace, name) {
+            Some(entry) => Current::cached(self.converters, kind, &entry).await.map(Some),
+            None => self.live(kind, namespace, name).await,
+        }
+    }
+
+    /// Reads the object that a write starts from. A dry run reads the store, because it cannot detect a stale cache.
+    pub async fn first(
+        &self,
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        dry_run: bool,
+    ) -> Result<Option<Current>, ApiError> {
+        if dry_run { self.live(kind, namespace, name).await } else { self.current(kind, namespace, name).await }
+    }
+
+    /// Reads an object from the store.
+    pub async fn live(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
+        let stored = Box::pin(self.resource.get(&self.key(namespace, name))).await?;
+        Current::from_stored(self.converters, kind, stored).await
+    }
+
+    /// Returns the object to retry with after a write based on the cached `old` was rejected.
+    ///
+    /// If `old` was current, it returns the rejection, so that webhooks are not called twice.
+    pub async fn newer(
+        &self,
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        old: &Current,
+        refusal: ApiError,
+    ) -> Result<Option<Current>, ApiError> {
+        // After a lost response, the newer object may be this very write, which must not be repeated.
+        if refusal.code() >= 500 {
+            return Err(refusal);
+        }
+        let live = self.live(kind, namespace, name).await?;
+        if live.as_ref().is_some_and(|live| live.revision == old.revision) { Err(refusal) } else { Ok(live) }
+    }
+
+    /// Returns the object to retry with after a conflict. A writer that had to wait for the lock reads it again.
+    pub async fn after_clash(
+        &self,
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        turn: Option<&mut KeyGuard<'_>>,
+        newer: Option<Current>,
+    ) -> Result<Option<Current>, ApiError> {
+        let waited = match turn {
+            Some(turn) => turn.lost().await,
+            None => false,
+        };
+        if waited { self.live(kind, namespace, name).await } else { Ok(newer) }
+    }
+
+    /// Converts a custom resource to its storage version. Returns `None` if no conversion is needed.
+    pub async fn in_stored_version(&self, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
+        if kind.custom.is_none() || kind.kept.is_none() {
+            return Ok(None);
+        }
+        let kept = conversion::to_kept(self.converters, kind, object.clone()).await?;
+        Ok(Some(kind.kept_as().refreshed(&kept).unwrap_or(kept)))
+    }
+
+    /// Converts an object to its storage version and checks its size and depth.
+    pub async fn encode(&self, kind: &Kind, object: &Value) -> Result<Encoded, ApiError> {
+        let converted = self.in_stored_version(kind, object).await?;
+        let object = converted.as_ref().unwrap_or(object);
+        if !fits(object, MAX_DEPTH) {
+            return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
+        }
+        Ok(Encoded { key: self.key(meta::namespace(object), meta::name(object)), bytes: encoded(object)? })
+    }
+
+    /// Writes an object if the precondition holds, and returns it as it is served.
+    pub async fn write(
+        &self,
+        kind: &Kind,
+        encoded: &Encoded,
+        over: Precondition<'_>,
+        dry_run: bool,
+    ) -> Result<Swapped, ApiError> {
+        let Encoded { key, bytes } = encoded;
+        if dry_run {
+            // A new object has no resourceVersion.
+            return Ok(Swapped::Done(if over.at == 0 {
+                bytes.clone().into()
+            } else {
+                object::with_revision(bytes, over.at)
+            }));
+        }
+        self.outcome(kind, bytes, self.put(kind, key, bytes, over).await?).await
+    }
+
+    /// Writes encoded bytes under a key if the precondition holds.
+    pub async fn put(
+        &self,
+        kind: &Kind,
+        key: &str,
+        encoded: &[u8],
+        over: Precondition<'_>,
+    ) -> Result<Written, ApiError> {
+        let is_event = kind.custom.is_none() && kind.row.plural == "events";
+        let ttl = self.server.filter(|_| is_event).map(|server| server.event_ttl());
+        let begun = Instant::now();
+        let written = self.resource.put(key, over, encoded, ttl).await;
+        self.record(if over.at == 0 { "create" } else { "update" }, kind, begun, &written);
+        written
+    }
+
+    /// Finishes a write that changes nothing, after checking that a cached `old` is still current.
+    pub async fn leave(&self, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
+        if !old.live {
+            let live = self.live(kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
+            // The cache does not know by which key an object is encrypted.
+            if live.as_ref().is_none_or(|live| live.revision != old.revision || live.renewed && !old.renewed) {
+                return Ok(Swapped::Clash(live));
+            }
+        }
+        Ok(Swapped::Done(object::served(&old.value)))
+    }
+
+    /// Deletes an object if it is still at revision `at`, and returns `object` as its last state.
+    pub async fn swap_away(&self, kind: &Kind, object: &Value, at: u64, dry_run: bool) -> Result<Swapped, ApiError> {
+        let last = object::encode(object);
+        if dry_run {
+            return Ok(Swapped::Done(object::with_revision(&last, at)));
+        }
+        self.remove(kind, &self.key(meta::namespace(object), meta::name(object)), &last, at).await
+    }
+
+    /// Like [`Self::swap_away`], for a last state that is already encoded.
+    pub async fn remove(&self, kind: &Kind, key: &str, last: &[u8], at: u64) -> Result<Swapped, ApiError> {
+        let begun = Instant::now();
+        let written = self.resource.delete(key, at).await;
+        self.record("delete", kind, begun, &written);
+        self.outcome(kind, last, written?).await
+    }
+
+    async fn outcome(&self, kind: &Kind, bytes: &[u8], written: Written) -> Result<Swapped, ApiError> {
+        Ok(match written {
+            Written::At(revision) => Swapped::Done(object::with_revision(bytes, revision)),
+            Written::Clash(stored) => Swapped::Clash(Current::from_stored(self.converters, kind, stored).await?),
+        })
+    }
+
+    fn record(&self, operation: &'static str, kind: &Kind, begun: Instant, written: &Result<Written, ApiError>) {
+        let Some(server) = self.server else { return };
+        server.record_write(operation, &kind.row, begun);
+        if let Ok(Written::At(revision)) = written {
+            server.record_commit(kind, *revision);
+        }
+    }
 }
 
 /// An object in its stored form, which takes a fraction of the memory of the decoded one.
@@ -178,17 +302,22 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// Converts an object to its storage version and checks its size and depth.
+    /// See [`Objects::encode`].
     pub async fn new(api: &dyn Storage, kind: &Kind, object: &Value) -> Result<Self, ApiError> {
-        let converted = in_stored_version(api, kind, object).await?;
-        let object = converted.as_ref().unwrap_or(object);
-        if !fits(object, MAX_DEPTH) {
-            return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
-        }
-        Ok(Self { key: store_key(api, kind, meta::namespace(object), meta::name(object)), bytes: encoded(object)? })
+        Objects::of(api, kind).encode(kind, object).await
     }
 
-    /// Writes the object and returns it as it is served.
+    /// Returns the object's JSON, which has no resourceVersion.
+    pub fn json(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Replaces the JSON with another encoding for the same key. Returns `None` if that is too large to store.
+    pub fn with_json(self, bytes: Vec<u8>) -> Option<Self> {
+        (bytes.len() <= MAX_OBJECT).then_some(Self { key: self.key, bytes })
+    }
+
+    /// See [`Objects::write`].
     pub async fn swap(
         &self,
         api: &dyn Storage,
@@ -196,59 +325,8 @@ impl Encoded {
         over: Precondition<'_>,
         dry_run: bool,
     ) -> Result<Swapped, ApiError> {
-        let Self { key, bytes } = self;
-        if dry_run {
-            // A new object has no resourceVersion.
-            return Ok(Swapped::Done(if over.at == 0 {
-                bytes.clone().into()
-            } else {
-                object::with_revision(bytes, over.at)
-            }));
-        }
-        match put(api, kind, key, bytes, over).await? {
-            Written::At(revision) => Ok(Swapped::Done(object::with_revision(bytes, revision))),
-            Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
-        }
+        Objects::of(api, kind).write(kind, self, over, dry_run).await
     }
-}
-
-/// Writes encoded bytes under a key.
-pub async fn put(
-    api: &dyn Storage,
-    kind: &Kind,
-    key: &str,
-    encoded: &[u8],
-    over: Precondition<'_>,
-) -> Result<Written, ApiError> {
-    let begun = Instant::now();
-    let written = api.store().put(key, over, encoded, ttl(api, kind)).await;
-    api.record_write(if over.at == 0 { "create" } else { "update" }, &kind.row, begun);
-    if let Ok(Written::At(revision)) = written {
-        api.caches().note_written(kind, revision);
-        api.record_commit(kind, revision);
-    }
-    Ok(written?)
-}
-
-/// A write that changes nothing must hold against the newest object, too.
-pub async fn leave(api: &dyn Storage, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
-    if !old.live {
-        let live = live(api, kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
-        // The cache does not know by which key an object is encrypted.
-        if live.as_ref().is_none_or(|live| live.revision != old.revision || live.renewed && !old.renewed) {
-            return Ok(Swapped::Clash(live));
-        }
-    }
-    Ok(Swapped::Done(object::served(&old.value)))
-}
-
-/// Converts a custom resource to its storage version. Returns `None` if no conversion is needed.
-pub async fn in_stored_version(api: &dyn Storage, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
-    if kind.custom.is_none() || kind.kept.is_none() {
-        return Ok(None);
-    }
-    let kept = conversion::to_kept(api, kind, object.clone()).await?;
-    Ok(Some(kind.kept_as().refreshed(&kept).unwrap_or(kept)))
 }
 
 /// etcd's own bound on a request, less what surrounds the value.
@@ -267,6 +345,89 @@ fn encoded(object: &Value) -> Result<Vec<u8>, ApiError> {
     }
 }
 
+/// See [`Objects::key`].
+pub fn store_key(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> String {
+    Objects::of(api, kind).key(namespace, name)
+}
+
+/// Writes an object and returns it as it is served.
+pub async fn swap(
+    api: &dyn Storage,
+    kind: &Kind,
+    object: &Value,
+    over: Precondition<'_>,
+    dry_run: bool,
+) -> Result<Swapped, ApiError> {
+    Encoded::new(api, kind, object).await?.swap(api, kind, over, dry_run).await
+}
+
+/// See [`Objects::current`].
+pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
+    Objects::of(api, kind).current(kind, namespace, name).await
+}
+
+/// See [`Objects::first`].
+pub async fn first(
+    api: &dyn Storage,
+    kind: &Kind,
+    namespace: &str,
+    name: &str,
+    dry_run: bool,
+) -> Result<Option<Current>, ApiError> {
+    Objects::of(api, kind).first(kind, namespace, name, dry_run).await
+}
+
+/// See [`Objects::live`].
+pub async fn live(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
+    Objects::of(api, kind).live(kind, namespace, name).await
+}
+
+/// See [`Objects::newer`].
+pub async fn newer(
+    api: &dyn Storage,
+    kind: &Kind,
+    namespace: &str,
+    name: &str,
+    old: &Current,
+    refusal: ApiError,
+) -> Result<Option<Current>, ApiError> {
+    Objects::of(api, kind).newer(kind, namespace, name, old, refusal).await
+}
+
+/// See [`Objects::after_clash`].
+pub async fn after_clash(
+    api: &dyn Storage,
+    kind: &Kind,
+    namespace: &str,
+    name: &str,
+    turn: Option<&mut KeyGuard<'_>>,
+    newer: Option<Current>,
+) -> Result<Option<Current>, ApiError> {
+    Objects::of(api, kind).after_clash(kind, namespace, name, turn, newer).await
+}
+
+/// See [`Objects::in_stored_version`].
+pub async fn in_stored_version(api: &dyn Storage, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
+    Objects::of(api, kind).in_stored_version(kind, object).await
+}
+
+/// See [`Objects::put`].
+pub async fn put(
+    api: &dyn Storage,
+    kind: &Kind,
+    key: &str,
+    encoded: &[u8],
+    over: Precondition<'_>,
+) -> Result<Written, ApiError> {
+    Objects::of(api, kind).put(kind, key, encoded, over).await
+}
+
+/// See [`Objects::leave`].
+pub async fn leave(api: &dyn Storage, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
+    Objects::of(api, kind).leave(kind, old).await
+}
+
+/// See [`Objects::swap_away`].
 pub async fn swap_away(
     api: &dyn Storage,
     kind: &Kind,
@@ -274,25 +435,5 @@ pub async fn swap_away(
     at: u64,
     dry_run: bool,
 ) -> Result<Swapped, ApiError> {
-    let served = |revision| object::with_revision(&object::encode(object), revision);
-    if dry_run {
-        return Ok(Swapped::Done(served(at)));
-    }
-    let key = store_key(api, kind, meta::namespace(object), meta::name(object));
-    let begun = Instant::now();
-    let written = api.store().delete(&key, at).await;
-    api.record_write("delete", &kind.row, begun);
-    match written? {
-        Written::At(revision) => {
-            api.caches().note_removed(kind, revision);
-            api.record_commit(kind, revision);
-            Ok(Swapped::Done(served(revision)))
-        }
-        Written::Clash(stored) => Ok(Swapped::Clash(Current::from_stored(api, kind, stored).await?)),
-    }
-}
-
-/// Events live for a while only.
-fn ttl(api: &dyn Storage, kind: &Kind) -> Option<Duration> {
-    (kind.custom.is_none() && kind.row.plural == "events").then_some(api.event_ttl())
+    Objects::of(api, kind).swap_away(kind, object, at, dry_run).await
 }

@@ -24,14 +24,14 @@ use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
 use crate::runtime_config::{self, GENERIC_WORKLOAD, serves_workloads};
-use crate::{browser_headers, endpoint_reconciler, peers, serving_tls, upstream_flags};
+use crate::{browser_headers, endpoint_reconciler, etcd_overrides, peers, serving_tls, upstream_flags};
 
 const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kube-apiserver", version = daemon::build_info::version(), args_override_self = true, about = "The Kubernetes API server")]
-#[command(args = endpoint_reconciler::args(), args = upstream_flags::args())]
+#[command(args = endpoint_reconciler::args(), arg = etcd_overrides::arg(), args = upstream_flags::args())]
 pub struct Flags {
     #[command(flatten)]
     pub log: daemon::LogArgs,

@@ -6,6 +6,7 @@ mod browser_headers;
 mod compat;
 pub mod config;
 mod endpoint_reconciler;
+mod etcd_overrides;
 pub mod filters;
 mod log_check;
 pub mod memory_limit;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Context as _;
 use apiserver::config::CommandLine;
 use apiserver::server::Server;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tikv_jemallocator::Jemalloc;
 use tokio::net::{TcpListener, TcpSocket};
 use zeroizing_alloc::ZeroAlloc;
@@ -30,6 +31,7 @@ async fn serve(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()
     if options.validate_only {
         return Box::pin(apiserver::validation::load_files(config, &options)).await;
     }
+    raise_file_limit();
     let stop = daemon::shutdown::token()?;
     let (address, shares_port) = (config.bind, options.permit_port_sharing);
     // Building can wait for an external token signer.
@@ -39,9 +41,17 @@ async fn serve(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()
     server.run(listener).await
 }
 
+/// Raises the soft limit on open files, often 1,024, to the hard limit, as Go programs do.
+fn raise_file_limit() {
+    let files = Resource::RLIMIT_NOFILE;
+    if let Err(error) = getrlimit(files).and_then(|(_, hard)| setrlimit(files, hard, hard)) {
+        tracing::warn!(%error, "failed to raise the limit on open files");
+    }
+}
+
 fn listen(address: SocketAddr, shares_port: bool) -> std::io::Result<TcpListener> {
-    /// The same as that of `TcpListener::bind`.
-    const BACKLOG: u32 = 128;
+    /// All nodes connect at once after a restart. The kernel limits this to `net.core.somaxconn`.
+    const BACKLOG: u32 = 65_535;
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(shares_port)?;

@@ -33,6 +33,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::config::{Config, Options};
+use crate::etcd_overrides::SeparateStores;
 use crate::filters::Chain;
 use crate::memory_limit::MemoryLimit;
 use crate::preauth::PreAuth;
@@ -96,7 +97,10 @@ impl Server {
         let control_plane = egress.dialer(Network::ControlPlane);
         let store = Store::connect_via(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
         let store = store.context("failed to set up etcd storage")?;
-        let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone());
+        let separate_stores =
+            SeparateStores::connect(&config.flags, &config.store, &store, egress.dialer(Network::Etcd)).await?;
+        let (leases, events) = (separate_stores.leases(), separate_stores.events());
+        let (caches, revisions) = Caches::with_feeds(catalog.stored().collect(), store.clone(), leases, events);
         let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), health.metrics())).await;
         let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
         let authorizer = Authorizer::new_via(&caches, &config.authorization, health.metrics(), control_plane.clone())
@@ -118,6 +122,10 @@ impl Server {
         // Requests that are drained need the caches to the last.
         tasks.spawn(caches.clone().feed(store.clone()));
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
+        for (servers, store) in separate_stores.all() {
+            tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
+            tasks.spawn(store.clone().monitor(servers.join(";"), options.etcd_check_timeout()));
+        }
         let flow = Flow::new(config.max_reads + config.max_writes);
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
         let auditor =
@@ -139,6 +147,7 @@ impl Server {
             options,
             started: jiff::Timestamp::now(),
             store,
+            separate_stores,
             builtin: catalog.clone(),
             catalogs: ArcSwap::new(catalog),
             caches,
@@ -185,7 +194,9 @@ impl Server {
             let served = serve::run(listener, self.tls, chain, stop, grace).await;
             served.inspect_err(|_| api.leaving.cancel()).context("cannot accept connections")
         };
+        let leases = api.leases();
         let served = tokio::select! {
+            Err(reason) = leases.started() => Err(anyhow::Error::msg(reason)),
             (served, ()) = async { tokio::join!(serving, control_plane::leave(&*api, &api.leaving)) } => served,
             Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("an API server background task panicked"),
         };
@@ -236,10 +247,14 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     api.health.ready("etcd-readiness", move || known.store.lock().clone().map_or(Ok(()), Err));
     started.startup.register(&api.health, api.options.livez_grace_period);
     crate::log_check::register(&api.health);
-    let caches = api.caches.clone();
+    api.separate_stores.register(&api.health);
+    let (caches, leases) = (api.caches.clone(), api.leases());
     api.health.ready("informer-sync", move || {
         caches.check_following()?;
-        if caches.is_loaded() { Ok(()) } else { Err("watch caches are not loaded yet".to_owned()) }
+        if !caches.is_loaded() {
+            return Err("watch caches are not loaded yet".to_owned());
+        }
+        leases.check_ready().map_err(|error| format!("Leases are not served: {error}"))
     });
     if api.config.store.encryption.is_some() {
         let store = api.store.clone();

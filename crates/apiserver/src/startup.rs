@@ -18,7 +18,7 @@ const BOOTSTRAP_RETRY: Duration = Duration::from_secs(1);
 /// A start-up step. A finished step stays finished.
 #[derive(Clone, Copy)]
 enum Step {
-    /// The watch caches, which replace upstream's informers, hold every built-in kind.
+    /// The watch caches, which replace upstream's informers, hold every built-in kind except Leases and Events.
     Caches,
     /// Requests for aggregated APIs are routed.
     ApiServiceRoutes,
@@ -116,6 +116,9 @@ impl Startup {
             self.finish(Step::CustomResources);
             aggregation::wait_registered(&*api).await;
             self.finish(Step::LocalApiServices);
+            if api.leases().started().await.is_err() {
+                return;
+            }
             tracing::info!(port = api.config.bind.port(), "API server is ready");
             daemon::notify::ready();
         };

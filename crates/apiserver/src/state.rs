@@ -44,6 +44,7 @@ use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use crate::config::{Config, Options};
+use crate::etcd_overrides::SeparateStores;
 use crate::memory_limit::MemoryLimit;
 use crate::revocation::Revocations;
 use crate::server_metrics::Metrics;
@@ -54,7 +55,9 @@ pub struct Api {
     pub config: Config,
     pub(crate) options: Options,
     pub started: jiff::Timestamp,
+    /// The main store. Leases and Events may be in others.
     pub store: Store,
+    pub(crate) separate_stores: SeparateStores,
     /// What there is from the start.
     pub builtin: Arc<Catalog>,
     /// The same and all custom resources.
@@ -86,6 +89,10 @@ pub struct Api {
 }
 
 impl Api {
+    pub(crate) fn leases(&self) -> Arc<apiserver_storage::cache::ResourceStore> {
+        self.caches.resource(self.kind("coordination.k8s.io", "v1", "leases"))
+    }
+
     /// All kinds that are served now.
     pub fn catalog(&self) -> Arc<Catalog> {
         Listers::catalog(self)

@@ -19,6 +19,12 @@ impl Collector for StateCollector {
         gauges(&mut encoder, "apiserver_resource_objects", "Number of stored objects, by group and resource.", apart)?;
         let joined = counts.iter().map(|(row, count)| ([("resource", row.group_resource().to_string())], *count));
         gauges(&mut encoder, "apiserver_storage_objects", "Number of stored objects, by resource.", joined)?;
+        if !api.separate_stores.all().is_empty() {
+            let stores = api.separate_stores.all().iter().zip(1..);
+            let up = stores
+                .map(|((_, store), id)| ([("storage_cluster_id", format!("etcd-{id}"))], store.is_healthy().into()));
+            gauges(&mut encoder, "apiserver_storage_override_up", "1 if the etcd override responds, else 0.", up)?;
+        }
         let versions = api.aggregated.versions();
         let others = versions.remotes().map(|other| ([("name", &*other.name)], (!other.known().available).into()));
         gauges(&mut encoder, "aggregator_unavailable_apiservice", "1 if the APIService is unavailable, else 0.", others)

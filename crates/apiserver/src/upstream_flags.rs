@@ -59,24 +59,5 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 ];
 
 pub fn args() -> Vec<Arg> {
-    let overrides = Arg::new("etcd-servers-overrides")
-        .long("etcd-servers-overrides")
-        .value_name("VALUE")
-        .help_heading("Upstream compatibility flags")
-        .help("Only an override for /events is accepted. It has no effect and logs a warning")
-        .value_parser(etcd_overrides);
-    [vec![overrides], daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()]
-        .concat()
-}
-
-/// Ignoring the override of another resource would hide its objects. Events expire anyway.
-fn etcd_overrides(text: &str) -> Result<String, &'static str> {
-    for entry in text.split(',').filter(|entry| !entry.is_empty()) {
-        if !entry.starts_with("/events#") {
-            return Err("all resources share one etcd watch, so they must be in one etcd cluster");
-        }
-        let message = "flag --etcd-servers-overrides has no effect: Events are stored in --etcd-servers";
-        daemon::telemetry::warn_once(message.to_owned());
-    }
-    Ok(text.to_owned())
+    [daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat()
 }

@@ -13,6 +13,7 @@ use daemon::metrics::Metrics;
 use daemon::trust::ClientTrust;
 
 use crate::config::{Config, Options};
+use crate::etcd_overrides::SeparateStores;
 
 /// Loads the client CA, the ServiceAccount keys, and the egress, encryption, authentication, authorization and audit
 /// configuration. Serving certificates are left out, because loading can generate them.
@@ -27,6 +28,7 @@ pub async fn load_files(mut config: Config, options: &Options) -> anyhow::Result
     let dialer = egress.dialer(Network::ControlPlane);
     // The client connects at its first request, and nothing here makes one.
     let store = Store::connect(&config.store, &catalog, &metrics).await.context("failed to set up etcd storage")?;
+    SeparateStores::connect(&config.flags, &config.store, &store, egress.dialer(Network::Etcd)).await?;
     let (caches, _revisions) = Caches::new(catalog.stored().collect(), store);
     let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), &metrics)).await;
     let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);

@@ -21,4 +21,6 @@ kill $! && wait $!
 coxswain down --wipe
 
 start_monitored_cluster
+# The scheduler times its plugins only in every tenth cycle.
+for n in {1..20}; do kubectl run "unschedulable-$n" --image=nginx:debian --overrides='{"spec": {"nodeSelector": {"no": "node"}}}'; done
 eventually nothing_is_missing

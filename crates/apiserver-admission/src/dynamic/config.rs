@@ -12,8 +12,10 @@ use k8s_openapi::api::admissionregistration::v1::{
 use registry::validation::admission::webhook::as_mutating;
 use tokio::sync::Mutex;
 
+use super::matching::{Criteria, RuleAttributes};
 use super::policy::{self, Bound, Known, Mutation, Validation};
 use super::webhook::Webhook;
+use crate::metrics::Step;
 
 /// Where configurations are kept.
 const SOURCES: [&str; 6] = [
@@ -97,6 +99,21 @@ impl DynamicConfig {
 }
 
 impl Prepared {
+    /// Returns whether a webhook or policy of this step has a matching rule. Selectors and conditions are not checked.
+    pub(super) fn has_rule_for(&self, request: &RuleAttributes<'_>, step: Step) -> bool {
+        let matches = |criteria: &Criteria| criteria.version(request).is_some();
+        match step {
+            Step::Admit => {
+                self.mutating.iter().any(|hook| matches(&hook.criteria))
+                    || self.mutating_policies.iter().any(|bound| matches(&bound.policy.criteria))
+            }
+            Step::Validate => {
+                self.validating.iter().any(|hook| matches(&hook.criteria))
+                    || self.validating_policies.iter().any(|bound| matches(&bound.policy.criteria))
+            }
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.mutating.is_empty()
             && self.validating.is_empty()

@@ -119,13 +119,22 @@ impl<'a> DynamicAdmission<'a> {
         }
     }
 
-    async fn objects(&self, kept: Option<&Value>) -> Result<Objects, ApiError> {
+    /// Returns whether a webhook or policy of `steps` has a rule that matches the request.
+    pub(crate) fn has_rules(&self, steps: &[Step]) -> bool {
+        steps.iter().any(|step| self.prepared.has_rule_for(&self.subject.asked(), *step))
+    }
+
+    /// Copies the objects for the webhooks and policies of `steps`, unless none has a rule that matches the request.
+    async fn objects(&self, kept: Option<&Value>, steps: &[Step]) -> Result<Objects, ApiError> {
+        if !self.has_rules(steps) {
+            return Ok(Objects { object: None, old: None });
+        }
         Ok(Objects { object: self.shown(kept).await?, old: self.shown(self.attributes.old).await? })
     }
 
     /// Lets webhooks change the object; true when one has.
     pub async fn mutate(&mut self, kept: &mut Value) -> Result<bool, ApiError> {
-        let mut objects = self.objects(Some(kept)).await?;
+        let mut objects = self.objects(Some(kept), &[Step::Admit]).await?;
         if !mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await? {
             return Ok(false);
         }
@@ -153,12 +162,12 @@ impl<'a> DynamicAdmission<'a> {
     }
 
     pub async fn validate(&self, kept: Option<&Value>) -> Result<(), ApiError> {
-        validate(&self.prepared, &self.subject, &self.objects(kept).await?).await
+        validate(&self.prepared, &self.subject, &self.objects(kept, &[Step::Validate]).await?).await
     }
 
     /// Asks everybody about a deletion, which nobody can change.
     pub async fn delete(&mut self) -> Result<(), ApiError> {
-        let mut objects = self.objects(None).await?;
+        let mut objects = self.objects(None, &[Step::Admit, Step::Validate]).await?;
         mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await?;
         validate(&self.prepared, &self.subject, &objects).await
     }

@@ -22,7 +22,7 @@ pub struct Webhook {
     pub name: String,
     /// It is asked again when others have changed the object since.
     pub again: bool,
-    criteria: Criteria,
+    pub criteria: Criteria,
     /// The error is why they cannot be evaluated, and counts as their answer.
     conditions: Result<Vec<Expression>, String>,
     /// The error is why it cannot be asked.

@@ -26,6 +26,8 @@ use crate::operation::Operation;
 ///
 /// To add a plugin, implement this trait and list the type in `chain::mutating_plugins`, `chain::validating_plugins`
 /// or both. Plugins are dispatched statically, so calling one does not allocate.
+///
+/// In a status write, the spec of a pod, ReplicaSet or Deployment may be incomplete: see docs/design/api-server.md.
 pub trait AdmissionPlugin {
     /// The plugin's name in flags and metrics. A plugin without one always runs and is not timed.
     const ID: Option<PluginId>;

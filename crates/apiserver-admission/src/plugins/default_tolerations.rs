@@ -27,7 +27,7 @@ impl AdmissionPlugin for DefaultTolerationSeconds {
 }
 
 fn add(pod: &mut Value, seconds: [i64; 2]) {
-    let given: Vec<Value> = pod.pointer("/spec/tolerations").and_then(Value::as_array).cloned().unwrap_or_default();
+    let given: Vec<Value> = pod["spec"].get("tolerations").and_then(Value::as_array).cloned().unwrap_or_default();
     let covered = |taint: &str| {
         given.iter().any(|t| {
             let text = |f: &str| t.get(f).and_then(Value::as_str).unwrap_or_default();

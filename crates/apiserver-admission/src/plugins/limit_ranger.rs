@@ -9,27 +9,11 @@ use crate::config::PluginId;
 use crate::operation::Operation;
 use crate::plugin::{AdmissionPlugin, Attributes};
 
-/// Applies the defaults and limits of LimitRanges.
+/// Enforces the limits of LimitRanges. The mutating phase is [`apply_defaults`].
 pub struct LimitRanger;
 
 impl AdmissionPlugin for LimitRanger {
     const ID: Option<PluginId> = Some(PluginId::LimitRanger);
-
-    /// Gives containers what they do not ask for.
-    async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        if !is_pod(a) {
-            return Ok(());
-        }
-        let ranges = ranges(a, object).await?;
-        if ranges.is_empty() {
-            return Ok(());
-        }
-        let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
-        if limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))? {
-            *object = codec::to_value(&pod).map_err(ApiError::internal)?;
-        }
-        Ok(())
-    }
 
     async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         let claims =
@@ -47,6 +31,20 @@ impl AdmissionPlugin for LimitRanger {
         }
         Ok(())
     }
+}
+
+/// Sets the requests and limits that containers omit. Returns whether the pod changed.
+pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bool, ApiError> {
+    let ranges = if is_pod(a) { ranges(a, object).await? } else { Vec::new() };
+    if ranges.is_empty() {
+        return Ok(false);
+    }
+    let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
+    let changed = limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))?;
+    if changed {
+        *object = codec::to_value(&pod).map_err(ApiError::internal)?;
+    }
+    Ok(changed)
 }
 
 /// A pod's resources change when it is made and when it is resized, and never else.

@@ -5,6 +5,7 @@ use api::{ApiError, meta};
 use apiserver_model::authz;
 use apiserver_storage::listers::Listers;
 use serde_json::Value;
+use skim::{Fields, Skim};
 
 use super::items;
 use crate::plugin::Attributes;
@@ -27,7 +28,8 @@ pub fn check(a: &Attributes<'_>, namespace: &str, account: &str, token: &Value) 
         return Err(a.refuse(account, "node may only request 0 or 1 audiences"));
     }
     let audience = text(&token["spec"]["audiences"][0]);
-    let pod = cached(a.listers, "pods", &format!("{namespace}/{}", text(&reference["name"])));
+    let pod = a.listers.cached("pods").get(&format!("{namespace}/{}", text(&reference["name"])));
+    let pod = pod.and_then(|pod| name_and_volumes(&pod.body)).unwrap_or_default();
     let asked = authz::Attributes::resource(VERB, "", audience, namespace, account);
     if asks_for(a.listers, &pod, audience) || a.authorizer.decide(a.writer.user, &asked).allowed {
         return Ok(());
@@ -39,13 +41,24 @@ pub fn check(a: &Attributes<'_>, namespace: &str, account: &str, token: &Value) 
     Err(a.refuse(account, &why))
 }
 
-/// In a projected volume, or through the CSI driver of a volume.
+/// Decodes the fields of a cached pod that [`asks_for`] reads.
+fn name_and_volumes(pod: &[u8]) -> Option<Value> {
+    const FIELDS: Fields = Fields::Only(&[
+        ("metadata", Fields::Only(&[("name", Fields::All), ("namespace", Fields::All)])),
+        ("spec", Fields::Only(&[("volumes", Fields::All)])),
+    ]);
+    let mut pruned = Vec::with_capacity(pod.len());
+    skim::prune(&mut Skim::new(pod), FIELDS, &mut pruned).ok()?;
+    serde_json::from_slice(&pruned).ok()
+}
+
+/// Returns whether a projected volume of the pod, or the CSI driver of one of its volumes, requests this audience.
 fn asks_for(listers: &dyn Listers, pod: &Value, audience: &str) -> bool {
-    items(&pod["spec"]["volumes"]).any(|volume| {
-        let driver = driver(listers, pod, volume);
-        let projected = items(&volume["projected"]["sources"]).filter_map(|source| source.get("serviceAccountToken"));
-        projected.chain(items(&driver["spec"]["tokenRequests"])).any(|request| text(&request["audience"]) == audience)
-    })
+    let volumes = || items(&pod["spec"]["volumes"]);
+    let matches = |request: &Value| text(&request["audience"]) == audience;
+    let sources = volumes().flat_map(|volume| items(&volume["projected"]["sources"]));
+    sources.filter_map(|source| source.get("serviceAccountToken")).any(matches)
+        || volumes().any(|volume| items(&driver(listers, pod, volume)["spec"]["tokenRequests"]).any(matches))
 }
 
 fn driver(listers: &dyn Listers, pod: &Value, volume: &Value) -> Value {

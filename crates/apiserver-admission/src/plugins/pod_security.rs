@@ -7,7 +7,6 @@ use apiserver_storage::cache::Entry;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use registry::pod_security::{self, Level, PREFIX, Policy, Standard};
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::PluginId;
@@ -46,7 +45,7 @@ impl AdmissionPlugin for PodSecurity {
         if let Some(template) = template.and_then(|(_, _, at)| object.pointer(at))
             && let Some(policy) = policy(a, object, template)
         {
-            advise(a, policy, template)?;
+            advise(a, policy, &mut LazyPod::new(template))?;
         }
         Ok(())
     }
@@ -81,19 +80,20 @@ fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
 fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
     note(a, "enforce-policy", || policy.enforce.to_string());
-    let found = findings(policy.enforce, pod)?;
+    let lazy = &mut LazyPod::new(pod);
+    let found = lazy.findings(policy.enforce)?;
     a.pod_security_metrics.evaluated(counted_as(a), "enforce", policy.enforce, found.is_empty());
     if found.is_empty() {
-        return advise(a, policy, pod);
+        return advise(a, policy, lazy);
     }
-    advise(a, Policy { audit: policy.audit, ..Policy::default() }, pod)?;
+    advise(a, Policy { audit: policy.audit, ..Policy::default() }, lazy)?;
     Err(a.refuse(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
 }
 
 /// Tells the audit and the client.
-fn advise(a: &Attributes<'_>, policy: Policy, pod: &Value) -> Result<(), ApiError> {
-    let words = |mode: &'static str, standard: Standard| {
-        let found = findings(standard, pod)?;
+fn advise(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
+    let mut words = |mode: &'static str, standard: Standard| {
+        let found = pod.findings(standard)?;
         if found.is_empty() {
             return Ok(None);
         }
@@ -105,14 +105,31 @@ fn advise(a: &Attributes<'_>, policy: Policy, pod: &Value) -> Result<(), ApiErro
     Ok(())
 }
 
-/// Where a pod, or a template of one, falls short, in words.
-fn findings(standard: Standard, pod: &Value) -> Result<String, ApiError> {
-    if standard.level == Level::Privileged || !pod["spec"].is_object() {
-        return Ok(String::new());
+/// A pod or pod template, decoded at most once for the enforce, audit and warn modes.
+struct LazyPod<'a> {
+    tree: &'a Value,
+    typed: Option<(Option<ObjectMeta>, PodSpec)>,
+}
+
+impl<'a> LazyPod<'a> {
+    fn new(tree: &'a Value) -> Self {
+        Self { tree, typed: None }
     }
-    let metadata = Option::<ObjectMeta>::deserialize(&pod["metadata"]).map_err(ApiError::internal)?;
-    let spec = codec::from_value::<PodSpec>(&pod["spec"]).map_err(ApiError::internal)?;
-    Ok(pod_security::details(&pod_security::check(standard, &metadata.unwrap_or_default(), &spec)))
+
+    /// Describes the violations of a standard. The text is empty if there are none.
+    fn findings(&mut self, standard: Standard) -> Result<String, ApiError> {
+        if standard.level == Level::Privileged || !self.tree["spec"].is_object() {
+            return Ok(String::new());
+        }
+        let (metadata, spec) = match &mut self.typed {
+            Some(typed) => typed,
+            empty => empty.insert((
+                registry::unowned_metadata(&self.tree["metadata"]).map_err(ApiError::internal)?,
+                codec::from_value(&self.tree["spec"]).map_err(ApiError::internal)?,
+            )),
+        };
+        Ok(pod_security::details(&pod_security::check(standard, metadata.get_or_insert_default(), spec)))
+    }
 }
 
 /// Of what the checks look at, an update can only change images and add ephemeral containers.

@@ -25,7 +25,7 @@ impl AdmissionPlugin for Priority {
             return Ok(());
         }
         a.listers.caches().own_writes(a.listers.cached("priorityclasses")).await?;
-        let given = pod.pointer("/spec/priorityClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
+        let given = pod["spec"].get("priorityClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
         let class = if given.is_empty() { default_class(a) } else { Some(named(a, pod, &given)?) };
         let value = class.as_ref().and_then(|c| c["value"].as_i64()).unwrap_or(0);
         let policy = class.as_ref().and_then(|c| c["preemptionPolicy"].as_str()).unwrap_or(LOWER_PRIORITY).to_owned();

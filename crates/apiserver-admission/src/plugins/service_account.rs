@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::{ApiError, meta, names};
+use apiserver_storage::cache::Entry;
 use serde_json::{Value, json};
 
 use super::{items, mountable_secrets};
@@ -32,7 +33,7 @@ impl AdmissionPlugin for ServiceAccount {
         if meta::annotation(pod, MIRROR).is_some() {
             return Ok(());
         }
-        let given = pod.pointer("/spec/serviceAccountName").and_then(Value::as_str).unwrap_or_default();
+        let given = pod["spec"].get("serviceAccountName").and_then(Value::as_str).unwrap_or_default();
         let name = if given.is_empty() { DEFAULT.to_owned() } else { given.to_owned() };
         let account = find(a, pod, &name).await?;
         pod["spec"]["serviceAccountName"] = name.as_str().into();
@@ -40,8 +41,7 @@ impl AdmissionPlugin for ServiceAccount {
         if automounts(pod, &account) {
             mount(pod, rand::random());
         }
-        let has_secrets =
-            pod.pointer("/spec/imagePullSecrets").and_then(Value::as_array).is_some_and(|s| !s.is_empty());
+        let has_secrets = pod["spec"].get("imagePullSecrets").and_then(Value::as_array).is_some_and(|s| !s.is_empty());
         if let (false, Some(secrets)) = (has_secrets, account.get("imagePullSecrets").filter(|s| !s.is_null())) {
             pod["spec"]["imagePullSecrets"] = secrets.clone();
         }
@@ -59,7 +59,7 @@ async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiE
     let cache = a.listers.cached("serviceaccounts");
     a.listers.caches().own_writes(cache).await?;
     if let Some(found) = cache.get(&key) {
-        return Ok(found.value());
+        return Ok(settings(&found));
     }
     a.listers.caches().fresh().await?;
     let mut changed = cache.subscribe();
@@ -67,12 +67,18 @@ async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiE
     let deadline = tokio::time::Instant::now() + wait;
     loop {
         if let Some(found) = cache.get(&key) {
-            return Ok(found.value());
+            return Ok(settings(&found));
         }
         if !matches!(tokio::time::timeout_at(deadline, changed.changed()).await, Ok(Ok(()))) {
             return Err(missing(a, pod, name));
         }
     }
+}
+
+/// Decodes a ServiceAccount, or returns null if it sets neither field that pods inherit.
+fn settings(account: &Entry) -> Value {
+    let has_settings = account.mentions("automountServiceAccountToken") || account.mentions("imagePullSecrets");
+    if has_settings { account.value() } else { Value::Null }
 }
 
 pub fn missing(a: &Attributes<'_>, pod: &Value, name: &str) -> ApiError {
@@ -83,7 +89,7 @@ pub fn missing(a: &Attributes<'_>, pod: &Value, name: &str) -> ApiError {
 
 fn automounts(pod: &Value, account: &Value) -> bool {
     let says = |v: Option<&Value>| v.and_then(Value::as_bool);
-    says(pod.pointer("/spec/automountServiceAccountToken"))
+    says(pod["spec"].get("automountServiceAccountToken"))
         .or_else(|| says(account.get("automountServiceAccountToken")))
         .unwrap_or(true)
 }
@@ -115,7 +121,7 @@ fn push(list: &mut Value, item: Value) {
 }
 
 fn existing_volume(pod: &Value) -> Option<String> {
-    let volumes = pod.pointer("/spec/volumes")?.as_array()?;
+    let volumes = pod["spec"].get("volumes")?.as_array()?;
     let names = volumes.iter().filter_map(|v| v["name"].as_str());
     // It has not been validated yet, and a long one would be copied into every container.
     names

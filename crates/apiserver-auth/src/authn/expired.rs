@@ -1,14 +1,32 @@
 //! A node whose certificate has expired is somebody else, who may ask for a new one (docs/design/security.md).
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use apiserver_model::user::{UNAUTHENTICATED, User};
+use apiserver_storage::cache::ResourceStore;
 use apiserver_storage::listers::Listers;
 use jiff::Timestamp;
+
+const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
+
+fn leases(api: &dyn Listers) -> Arc<ResourceStore> {
+    api.caches().resource(&api.cached("leases").kind)
+}
+
+/// Like [`node`], but only if the Lease cache is current. It can fall behind while all other caches follow their store.
+pub async fn confirmed_node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
+    // A certificate that the cache already rejects causes no request to the store.
+    node(api, user, expired_at)?;
+    tokio::time::timeout(FRESH_TIMEOUT, leases(api).feed().fresh()).await.ok()?.ok()?;
+    node(api, user, expired_at)
+}
 
 /// `expired_at` is in seconds since 1970. Nobody, unless that certificate was the node's last.
 pub fn node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     let node = user.node_name()?;
     api.cached("minions").get(node)?;
-    let lease = api.cached("leases").get(&format!("kube-node-lease/{node}"))?.outline();
+    let lease = leases(api).cached("kube-node-lease", node)?.outline();
     let heard: Timestamp = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
     // One that has been heard of since had another certificate, so this one is in other hands.
     (heard.as_second() <= expired_at.try_into().ok()?).then(|| User {

@@ -1,24 +1,31 @@
 //! What a kubelet may do beside what roles give it: upstream's node authorizer. It reads what the pods on its node refer to,
 //! and writes its own objects; that these are its own is for the admission plugin NodeRestriction to see, which knows them.
 
+mod indexes;
+mod references;
+
 use std::sync::Arc;
 
 use apiserver_model::authz::Attributes;
-use apiserver_storage::cache::{Cache, Caches, Entry, Selection};
+use apiserver_storage::cache::{Cache, Caches, Entry};
 use k8s_openapi::api::rbac::v1::PolicyRule;
+use parking_lot::Mutex;
 use serde_json::Value;
 
+use self::indexes::{PodReferences, VolumesByClaim};
+use self::references::{PVCS, text, volume_secrets};
 use super::{bootstrap, rules};
 
 const ROLE: &str = "system:node";
 const LEASES: &str = "kube-node-lease";
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 pub struct Nodes {
     pods: Arc<Cache>,
     volumes: Arc<Cache>,
     attachments: Arc<Cache>,
     slices: Arc<Cache>,
+    references: PodReferences,
+    volumes_by_claim: Mutex<VolumesByClaim>,
     /// Where a pod's node is in the fields of its entries.
     node_field: usize,
     /// What all nodes may do alike.
@@ -36,6 +43,8 @@ impl Nodes {
             volumes: caches.get("persistentvolumes")?.clone(),
             attachments: caches.get("volumeattachments")?.clone(),
             slices: caches.get("resourceslices")?.clone(),
+            references: PodReferences::default(),
+            volumes_by_claim: Mutex::default(),
             rules: role.rules.unwrap_or_default(),
             pods,
             node_field,
@@ -149,17 +158,13 @@ impl Nodes {
         &*pod.fields[self.node_field] == node
     }
 
-    /// Whether a pod on the node refers to the object. Only those are decoded that have its name somewhere.
+    /// Whether a pod on the node refers to the object.
     fn is_used(&self, node: &str, namespace: &str, resource: &str, name: &str) -> bool {
         // That would select the pods of all.
         if namespace.is_empty() {
             return false;
         }
-        let pods =
-            self.pods.list(&Selection::within(namespace).having(self.node_field, node), None, 0).items.into_iter();
-        // The claims of ephemeral volumes are named after the pod and the volume.
-        let claims = resource == "persistentvolumeclaims";
-        pods.filter(|pod| claims || pod.mentions(name)).any(|pod| refers(&pod.value(), resource, name))
+        self.references.any(&self.pods, node, namespace, |_, pod| pod.names(resource).any(|used| used == name))
     }
 
     fn is_mounted(&self, node: &str, volume: &Value) -> bool {
@@ -168,15 +173,21 @@ impl Nodes {
         !text("name").is_empty() && self.is_used(node, text("namespace"), "persistentvolumeclaims", text("name"))
     }
 
-    /// Whether a volume that is mounted on the node is opened with the Secret.
+    /// Returns whether a PV of a pod on the node refers to the Secret.
     fn opens_volume(&self, node: &str, namespace: &str, name: &str) -> bool {
-        let volumes = self.volumes.all().into_iter();
-        let named = volumes.filter(|volume| volume.mentions(name));
-        named.map(|volume| volume.value()).any(|volume| {
-            let own = volume["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default();
-            let source = volume["spec"].as_object().into_iter().flatten().filter(|(field, _)| *field != "claimRef");
-            source.into_iter().any(|(_, source)| opened_with(source, own, namespace, name))
-                && self.is_mounted(node, &volume)
+        let mut claims = Vec::new();
+        self.references.any(&self.pods, node, "", |key, pod| {
+            let (namespace, _) = key.split_once('/').unwrap_or_default();
+            claims.extend(pod.names(PVCS).map(|claim| format!("{namespace}/{claim}")));
+            false
+        });
+        if claims.is_empty() {
+            return false;
+        }
+        let volumes = self.volumes_by_claim.lock().candidates(&self.volumes, &claims);
+        volumes.iter().filter(|volume| volume.mentions(name)).map(|volume| volume.value()).any(|volume| {
+            let mut secrets = volume_secrets(&volume["spec"], text(&volume["spec"]["claimRef"], "namespace"));
+            secrets.any(|secret| secret.0 == namespace && secret.1 == name) && self.is_mounted(node, &volume)
         })
     }
 }
@@ -184,15 +195,6 @@ impl Nodes {
 fn is_made_by(node: &str, volume: &Value) -> bool {
     api::meta::annotation(volume, "pv.kubernetes.io/provisioned-by") == Some("coxswain.io/local")
         && volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0] == node
-}
-
-/// A source names Secrets in members like `secretRef` and `nodePublishSecretRef`, in its claim's namespace if in no other.
-fn opened_with(source: &Value, own: &str, namespace: &str, name: &str) -> bool {
-    // Those of a driver's controller are not for nodes.
-    let fields = ["secretRef", "nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
-    fields.iter().map(|field| &source[field]).any(|secret| {
-        secret["name"] == name && secret["namespace"].as_str().filter(|n| !n.is_empty()).unwrap_or(own) == namespace
-    }) || source["secretName"] == name && source["secretNamespace"].as_str().unwrap_or(own) == namespace
 }
 
 fn writes_one(verb: &str) -> bool {
@@ -214,80 +216,30 @@ fn of_node(node: &str, asked: &Attributes, subresource: &str) -> Result<(), Stri
     }
 }
 
-fn list<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    value[field].as_array().into_iter().flatten()
-}
-
-/// Whether a pod refers to an object of its namespace. What a kubelet runs on its own gives it no rights.
-fn refers(pod: &Value, resource: &str, name: &str) -> bool {
-    if !pod["metadata"]["annotations"][MIRROR].is_null() {
-        return false;
-    }
-    let spec = &pod["spec"];
-    let volumes = || list(spec, "volumes");
-    match resource {
-        "serviceaccounts" => spec["serviceAccountName"] == name,
-        "secrets" => {
-            list(spec, "imagePullSecrets").any(|secret| secret["name"] == name)
-                || environment(spec, "secretRef", "secretKeyRef", name)
-                || volumes().any(|volume| mounts_secret(volume, name))
-        }
-        "configmaps" => {
-            environment(spec, "configMapRef", "configMapKeyRef", name)
-                || volumes().any(|volume| {
-                    volume["configMap"]["name"] == name
-                        || list(&volume["projected"], "sources").any(|source| source["configMap"]["name"] == name)
-                })
-        }
-        "persistentvolumeclaims" => volumes().any(|volume| {
-            let own = || format!("{}-{}", text(&pod["metadata"], "name"), text(volume, "name"));
-            volume["persistentVolumeClaim"]["claimName"] == name || !volume["ephemeral"].is_null() && own() == name
-        }),
-        "resourceclaims" => {
-            list(spec, "resourceClaims").any(|claim| claim["resourceClaimName"] == name)
-                || list(&pod["status"], "resourceClaimStatuses").any(|claim| claim["resourceClaimName"] == name)
-                || pod["status"]["extendedResourceClaimStatus"]["resourceClaimName"] == name
-        }
-        _ => false,
-    }
-}
-
-fn text<'a>(value: &'a Value, field: &str) -> &'a str {
-    value[field].as_str().unwrap_or_default()
-}
-
-fn environment(spec: &Value, whole: &str, key: &str, name: &str) -> bool {
-    let containers =
-        ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|field| list(spec, field));
-    containers.into_iter().any(|container| {
-        list(container, "envFrom").any(|source| source[whole]["name"] == name)
-            || list(container, "env").any(|variable| variable["valueFrom"][key]["name"] == name)
-    })
-}
-
-fn mounts_secret(volume: &Value, name: &str) -> bool {
-    list(&volume["projected"], "sources").any(|source| source["secret"]["name"] == name)
-        || volume.as_object().into_iter().flatten().any(|(_, source)| opened_with(source, "", "", name))
-}
-
 #[cfg(test)]
 mod tests {
     use apiserver_model::catalog::Catalog;
     use apiserver_model::object::{self, EventType};
     use serde_json::json;
 
+    use super::references::MIRROR;
     use super::*;
 
     fn cache(plural: &str, group: &str, objects: &[Value]) -> Arc<Cache> {
         let kind = Catalog::builtin().find(group, "v1", plural).expect("built in").clone();
+        let cache = Cache::new(kind);
+        install(&cache, objects);
+        Arc::new(cache)
+    }
+
+    fn install(cache: &Cache, objects: &[Value]) {
+        let (kind, revision) = (&cache.kind, cache.revision() + 1);
         let entry = |object: &Value| {
             let key = kind.key(text(&object["metadata"], "namespace"), text(&object["metadata"], "name"));
-            let decoded = Entry::decode(&kind, EventType::Added, &key, &object::encode(object), 1);
+            let decoded = Entry::decode(kind, EventType::Added, &key, &object::encode(object), revision);
             Arc::new(decoded.expect("an object").0)
         };
-        let cache = Cache::new(kind.clone());
-        cache.install(Vec::from_iter(objects.iter().map(entry)), 1);
-        Arc::new(cache)
+        cache.install(Vec::from_iter(objects.iter().map(entry)), revision);
     }
 
     fn nodes() -> Nodes {
@@ -318,6 +270,8 @@ mod tests {
             attachments: cache("volumeattachments", "storage.k8s.io", &[]),
             slices: cache("resourceslices", "resource.k8s.io", &[]),
             node_field: node_field.expect("a field"),
+            references: PodReferences::default(),
+            volumes_by_claim: Mutex::default(),
             rules: Vec::new(),
         }
     }
@@ -363,6 +317,25 @@ mod tests {
         check(true, "get", "nodes", "", "n");
         check(false, "get", "nodes", "", "m");
         check(false, "list", "nodes", "", "");
+    }
+
+    #[test]
+    fn access_follows_changes_of_pods_and_volumes() {
+        let nodes = nodes();
+        let reads = |namespace, name| nodes.decide("n", &Attributes::resource("get", "", "secrets", namespace, name));
+        assert!(reads("a", "own-pull").is_ok() && reads("keys", "disk-key").is_ok());
+        for (claim, allowed) in [("other-claim", false), ("own-e", true)] {
+            let mut volume = nodes.volumes.get("disk").expect("a PV").value();
+            volume["spec"]["claimRef"]["name"] = claim.into();
+            install(&nodes.volumes, &[volume]);
+            assert_eq!(reads("keys", "disk-key").is_ok(), allowed, "{claim}");
+        }
+        for (node, secret, allowed) in [("n", "new", true), ("m", "new", false), ("n", "x/snew", false)] {
+            let spec = json!({"nodeName": node, "imagePullSecrets": [{"name": secret}]});
+            install(&nodes.pods, &[json!({"metadata": {"name": "own", "namespace": "a"}, "spec": spec})]);
+            assert_eq!(reads("a", "new").is_ok(), allowed, "{secret} on {node}");
+            assert!(reads("a", "own-pull").is_err() && reads("keys", "disk-key").is_err());
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use apiserver_storage::store;
+use apiserver_storage::store::lease_location::SUPPORT_ANNOTATION;
 use daemon::CancellationToken;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
@@ -224,8 +225,10 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
 async fn renew_lease(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     let key = format!("{}{}", servers(api), api.advertised().ip());
     // Upstream's servers go by the value, not by the key.
-    let own =
-        json!({"kind": "Endpoints", "apiVersion": "v1", "subsets": [{"addresses": [{"ip": api.advertised().ip()}]}]});
+    let own = json!({
+        "kind": "Endpoints", "apiVersion": "v1", "metadata": {"annotations": {SUPPORT_ANNOTATION: "true"}},
+        "subsets": [{"addresses": [{"ip": api.advertised().ip()}]}],
+    });
     let own = own.to_string();
     let announced = api.store().announce(&key, &own, SERVER_LIFE);
     tokio::time::timeout(INTERVAL, announced).await.map_err(|_| store::Error::Timeout)??;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::{ApiError, meta};
 use apiserver_model::identity::{COMPONENT, host, name};
+use apiserver_storage::store::lease_location::SUPPORT_ANNOTATION;
 use daemon::CancellationToken;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -38,12 +39,15 @@ async fn renew(api: &dyn WriteContext, host: &str, holder: &str) -> Result<(), A
     }
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-        "metadata": {"name": name(host), "namespace": NAMESPACE, "labels": labels},
+        "metadata": {
+            "name": name(host), "namespace": NAMESPACE, "labels": labels, "annotations": {SUPPORT_ANNOTATION: holder},
+        },
         "spec": {"holderIdentity": holder, "leaseDurationSeconds": LIFE_SECONDS, "renewTime": format!("{now:.6}")},
     });
     loopback::ensure(api, leases, lease, &|old, wanted| {
         let mut new = old.clone();
         new["spec"] = wanted["spec"].clone();
+        new["metadata"]["annotations"][SUPPORT_ANNOTATION] = holder.into();
         new
     })
     .await?;

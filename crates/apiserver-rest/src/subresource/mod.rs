@@ -33,17 +33,17 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         return Err(ApiError::method_not_allowed());
     }
     match sub {
-        Sub::Status | Sub::Approval => status::handle(call).await,
-        Sub::Scale => scale::handle(call).await,
-        Sub::Binding => binding::handle(call).await,
-        Sub::Eviction => eviction::handle(call).await,
-        Sub::EphemeralContainers => ephemeral_containers::handle(call).await,
-        Sub::Resize => status::resize(call).await,
-        Sub::Finalize => finalize::handle(call).await,
-        Sub::Token => token::handle(call).await,
-        Sub::Log => connect::log(call).await,
-        Sub::Exec | Sub::Attach => connect::exec(call, sub).await,
-        Sub::PortForward => connect::port_forward(call).await,
-        Sub::Proxy => connect::proxy(call).await,
+        Sub::Status | Sub::Approval => Box::pin(status::handle(call)).await,
+        Sub::Scale => Box::pin(scale::handle(call)).await,
+        Sub::Binding => Box::pin(binding::handle(call)).await,
+        Sub::Eviction => Box::pin(eviction::handle(call)).await,
+        Sub::EphemeralContainers => Box::pin(ephemeral_containers::handle(call)).await,
+        Sub::Resize => Box::pin(status::resize(call)).await,
+        Sub::Finalize => Box::pin(finalize::handle(call)).await,
+        Sub::Token => Box::pin(token::handle(call)).await,
+        Sub::Log => Box::pin(connect::log(call)).await,
+        Sub::Exec | Sub::Attach => Box::pin(connect::exec(call, sub)).await,
+        Sub::PortForward => Box::pin(connect::port_forward(call)).await,
+        Sub::Proxy => Box::pin(connect::proxy(call)).await,
     }
 }

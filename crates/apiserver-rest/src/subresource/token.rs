@@ -43,7 +43,11 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let writer = Writer::of(request, options.dry_run);
     admission::posted(call.api, call.kind, &request.info, &writer).await?;
     let mut token = dynamic::ask_for_changes(&call.transient(), Operation::Create, token, options.dry_run).await?;
-    api.caches().fresh().await?;
+    match request.latest {
+        // Authorization has already read the store's revision for this request.
+        Some(revision) => api.caches().reach(revision).await?,
+        None => _ = api.caches().fresh().await?,
+    }
     admission::token(api, kind, &writer, &info.namespace, &info.name, &token).await?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
     validate(seconds)?;
@@ -170,15 +174,16 @@ fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private,
 
 /// A pod's token is for the pod's own account; a kubelet asks only for pods on its node.
 fn check_pod(call: &Call<'_>, account: &Entry, pod: &Entry, private: &mut Private) -> Result<(), ApiError> {
-    let value = pod.value();
-    let runs_as = value["spec"]["serviceAccountName"].as_str().unwrap_or_default();
+    let selectable = &call.api.kind("", "v1", "pods").row.selectable;
+    let field = |name: &str| selectable.iter().position(|(own, _)| *own == name).map_or("", |at| &*pod.fields[at]);
+    let runs_as = field("spec.serviceAccountName");
     if runs_as != account.name() {
         return Err(ApiError::bad_request(format!(
             "cannot bind token for serviceaccount {:?} to pod running with different serviceaccount name.",
             account.name()
         )));
     }
-    let node = value["spec"]["nodeName"].as_str().unwrap_or_default();
+    let node = field("spec.nodeName");
     if let Some(asking) = call.request.user.node_name().filter(|n| *n != node) {
         let why = format!("node {asking:?} can only request tokens for pods scheduled on itself");
         return Err(ApiError::forbidden(call.kind.row.group_resource(), account.name(), &why));

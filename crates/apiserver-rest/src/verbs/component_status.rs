@@ -28,9 +28,13 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 
 async fn all(call: &Call<'_>) -> Vec<Value> {
     let store = call.api.caches().fresh().await.map(drop).map_err(|error| error.to_string());
-    let leases = call.api.cached("leases");
+    let leases = call.api.caches().resource(&call.api.cached("leases").kind);
+    if !leases.is_in_main_store() {
+        // If the Lease store is down, the cached Leases expire.
+        drop(leases.feed().fresh().await);
+    }
     let led = LED.iter().map(|(name, lease)| {
-        let lease = leases.get(&format!("kube-system/{lease}")).map(|entry| entry.value());
+        let lease = leases.cached("kube-system", lease).map(|entry| entry.value());
         component(name, is_led(lease.as_ref(), call.request.now))
     });
     led.chain([component("etcd-0", store)]).collect()

@@ -1,6 +1,8 @@
 //! The frames of a watch.
 
-use std::sync::Arc;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
 
 use api::ApiError;
 use apiserver_model::catalog::Kind;
@@ -19,6 +21,20 @@ use crate::response::{self, Include, Table};
 
 const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+const MAX_RECENT_BOOKMARKS: usize = 16;
+
+/// An encoded bookmark, for other watches of the same kind.
+struct Bookmark {
+    kind: Weak<Kind>,
+    /// The revision, and whether the frame is protobuf and ends the initial events.
+    variant: (u64, bool, bool),
+    frame: Bytes,
+}
+
+thread_local! {
+    /// Newest first.
+    static RECENT_BOOKMARKS: RefCell<VecDeque<Bookmark>> = const { RefCell::new(VecDeque::new()) };
+}
 
 /// Objects in the shape and the encoding that one watcher asked for.
 pub struct Encoder {
@@ -128,6 +144,22 @@ impl Encoder {
     }
 
     pub fn bookmark(&mut self, revision: u64, initial_end: bool) -> Bytes {
+        if self.shape != Shape::Object {
+            return self.encode_bookmark(revision, initial_end);
+        }
+        let (kind, variant) = (Arc::downgrade(&self.kind), (revision, self.protobuf, initial_end));
+        RECENT_BOOKMARKS.with_borrow_mut(|recent| {
+            if let Some(found) = recent.iter().find(|it| it.variant == variant && it.kind.ptr_eq(&kind)) {
+                return found.frame.clone();
+            }
+            let frame = self.encode_bookmark(revision, initial_end);
+            recent.truncate(MAX_RECENT_BOOKMARKS - 1);
+            recent.push_front(Bookmark { kind, variant, frame: frame.clone() });
+            frame
+        })
+    }
+
+    fn encode_bookmark(&mut self, revision: u64, initial_end: bool) -> Bytes {
         let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
         if initial_end {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});

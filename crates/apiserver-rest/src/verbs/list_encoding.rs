@@ -1,14 +1,12 @@
 //! Lists, written while they are sent, an object at a time: what goes out as it is kept is shared, what is printed is made
 //! just then. However long a list is, it takes no memory of its own.
 
-use std::sync::Arc;
-
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::parts::Parts;
 use apiserver_model::http::reply::Payload;
 use apiserver_model::http::yaml;
 use apiserver_model::object;
-use apiserver_storage::cache::Entry;
+use apiserver_storage::cache::{Entry, Items};
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -20,24 +18,29 @@ const ENCODES: &str = "API types have string keys and encode into memory";
 
 /// Objects as they are kept, between commas. The list says of which kind they are, so they do not, but for custom ones, as
 /// upstream has it.
-pub fn objects(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) -> Payload {
+pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let row = &kind.row;
     let (head, tail) = ends(&List::new(&row.list_kind(), &row.api_version(), metadata));
     let type_meta = kind.custom.is_none().then(|| object::type_meta(row));
-    let lengths = items.iter().map(|item| 1 + untyped(&item.body, &type_meta).len());
-    let length = head.len() + tail.len() + items.len().saturating_sub(1) + lengths.sum::<usize>();
+    let length = (!items.is_packed()).then(|| {
+        let objects = items.total(|item| 1 + untyped(&item.body, &type_meta).len());
+        head.len() + tail.len() + items.len().saturating_sub(1) + objects
+    });
     let braces = std::iter::once(&b"{"[..]).chain(std::iter::repeat(&b",{"[..]));
-    let pieces = items.into_iter().zip(braces).flat_map(move |(item, brace)| {
+    let pieces = items.zip(braces).flat_map(move |(item, brace)| {
         [Bytes::from_static(brace), item.body.slice_ref(untyped(&item.body, &type_meta))]
     });
-    Payload::Parts(Parts::sized(length, around(head, pieces, tail)))
+    match length {
+        Some(length) => Payload::Parts(Parts::sized(length, around(head, pieces, tail))),
+        None => Parts::written(around(head, pieces, tail)),
+    }
 }
 
 /// The same as YAML, of at least one.
-pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Vec<Arc<Entry>>) -> Payload {
+pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let (row, is_custom) = (&kind.row, kind.custom.is_some());
     let head = yaml::write(&json!({"apiVersion": row.api_version(), "kind": row.list_kind(), "metadata": metadata}));
-    let pieces = items.into_iter().map(move |item| {
+    let pieces = items.map(move |item| {
         item.yaml(|mut object| {
             if let Some(members) = object.as_object_mut().filter(|_| !is_custom) {
                 members.retain(|name, _| !matches!(name.as_str(), "kind" | "apiVersion"));
@@ -85,11 +88,11 @@ fn around(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> impl
 /// Items that are put together when it is their turn: some text of their own, a part of their object, closing braces.
 fn written(
     empty: &impl Serialize,
-    items: Vec<Arc<Entry>>,
+    items: Items,
     write: impl Fn(&Entry, &mut String) -> (Bytes, &'static str) + Send + 'static,
 ) -> Payload {
     let (head, tail) = ends(empty);
-    let pieces = items.into_iter().enumerate().flat_map(move |(at, item)| {
+    let pieces = items.enumerate().flat_map(move |(at, item)| {
         let mut text = String::with_capacity(256);
         text.extend((at > 0).then_some(','));
         let (shared, end) = write(&item, &mut text);
@@ -104,7 +107,7 @@ pub fn partial_head(api_version: &str) -> [&str; 3] {
 }
 
 /// A `PartialObjectMetadataList`.
-pub fn metadata(api_version: &'static str, list: &Value, items: Vec<Arc<Entry>>) -> Payload {
+pub fn metadata(api_version: &'static str, list: &Value, items: Items) -> Payload {
     written(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
         text.extend(partial_head(api_version));
         (entry.metadata(), "}")
@@ -115,7 +118,7 @@ pub fn table(
     kind: &Kind,
     api_version: &'static str,
     list: Value,
-    items: Vec<Arc<Entry>>,
+    items: Items,
     now: Timestamp,
     include: Include,
 ) -> Payload {
@@ -138,6 +141,7 @@ pub fn table(
 #[cfg(test)]
 mod tests {
     use std::borrow::Cow;
+    use std::sync::Arc;
 
     use apiserver_model::catalog::Catalog;
     use apiserver_model::http::accept::META_V1;
@@ -153,7 +157,7 @@ mod tests {
         let stored =
             object::encode(&json!({"kind": "Event", "apiVersion": "v1", "metadata": {"name": "a", "uid": "u"}}));
         let entry = Arc::new(Entry::decode(kind, EventType::Added, "n/a", &stored, 1).expect("an event").0);
-        let items = || vec![entry.clone(); ITEMS];
+        let items = || Items::from(vec![entry.clone(); ITEMS]);
         let table = |include| table(kind, META_V1, json!({}), items(), Timestamp::UNIX_EPOCH, include);
         let plain = [objects(kind, &json!({}), items()), metadata(META_V1, &json!({}), items())];
         for list in plain.into_iter().chain([Include::Metadata, Include::Object].map(table)) {

@@ -10,4 +10,6 @@ pub mod patch;
 mod patch_errors;
 mod protobuf_list;
 pub mod read;
+#[cfg(test)]
+mod tests;
 pub mod watch;

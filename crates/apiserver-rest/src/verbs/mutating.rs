@@ -3,47 +3,82 @@
 use std::sync::OnceLock;
 
 use api::{ApiError, meta};
-use apiserver_model::authz::Attributes;
 use apiserver_model::catalog::Kind;
+use apiserver_model::http::body::Encoding;
 use apiserver_model::http::reply::Reply;
 use apiserver_model::object::names_version;
 use apiserver_model::options::{Deletion, WriteOptions};
 use apiserver_model::validation;
-use apiserver_request::request::Writer;
+use apiserver_request::request::{Request, Writer};
 use apiserver_storage::conversion;
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::StatusCode;
+use parking_lot::Mutex;
+use registry::Changed;
 use serde_json::{Value, json};
 
 use super::read;
 use crate::call::Call;
-use crate::write::pending::Retryable;
-use crate::write::update::{Owns, Rules, Target, check_name, check_uid, update_served};
-use crate::write::{create, delete};
+use crate::write::abridged::Abridged;
+use crate::write::deps::WriteDeps;
+use crate::write::update::{Owns, Rules, Target, check_name, check_uid, update_drafted};
+use crate::write::{create, defaulted, delete};
 use crate::{decode, response};
 
 /// Of a collection so many objects are deleted at once, and share the syncs of the store.
 const WORKERS: usize = 16;
 
 pub async fn create(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let Call { api, kind, request } = *call;
+    let (code, object) = post(&WriteDeps::of(call.api, call.kind), call.kind, call.request).await?;
+    response::object(call, code, object)
+}
+
+/// Creates the object in the request body.
+pub(super) async fn post(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    request: &Request,
+) -> Result<(StatusCode, Bytes), ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let mut object = decode::object(request, kind.form(), options.field_validation).await?;
     validation::settle_namespace(kind, &mut object, &request.info.namespace)?;
     let writer = Writer::of(request, options.dry_run);
-    let created = create::new_object(api, kind, &writer, object).await?;
-    response::object(call, StatusCode::CREATED, conversion::bytes(api, kind, &created).await?)
+    let created = create::create(deps, kind, &writer, object).await?;
+    Ok((StatusCode::CREATED, conversion::bytes(deps.objects.converters(), kind, &created).await?))
 }
 
 pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
-    let Call { api, kind, request } = *call;
+    let (code, object) = put(&WriteDeps::of(call.api, call.kind), call.kind, call.request, status).await?;
+    response::object(call, code, object)
+}
+
+/// Replaces an object or its status. Some kinds are created if they do not exist.
+pub(super) async fn put(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    request: &Request,
+    status: bool,
+) -> Result<(StatusCode, Bytes), ApiError> {
     let info = &request.info;
     let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
-    let mut object = decode::object(request, kind.form(), options.field_validation).await?;
-    check_name(&object, &info.name)?;
-    validation::settle_namespace(kind, &mut object, &info.namespace)?;
-    kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
+    let body = decode::read(request).await?;
     let writer = Writer::of(request, options.dry_run);
+    let mut abridged = Abridged::of(deps, kind, &writer).await?;
+    let short = abridged.as_ref().and_then(|abridged| without_spec(request, &body, abridged));
+    // Errors quote the body, so they come from the whole one.
+    let object = short
+        .and_then(|short| decode::from_body(request, kind.form(), &short, options.field_validation).ok())
+        .map_or_else(|| decode::audited(request, kind.form(), &body, options.field_validation), Ok)?;
+    let draft = |mut object: Value| {
+        check_name(&object, &info.name)?;
+        validation::settle_namespace(kind, &mut object, &info.namespace)?;
+        defaulted(kind, object)
+    };
+    let mut object = draft(object)?;
+    if let Some(abridged) = &abridged {
+        object.edit(Changed::Spec)["spec"] = abridged.decoded_spec().clone();
+    }
     let target = Target {
         kind,
         namespace: &info.namespace,
@@ -53,14 +88,19 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         conditional: names_version(&object),
         owns: Owns::Changes,
     };
-    let object = Retryable::new(object)?;
+    // Each attempt consumes the object. Retries are rare, so they decode the body again.
+    let first = Mutex::new(Some(object));
+    let next = || match first.lock().take() {
+        Some(object) => Ok(object),
+        None => draft(decode::from_body(request, kind.form(), &body, options.field_validation)?),
+    };
     let mut may_make = !status && kind.strategy.allow_create_on_update();
     loop {
-        match update_served(api, &writer, &target, &|_| object.take()).await {
+        match update_drafted(deps, &writer, &target, abridged.take(), &|_| next()).await {
             Err(error) if error.code() == 404 && may_make => {}
-            updated => return response::object(call, StatusCode::OK, updated?.bytes),
+            updated => return Ok((StatusCode::OK, updated?.bytes)),
         }
-        match Box::pin(make(call, &writer, object.take()?)).await {
+        match Box::pin(make(deps, kind, request, &writer, next()?.into_tree())).await {
             // Somebody was faster, so there is something to replace now.
             Err(error) if error.reason() == "AlreadyExists" => may_make = false,
             made => return made,
@@ -68,17 +108,30 @@ pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
     }
 }
 
-/// A PUT of what is not there.
-async fn make(call: &Call<'_>, writer: &Writer<'_>, mut object: Value) -> Result<Reply, ApiError> {
-    let Call { api, kind, request } = *call;
+/// Removes an unchanged spec from the body of a status PUT, unless the audit log records the body.
+fn without_spec(request: &Request, body: &(Encoding, Bytes), abridged: &Abridged) -> Option<(Encoding, Bytes)> {
+    let mut is_recorded = false;
+    request.audit(|trail| is_recorded = trail.shows_requests());
+    if is_recorded || body.0 != Encoding::Json {
+        return None;
+    }
+    Some((Encoding::Json, abridged.without_spec(&body.1)?.into()))
+}
+
+/// Creates the object of a PUT.
+async fn make(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    request: &Request,
+    writer: &Writer<'_>,
+    mut object: Value,
+) -> Result<(StatusCode, Bytes), ApiError> {
     // A copy of what was deleted meanwhile does not bring it back.
     check_uid(kind, &object, "")?;
-    // Whoever may only change must not make.
-    let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
-    api.authorizer().authorize(&request.user, &asked)?;
+    deps.admission.authorize_create(request)?;
     meta::metadata_mut(&mut object).remove("resourceVersion");
-    let created = create::new_object(api, kind, writer, object).await?;
-    response::object(call, StatusCode::CREATED, conversion::bytes(api, kind, &created).await?)
+    let created = create::create(deps, kind, writer, object).await?;
+    Ok((StatusCode::CREATED, conversion::bytes(deps.objects.converters(), kind, &created).await?))
 }
 
 pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {

@@ -4,7 +4,7 @@
 use api::field::{Error, Path};
 use api::table::Sub;
 use api::{ApiError, ErrorList, meta};
-use apiserver_model::authz::Attributes;
+use apiserver_model::catalog::Kind;
 use apiserver_model::form::Form;
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::Reply;
@@ -16,14 +16,17 @@ use apiserver_request::request::{Request, Writer};
 use apiserver_storage::conversion;
 use bytes::Bytes;
 use http::StatusCode;
+use registry::{Changed, Draft};
 use schema::{DecodeError, FieldValidation};
 use serde_json::Value;
 
 use super::patch_errors;
 use crate::call::Call;
 use crate::response;
-use crate::write::update::{self, Mutation, Owns, Rules, Target};
-use crate::write::{create, managed_fields};
+use crate::write::abridged::Abridged;
+use crate::write::deps::WriteDeps;
+use crate::write::update::{self, DraftMutation, Owns, Rules, Target};
+use crate::write::{create, defaulted, managed_fields};
 
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -264,8 +267,18 @@ fn strategic(request: &Request, form: Form<'_>, old: &Value, patch: &Value) -> R
 }
 
 pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
-    let Call { api, kind, request } = *call;
-    let patch = read(call).await?;
+    let (code, object) = patch_object(&WriteDeps::of(call.api, call.kind), call.kind, call.request, status).await?;
+    response::object(call, code, object)
+}
+
+/// Patches an object or its status. An apply creates an object that does not exist.
+pub(super) async fn patch_object(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    request: &Request,
+    status: bool,
+) -> Result<(StatusCode, Bytes), ApiError> {
+    let patch = read_patch(request).await?;
     let options = patch.options(&request.query)?;
     let info = &request.info;
     let target = Target {
@@ -285,23 +298,20 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
         request.warn("spec: ignored by the status subresource; patch the main resource");
     }
     let makes = patch.config().filter(|_| !status);
-    let whole = |old: &Value| {
-        let mut new = patched(call, &patch, old, &options)?;
-        kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
-        Ok(new)
-    };
+    let whole = |old: &Value| defaulted(kind, patched_object(kind, request, &patch, old, &options)?);
     let spares_spec = kind.strategy.is_status_apart() && patch.leaves_spec();
-    let change = |old: &Value| if spares_spec { around_spec(old, &whole) } else { whole(old) };
+    let change = |old: &Value| if spares_spec { around_spec(old, status, &whole) } else { whole(old) };
     for _ in 0..MAX_TURNS {
-        let updated = update::update_served(api, &writer, &target, &change).await;
+        let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };
+        let updated = update::update_drafted(deps, &writer, &target, abridged, &change).await;
         let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
-            return response::object(call, StatusCode::OK, updated?.bytes);
+            return Ok((StatusCode::OK, updated?.bytes));
         };
-        match make(call, config, &options, &writer).await {
+        match Box::pin(make(deps, kind, request, config, &options, &writer)).await {
             Err(error) if error.reason() == "AlreadyExists" => {}
             created => {
-                let created = conversion::bytes(api, kind, &created?).await?;
-                return response::object(call, StatusCode::CREATED, created);
+                let created = conversion::bytes(deps.objects.converters(), kind, &created?).await?;
+                return Ok((StatusCode::CREATED, created));
             }
         }
     }
@@ -313,19 +323,25 @@ pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
 }
 
 /// Makes a change that has nothing to do with the spec, which is then neither decoded nor given defaults.
-fn around_spec(old: &Value, change: Mutation<'_>) -> Result<Value, ApiError> {
+fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<Draft, ApiError> {
     // A refusal may quote the whole.
     let Ok(mut new) = change(&object::unowned_parts(old, |part| part != "spec")) else { return change(old) };
-    new["spec"] = old["spec"].clone();
+    // Only a status write can use a typed object that lacks its spec.
+    new.edit(if status { Changed::Spec } else { Changed::Anything })["spec"] = old["spec"].clone();
     Ok(new)
 }
 
 /// Makes the object that a configuration describes.
-async fn make(call: &Call<'_>, config: &Value, options: &WriteOptions, writer: &Writer<'_>) -> Result<Bytes, ApiError> {
-    let Call { api, kind, request } = *call;
-    let asked = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
-    api.authorizer().authorize(&request.user, &asked)?;
-    let mut object = applied(call, config, None, options)?;
+async fn make(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    request: &Request,
+    config: &Value,
+    options: &WriteOptions,
+    writer: &Writer<'_>,
+) -> Result<Bytes, ApiError> {
+    deps.admission.authorize_create(request)?;
+    let mut object = applied(kind, request, config, None, options)?;
     let uid = meta::uid(&object);
     if !uid.is_empty() {
         let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
@@ -333,22 +349,26 @@ async fn make(call: &Call<'_>, config: &Value, options: &WriteOptions, writer: &
     }
     update::check_name(&object, &request.info.name)?;
     validation::settle_namespace(kind, &mut object, &request.info.namespace)?;
-    kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
-    meta::set_type(&mut object, &kind.row);
-    meta::metadata_mut(&mut object).remove("resourceVersion");
-    create::owned_object(api, kind, writer, object).await
+    let mut new = defaulted(kind, object)?;
+    meta::set_type(new.edit(Changed::Nothing), &kind.row);
+    meta::metadata_mut(new.edit(Changed::Metadata)).remove("resourceVersion");
+    create::create_owned(deps, kind, writer, new).await
 }
 
 pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
-    let media_type = body::media_type(&call.request.headers);
-    let bytes = call.request.read_body().await?;
+    read_patch(call.request).await
+}
+
+async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
+    let media_type = body::media_type(&request.headers);
+    let bytes = request.read_body().await?;
     let is_yaml = media_type == APPLY && !bytes.starts_with(b"{\"");
     let patch = Patch::parse(media_type, &if is_yaml { bytes } else { body::as_text(bytes) })?;
     if patch.config().is_some() && !patch.repeats.is_empty() {
         let words = format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.repeats.join(", "));
-        match WriteOptions::of_apply(&call.request.query)?.field_validation {
+        match WriteOptions::of_apply(&request.query)?.field_validation {
             FieldValidation::Strict => return Err(ApiError::bad_request(words)),
-            FieldValidation::Warn => patch.repeats.iter().for_each(|repeat| call.request.warn(yaml::warning(repeat))),
+            FieldValidation::Warn => patch.repeats.iter().for_each(|repeat| request.warn(yaml::warning(repeat))),
             FieldValidation::Ignore => {}
         }
     }
@@ -357,7 +377,16 @@ pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
 
 /// The patched object, which must still be the same one.
 pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptions) -> Result<Value, ApiError> {
-    let Call { kind, request, .. } = call;
+    patched_object(call.kind, call.request, patch, old, options)
+}
+
+fn patched_object(
+    kind: &Kind,
+    request: &Request,
+    patch: &Patch,
+    old: &Value,
+    options: &WriteOptions,
+) -> Result<Value, ApiError> {
     let released = match &patch.content {
         _ if !kind.is("apiregistration.k8s.io", "apiservices") || !request.info.subresource.is_empty() => None,
         Content::Apply(manifest) => super::built_in_metrics::released(old, manifest),
@@ -370,7 +399,7 @@ pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptio
     let options = &WriteOptions { force: options.force || released.is_some(), ..*options };
     let old = released.as_ref().unwrap_or(old);
     let mut new = match patch.config() {
-        Some(config) => applied(call, config, Some(old), options)?,
+        Some(config) => applied(kind, request, config, Some(old), options)?,
         None => patch.checked(request, kind.form(), old, options.field_validation)?,
     };
     update::check_name(&new, meta::name(old))?;
@@ -393,8 +422,13 @@ pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptio
     Ok(new)
 }
 
-fn applied(call: &Call<'_>, config: &Value, live: Option<&Value>, options: &WriteOptions) -> Result<Value, ApiError> {
-    let Call { kind, request, .. } = call;
+fn applied(
+    kind: &Kind,
+    request: &Request,
+    config: &Value,
+    live: Option<&Value>,
+    options: &WriteOptions,
+) -> Result<Value, ApiError> {
     let writer = Writer::of(request, options.dry_run);
     let mut object = managed_fields::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
     // The server wrote these itself, so they need no decoding.

@@ -8,7 +8,7 @@ use apiserver_model::http::accept::META_V1_BETA1;
 use apiserver_model::http::parts::Parts;
 use apiserver_model::http::reply::Payload;
 use apiserver_model::http::wire::{METADATA, encoded, named};
-use apiserver_storage::cache::Entry;
+use apiserver_storage::cache::{Entry, Items};
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -18,17 +18,17 @@ const ITEMS: u32 = 2;
 const MANY_ITEMS: usize = 1000;
 
 /// A list in its envelope, whose objects are sent as they keep them; `None` for a kind that has no message.
-pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
+pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &Items) -> Option<Payload> {
     let node = kind.message.clone()?;
     let length = items_length(items, |entry| entry.message_length(&node));
-    let messages = Vec::from(items).into_iter().map(move |entry| entry.message(&node));
+    let messages = items.clone().map(move |entry| entry.message(&node));
     enveloped(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
 }
 
 /// A `PartialObjectMetadataList`.
-pub fn metadata_list(version: &str, metadata: &Value, items: &[Arc<Entry>]) -> Option<Payload> {
+pub fn metadata_list(version: &str, metadata: &Value, items: &Items) -> Option<Payload> {
     let length = items_length(items, Entry::partial_message_length);
-    let messages = Vec::from(items).into_iter().map(|entry| entry.partial_message());
+    let messages = items.clone().map(|entry| entry.partial_message());
     enveloped(version, "PartialObjectMetadataList", metadata, length, messages)
 }
 
@@ -39,8 +39,9 @@ fn before(number: u32, length: usize) -> Vec<u8> {
     head
 }
 
-fn items_length(items: &[Arc<Entry>], length: impl Fn(&Entry) -> usize) -> usize {
-    let sum = || items.iter().map(|entry| length(entry)).map(|length| before(ITEMS, length).len() + length).sum();
+fn items_length(items: &Items, length: impl Fn(&Entry) -> usize) -> usize {
+    let with_head = |length: usize| before(ITEMS, length).len() + length;
+    let sum = || items.total(|entry| with_head(length(entry)));
     if items.len() > MANY_ITEMS { blocking::apart(sum) } else { sum() }
 }
 
@@ -87,14 +88,16 @@ mod tests {
         };
         let entries = [entry("a"), entry("b")];
         let metadata = json!({"resourceVersion": "9", "remainingItemCount": 3});
-        let Some(Payload::Parts(pieces)) = list(kind, &metadata, &entries) else { panic!("a list in parts") };
+        let Some(Payload::Parts(pieces)) = list(kind, &metadata, &entries.to_vec().into()) else {
+            panic!("a list in parts")
+        };
         let pieces: Vec<Bytes> = pieces.collect();
         assert!(raw(&pieces.concat(), "ConfigMapList").ends_with(&pieces[4]));
         let node = kind.message.as_ref().expect("a message");
         assert_eq!(protobuf::decode(&pieces[4], node).expect("a message")["metadata"], entries[1].value()["metadata"]);
         assert_eq!(entries[0].message(node).as_ptr(), pieces[2].as_ptr(), "no object is copied");
 
-        let Some(Payload::Parts(pieces)) = metadata_list(META_V1, &metadata, &entries) else {
+        let Some(Payload::Parts(pieces)) = metadata_list(META_V1, &metadata, &entries.to_vec().into()) else {
             panic!("a list in parts")
         };
         let pieces: Vec<Bytes> = pieces.collect();

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use api::ApiError;
+use apiserver_model::catalog::Kind;
 use apiserver_model::http::accept::{Encoding, Shape};
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::{JSON, Reply, YAML};
 use apiserver_model::object::{self, EventType};
-use apiserver_storage::cache::{Cache, Entry, Listed, Selection};
+use apiserver_model::webhook::WebhookTransport;
+use apiserver_request::request::Request;
+use apiserver_storage::cache::{Cache, Entry, Listed, ResourceStore, Selection, Snapshot};
 use apiserver_storage::{conversion, store};
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use base64::{DecodeError, Engine as _};
@@ -20,49 +23,60 @@ use crate::call::Call;
 use crate::response::{self, Include};
 
 /// Objects read from the store at once for a page at an old revision.
-const STORE_PAGE: i64 = 500;
+const STORE_PAGE: u16 = 500;
 /// So many objects may be listed from the store in place of a cache that lags.
 const SHORT_LIST: usize = 2000;
 
+/// A GET or LIST request, and the storage that answers it.
+#[derive(Clone, Copy)]
+pub(super) struct Read<'a> {
+    pub resource: &'a ResourceStore,
+    pub kind: &'a Kind,
+    pub request: &'a Request,
+}
+
 pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
-    let entry = find(call).await?.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
+    let entry = find(&Read { resource: &api.caches().resource(kind), kind, request }).await?;
+    let entry = entry.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
     if let Some(node) = response::wanted_message(call) {
         return Ok(response::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
     }
     response::object(call, StatusCode::OK, conversion::bytes(api, kind, &entry.body).await?)
 }
 
-async fn find(call: &Call<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
-    let Call { api, kind, request } = *call;
+/// Reads one object, from the store if its cache lags or is still loading.
+pub(super) async fn find(read: &Read<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
+    let Read { resource, kind, request } = *read;
     let key = kind.key(&request.info.namespace, &request.info.name);
-    match revision(&request.query)? {
-        Some(0) => {}
-        Some(revision) => api.caches().wait_for(revision).await?,
-        None if api.caches().reach_soon(newest_revision(call).await?).await.is_ok() => {}
-        None => {
-            let (stored, _) = Box::pin(api.store().get(&(store_base(call) + &key))).await?;
-            return stored.map(|stored| decoded(call, &key, &stored).ok_or_else(|| kind.unreadable(&key))).transpose();
+    let is_cached = match revision(&request.query)? {
+        Some(0) => resource.check_ready().is_ok(),
+        Some(revision) => {
+            resource.ready().await?;
+            resource.feed().wait_for(revision).await?;
+            true
         }
+        None => {
+            resource.check_ready().is_ok() && resource.feed().reach_soon(newest_revision(read).await?).await.is_ok()
+        }
+    };
+    if is_cached {
+        // Not before: a custom resource may have got another cache meanwhile.
+        return resource.cache().ok_or_else(ApiError::no_such_path)?.find(&key);
     }
-    // Not before: a custom resource may have got another cache meanwhile.
-    api.cache(kind).ok_or_else(ApiError::no_such_path)?.find(&key)
+    let stored = Box::pin(resource.get(&resource.key(&request.info.namespace, &request.info.name))).await?;
+    stored.map(|stored| decoded(kind, &key, &stored).ok_or_else(|| kind.unreadable(&key))).transpose()
 }
 
-async fn newest_revision(Call { api, request, .. }: &Call<'_>) -> Result<u64, ApiError> {
-    match request.latest {
+async fn newest_revision(Read { resource, request, .. }: &Read<'_>) -> Result<u64, ApiError> {
+    match request.latest.filter(|_| resource.is_in_main_store()) {
         Some(revision) => Ok(revision),
-        None => api.caches().latest().await,
+        None => resource.feed().latest().await,
     }
 }
 
-/// What the keys of the kind begin with in the store.
-fn store_base(Call { api, kind, .. }: &Call<'_>) -> String {
-    format!("{}/{}/", api.store().prefix(), kind.storage_path)
-}
-
-fn decoded(call: &Call<'_>, key: &str, stored: &store::Stored) -> Option<Arc<Entry>> {
-    let decoded = Entry::decode(call.kind.kept_as(), EventType::Added, key, &stored.value, stored.revision);
+fn decoded(kind: &Kind, key: &str, stored: &store::Stored) -> Option<Arc<Entry>> {
+    let decoded = Entry::decode(kind.kept_as(), EventType::Added, key, &stored.value, stored.revision);
     decoded.ok().map(|(entry, _)| Arc::new(entry))
 }
 
@@ -86,8 +100,8 @@ struct Continue {
 
 impl Continue {
     /// A list in one namespace goes on after a name, one in all after `namespace/name`.
-    fn after(call: &Call<'_>, key: &str, revision: u64) -> Self {
-        let within = key.split_once('/').filter(|_| !call.request.info.namespace.is_empty());
+    fn after(request: &Request, key: &str, revision: u64) -> Self {
+        let within = key.split_once('/').filter(|_| !request.info.namespace.is_empty());
         let key = within.map_or(key, |(_, name)| name);
         Self {
             v: "meta.k8s.io/v1".to_owned(),
@@ -156,12 +170,22 @@ impl Wanted {
 }
 
 pub async fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
-    write(call, page(call).await?)
+    reply(call, snapshot(call).await?)
 }
 
 /// The objects that the query asks for, in the version that is spoken.
 pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
+    snapshot(call).await.map(Listed::from)
+}
+
+async fn snapshot(call: &Call<'_>) -> Result<Snapshot, ApiError> {
     let Call { api, kind, request } = *call;
+    select(&Read { resource: &api.caches().resource(kind), kind, request }, api).await
+}
+
+/// Implements [`page`]. `webhooks` converts custom resources.
+pub(super) async fn select(read: &Read<'_>, webhooks: &dyn WebhookTransport) -> Result<Snapshot, ApiError> {
+    let Read { resource, kind, request } = *read;
     let query = &request.query;
     list_options::check(query, false)?;
     let wanted = Selection::parse(&kind.row, &request.info.namespace, query)?;
@@ -170,106 +194,110 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
     let selection = if late { wanted.of_any_version() } else { wanted.clone() };
     let limit = usize::try_from(query.integer("limit")?.unwrap_or(0)).unwrap_or(0);
     let limit = if late { 0 } else { limit };
+    resource.ready().await?;
     // After waiting: a custom resource may have got another cache meanwhile.
-    let cache = || api.cache(kind).ok_or_else(ApiError::no_such_path);
-    let page = match query.filled("continue") {
+    let cache = || resource.cache().ok_or_else(ApiError::no_such_path);
+    let mut page = match query.filled("continue") {
         Some(token) => {
             if revision(query)?.is_some_and(|r| r != 0) {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
             let token = Continue::decode(token)?;
-            let at = if token.rv < 0 { api.caches().fresh().await? } else { token.rv.unsigned_abs() };
+            let at = if token.rv < 0 { resource.feed().fresh().await? } else { token.rv.unsigned_abs() };
             // The first page may be from a server that is further on; then the store has the next.
-            if api.caches().revision() < at && api.store().revision().await? < at {
-                api.caches().wait_for(at).await?;
+            if resource.feed().revision() < at && resource.feed().latest().await? < at {
+                resource.feed().wait_for(at).await?;
             }
-            at_revision(call, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
+            at_revision(read, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
         }
         None => match Wanted::parse(query, limit)? {
             Wanted::Exact(revision) => {
-                api.caches().wait_for(revision).await?;
-                at_revision(call, &*cache()?, &selection, None, revision, limit).await?
+                resource.feed().wait_for(revision).await?;
+                at_revision(read, &*cache()?, &selection, None, revision, limit).await?
             }
-            Wanted::Latest => latest(call, &selection, limit).await?,
+            Wanted::Latest => latest(read, &selection, limit).await?,
             Wanted::NotOlderThan(revision) => {
-                api.caches().wait_for(revision).await?;
-                cached(call, &*cache()?, &selection, limit)?
+                resource.feed().wait_for(revision).await?;
+                cached(read, &*cache()?, &selection, limit)?
             }
             // Upstream's cache has no pages for who takes whatever there is.
-            Wanted::Any => cached(call, &*cache()?, &selection, 0)?,
+            Wanted::Any => cached(read, &*cache()?, &selection, 0)?,
         },
     };
-    let mut items = conversion::entries(api, kind, page.items).await?;
-    items.retain(|entry| !late || wanted.matches(entry));
-    Ok(Listed { items, ..page })
+    if kind.turns() || kind.converter.is_some() {
+        let mut items = conversion::entries(webhooks, kind, page.items.into_vec()).await?;
+        items.retain(|entry| !late || wanted.matches(entry));
+        page.items = items.into();
+    }
+    Ok(page)
 }
 
 /// From the store if the cache does not get there, unless that would take much memory: a busy server's cache lags, too.
-async fn latest(call: &Call<'_>, selection: &Selection, limit: usize) -> Result<Listed, ApiError> {
-    let Call { api, kind, .. } = *call;
-    let revision = newest_revision(call).await?;
-    let reached = api.caches().reach_soon(revision).await;
-    let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
+async fn latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
+    let Read { resource, .. } = *read;
+    resource.prepare_list(&read.request.info.namespace).await?;
+    let revision = newest_revision(read).await?;
+    let reached = resource.feed().reach_soon(revision).await;
+    let cache = resource.cache().ok_or_else(ApiError::no_such_path)?;
     let is_short = || (1..=SHORT_LIST).contains(&limit) || cache.len() <= SHORT_LIST;
     match reached {
-        Ok(()) => cached(call, &cache, selection, limit),
-        Err(_) if is_short() => Box::pin(from_store(call, selection, None, revision, limit)).await,
+        Ok(()) => cached(read, &cache, selection, limit),
+        Err(_) if is_short() => Box::pin(from_store(read, selection, None, revision, limit)).await,
         Err(late) => Err(late),
     }
 }
 
-fn cached(call: &Call<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Result<Listed, ApiError> {
+fn cached(read: &Read<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
     // Read first: the list can only be newer than this.
-    let progress = call.api.caches().revision();
-    let listed = cache.intact(|hole| selection.may_take(hole), || cache.list(selection, None, limit))?;
-    Ok(Listed { revision: listed.revision.max(progress), ..listed })
+    let progress = read.resource.feed().revision();
+    let mut page = cache.intact(|hole| selection.may_take(hole), || cache.snapshot(selection, None, limit))?;
+    page.revision = page.revision.max(progress);
+    Ok(page)
 }
 
 /// A list as of a revision: from the cache as far back as its events go, else from the store. It expires when the store is
 /// compacted, whoever has it.
 async fn at_revision(
-    call: &Call<'_>,
+    read: &Read<'_>,
     cache: &Cache,
     selection: &Selection,
     after: Option<String>,
     revision: u64,
     limit: usize,
-) -> Result<Listed, ApiError> {
-    let Call { api, .. } = *call;
-    match api.store().check_revision(revision).await {
-        Err(store::Error::Compacted) => return Err(expired(call, after).await),
-        checked => checked?,
+) -> Result<Snapshot, ApiError> {
+    let Read { resource, .. } = *read;
+    if !resource.has_revision(revision).await? {
+        return Err(expired(read, after).await);
     }
-    let reached = api.caches().revision() >= revision;
-    let read = || reached.then(|| cache.list_at(selection, after.as_deref(), limit, revision)).flatten();
-    match cache.intact(|hole| selection.may_take(hole), read)? {
+    let reached = resource.feed().revision() >= revision;
+    let list = || reached.then(|| cache.snapshot_at(selection, after.as_deref(), limit, revision)).flatten();
+    match cache.intact(|hole| selection.may_take(hole), list)? {
         Some(listed) => Ok(listed),
-        None => from_store(call, selection, after, revision, limit).await,
+        None => from_store(read, selection, after, revision, limit).await,
     }
 }
 
 async fn from_store(
-    call: &Call<'_>,
+    read: &Read<'_>,
     selection: &Selection,
     after: Option<String>,
     revision: u64,
     limit: usize,
-) -> Result<Listed, ApiError> {
-    let Call { api, kind, .. } = *call;
-    let base = store_base(call);
+) -> Result<Snapshot, ApiError> {
+    let Read { resource, kind, .. } = *read;
+    let base = resource.prefix();
     let prefix = format!("{base}{}", selection.key_prefix());
     let mut start = after.as_ref().map(|after| format!("{base}{after}\0")).unwrap_or_default().max(prefix.clone());
     let mut items: Vec<Arc<Entry>> = Vec::new();
     loop {
-        let page = match api.store().page(&prefix, &start, revision, STORE_PAGE).await {
-            Err(store::Error::Compacted) => return Err(expired(call, after).await),
-            page => page?,
+        let Some(page) = resource.page(&prefix, &start, revision, STORE_PAGE).await? else {
+            return Err(expired(read, after).await);
         };
         let total = page.items.len() as u64;
         for (at, stored) in page.items.iter().enumerate() {
             start = format!("{}\0", stored.key);
-            let key = stored.key.strip_prefix(&base).unwrap_or_default();
-            match decoded(call, key, stored) {
+            let key = stored.key.strip_prefix(base).unwrap_or_default();
+            match decoded(kind, key, stored) {
                 Some(entry) if selection.matches(&entry) => items.push(entry),
                 None if selection.may_take(key) => return Err(kind.unreadable(key)),
                 _ => {}
@@ -278,21 +306,21 @@ async fn from_store(
                 let left = page.count.saturating_sub(at as u64 + 1).max(u64::from(page.more || total > at as u64 + 1));
                 let next_after = (left > 0).then(|| key.to_owned());
                 let remaining = next_after.as_ref().filter(|_| selection.is_plain()).map(|_| left);
-                return Ok(Listed { items, revision, next_after, remaining });
+                return Ok(Listed { items, revision, next_after, remaining }.into());
             }
         }
         if !page.more {
-            return Ok(Listed { items, revision, next_after: None, remaining: None });
+            return Ok(Listed { items, revision, next_after: None, remaining: None }.into());
         }
     }
 }
 
 /// The 410 carries a token with which the client may go on, inconsistently.
-async fn expired(call: &Call<'_>, after: Option<String>) -> ApiError {
+async fn expired(read: &Read<'_>, after: Option<String>) -> ApiError {
     let Some(after) = after else { return ApiError::expired(store::TOO_OLD) };
-    match call.api.caches().fresh().await {
+    match read.resource.feed().fresh().await {
         Ok(revision) => {
-            ApiError::expired(store::EXPIRED).with_continue(Continue::after(call, &after, revision).encode())
+            ApiError::expired(store::EXPIRED).with_continue(Continue::after(read.request, &after, revision).encode())
         }
         Err(error) => error,
     }
@@ -313,11 +341,15 @@ pub fn computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
 }
 
 pub fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
+    reply(call, page.into())
+}
+
+fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let mut metadata = Map::new();
     metadata.insert("resourceVersion".to_owned(), page.revision.to_string().into());
     if let Some(after) = page.next_after {
-        let token = Continue::after(call, &after, page.revision);
+        let token = Continue::after(request, &after, page.revision);
         metadata.insert("continue".to_owned(), token.encode().into());
     } else if kind.custom.is_some() && matches!(request.accept.shape, Shape::Object) {
         // Clients without types page through custom resources by reading this until it is empty.
@@ -328,7 +360,7 @@ pub fn write(call: &Call<'_>, page: Listed) -> Result<Reply, ApiError> {
     }
     let metadata = Value::Object(metadata);
     let list = match (request.accept.shape, request.accept.encoding) {
-        (Shape::Object, Encoding::Yaml) if !page.items.is_empty() => {
+        (Shape::Object, Encoding::Yaml) if page.items.len() > 0 => {
             return Ok(Reply::new(StatusCode::OK, YAML, list_encoding::objects_as_yaml(kind, &metadata, page.items)));
         }
         (Shape::Object, Encoding::Protobuf) => protobuf_list::list(kind, &metadata, &page.items),

@@ -1,8 +1,9 @@
 //! WATCH: the initial state when it is asked for, then events as they come. A watcher whose selector passes an event
 //! gets the very bytes that every other watcher gets.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::ApiError;
@@ -12,7 +13,8 @@ use apiserver_model::http::revocable::Revocable;
 use apiserver_model::http::stall::{self, PendingFrame};
 use apiserver_model::metrics;
 use apiserver_model::object::EventType;
-use apiserver_storage::cache::{Entry, Event, Selection, Start, Watcher};
+use apiserver_request::connections;
+use apiserver_storage::cache::{Entry, Event, Feed, Items, Selection, Start, Watcher};
 use apiserver_storage::conversion;
 use apiserver_storage::objects::Storage;
 use bytes::Bytes;
@@ -28,6 +30,8 @@ use crate::websocket;
 /// Of the initial objects that are converted and encoded at once, but for the last.
 const BATCH_BYTES: usize = 64 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// Connections are spread over this many moments of the bookmark interval.
+const BOOKMARK_SLOTS: u32 = 600;
 /// A watch that is resumed for no longer than this is about to end, and says how far it has come as soon as it has caught up.
 const BRIEF: Duration = Duration::from_secs(2);
 /// Clocks cannot count to every time that a client can name.
@@ -107,31 +111,48 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     if !request.info.name.is_empty() {
         selection = selection.named(&request.info.name)?;
     }
+    let resource = api.caches().resource(kind);
+    resource.ready().await?;
+    let feed = resource.feed();
     match options.fresh {
         Fresh::Any => {}
-        Fresh::Latest => drop(api.caches().fresh().await?),
-        Fresh::Reached(revision) => api.caches().wait_for(revision).await?,
+        Fresh::Latest => drop(feed.fresh().await?),
+        Fresh::Reached(revision) => feed.wait_for(revision).await?,
     }
+    let resumable = match options.start {
+        Start::After(revision) if revision != u64::MAX => Box::pin(resource.prepare_watch(revision)).await?,
+        _ => Ok(()),
+    };
     // Not before: a custom resource may have got another cache meanwhile.
     let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
     let start = match options.start {
-        Start::After(u64::MAX) => Start::After(api.caches().revision()),
+        Start::After(u64::MAX) => Start::After(feed.revision()),
         start => start,
     };
     let encoder = Encoder::new(kind, request)?;
     let content_type = encoder.content_type();
     let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
     // Read first: a bookmark must not stand for events that have yet to be sent.
-    let reached = api.caches().revision();
-    match cache.intact(|hole| first.may_take(hole), || Watcher::open(&cache, start, &first))? {
+    let reached = feed.revision();
+    let opened = cache.intact(|hole| first.may_take(hole), || Watcher::open_packed(&cache, start, &first))?;
+    match resumable.and(opened) {
         Ok((watcher, initial, revision)) => {
             let revision = revision.max(reached);
-            // The initial state is a list, and has a seat for as long as one may.
-            let (seat, timeout) = (request.seat.lock().take(), api.rest_options().request_timeout);
-            let seated = tokio::time::sleep(timeout).map(move |()| drop(seat));
-            let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
-            let initial = (!initial.is_empty()).then(|| Revocable::until(due, initial.into_iter()));
-            let session = Session::new(call, watcher, selection, encoder, &options, initial, revision);
+            // The clone has no spare capacity.
+            let mut session = Session::new(call, feed.clone(), watcher, selection.clone(), encoder, &options, revision);
+            match initial.len() {
+                0 => {}
+                1 if kind.converter.is_none() && initial.total(|entry| entry.body.len()) <= stall::SHORT => {
+                    session.ready.extend(initial.map(|entry| session.encoder.entry(EventType::Added, &entry)));
+                }
+                _ => {
+                    // Like a list, a larger initial state keeps its seat until it is sent or the request times out.
+                    let (seat, timeout) = (request.seat.lock().take(), api.rest_options().request_timeout);
+                    let seated = tokio::time::sleep(timeout).map(move |()| drop(seat));
+                    let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
+                    session.initial = Some(Revocable::until(due, initial));
+                }
+            }
             Ok(Reply::stream(content_type, session.stream(websocket::is_asked_for(&request.headers))))
         }
         Err(lost) => {
@@ -141,9 +162,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
 }
 
-type Entries = std::vec::IntoIter<Arc<Entry>>;
-
-fn first_few(entries: &mut Entries) -> Vec<Arc<Entry>> {
+fn first_few(entries: &mut Items) -> Vec<Arc<Entry>> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while bytes < BATCH_BYTES
         && let Some(entry) = entries.next()
@@ -167,9 +186,22 @@ fn joined(first: Bytes, waiting: &mut std::collections::VecDeque<Bytes>) -> Byte
     }
 }
 
+/// Returns the next time after `now` at which the watches in a slot get a bookmark.
+fn next_bookmark(slot: u32, now: Instant) -> Instant {
+    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let shifted = now.saturating_duration_since(*EPOCH) + BOOKMARK_INTERVAL / BOOKMARK_SLOTS * slot;
+    now + BOOKMARK_INTERVAL - Duration::from_nanos((shifted.as_nanos() % BOOKMARK_INTERVAL.as_nanos()) as u64)
+}
+
+/// Like [`next_bookmark`], but a new watch first gets at least half an interval without one.
+fn first_bookmark(slot: u32, now: Instant) -> Instant {
+    Some(next_bookmark(slot, now)).filter(|at| *at >= now + BOOKMARK_INTERVAL / 2).unwrap_or(now + BOOKMARK_INTERVAL)
+}
+
 /// One watch in progress.
 struct Session {
     api: Arc<dyn Storage>,
+    feed: Arc<Feed>,
     request_timeout: Duration,
     watcher: Watcher,
     selection: Selection,
@@ -178,13 +210,15 @@ struct Session {
     bookmarks_from: Option<u64>,
     /// Of a watch that is [`BRIEF`].
     owes_bookmark: bool,
+    /// The same for all watches of a connection, so that their bookmarks share writes.
+    bookmark_slot: u32,
     deadline: Instant,
     /// For the next bookmark, or the deadline.
     timer: Pin<Box<Sleep>>,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Frames ready to be sent.
     ready: std::collections::VecDeque<Bytes>,
-    initial: Option<Revocable<Entries>>,
+    initial: Option<Revocable<Items>>,
     initial_end: Option<u64>,
     done: bool,
     _count: Option<Arc<metrics::GaugeGuard>>,
@@ -193,28 +227,32 @@ struct Session {
 impl Session {
     fn new(
         &Call { api, request, .. }: &Call<'_>,
+        feed: Arc<Feed>,
         watcher: Watcher,
         selection: Selection,
         encoder: Encoder,
         options: &Options,
-        initial: Option<Revocable<Entries>>,
         revision: u64,
     ) -> Self {
         let now = Instant::now();
+        let connection = BuildHasherDefault::<DefaultHasher>::new().hash_one(Arc::as_ptr(&request.caller));
+        let (bookmark_slot, deadline) = (connection as u32 % BOOKMARK_SLOTS, now + options.timeout);
+        let first_tick = if options.bookmarks { deadline.min(first_bookmark(bookmark_slot, now)) } else { deadline };
         Self {
             api: api.shared_storage(),
+            feed,
             request_timeout: api.rest_options().request_timeout,
             watcher,
             selection,
             bookmarks_from: options.bookmarks.then_some(options.revision),
             owes_bookmark: options.is_brief,
-            deadline: now + options.timeout,
-            timer: Box::pin(tokio::time::sleep_until(now + BOOKMARK_INTERVAL.min(options.timeout))),
-            // One of its own: to look at a token takes its lock.
-            stopped: Box::pin(api.stop().child_token().cancelled_owned()),
+            bookmark_slot,
+            deadline,
+            timer: Box::pin(tokio::time::sleep_until(first_tick)),
+            stopped: Box::pin(request.caller.stop_token(api.stop()).cancelled_owned()),
             ready: std::collections::VecDeque::new(),
             initial_end: options.initial_end.then_some(revision),
-            initial,
+            initial: None,
             done: false,
             _count: request.lasting.clone(),
             encoder,
@@ -223,7 +261,7 @@ impl Session {
 
     /// `whole`: each frame is a message, and cannot come in pieces.
     fn stream(self, whole: bool) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
-        futures::stream::unfold((self, None), move |(mut session, last): (Self, Option<PendingFrame>)| async move {
+        futures::stream::unfold((Box::new(self), None::<PendingFrame>), move |(mut session, last)| async move {
             drop(last);
             let mut frame = session.frame().await?;
             if !whole {
@@ -243,7 +281,7 @@ impl Session {
                 return Some(frame);
             }
             if let Some(initial) = self.initial.take() {
-                if let Err(error) = self.take_initial(initial).await {
+                if let Err(error) = Box::pin(self.take_initial(initial)).await {
                     self.initial_end = None;
                     self.end(self.encoder.error(&error));
                 }
@@ -261,12 +299,15 @@ impl Session {
                 self.owes_bookmark = false;
                 return Some(bookmark);
             }
+            // An idle watch keeps no buffer.
+            self.ready.shrink_to_fit();
+            connections::note_idle_watch();
             self.wait().await;
         }
     }
 
     /// Makes some more of the initial events ready.
-    async fn take_initial(&mut self, initial: Revocable<Entries>) -> Result<(), ApiError> {
+    async fn take_initial(&mut self, initial: Revocable<Items>) -> Result<(), ApiError> {
         let mut batch = initial.with(first_few).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
         self.initial = (!batch.is_empty()).then_some(initial);
         // Others are turned as they are encoded.
@@ -282,7 +323,11 @@ impl Session {
     async fn wait(&mut self) {
         tokio::select! {
             biased;
-            () = &mut self.stopped => self.done = true,
+            () = &mut self.stopped => {
+                // The last bookmark lets the client resume without older history.
+                self.deadline = Instant::now();
+                self.tick();
+            }
             () = &mut self.timer => self.tick(),
             batch = self.watcher.next() => match batch {
                 // The kind is served no longer.
@@ -294,7 +339,12 @@ impl Session {
     }
 
     async fn take(&mut self, batch: Vec<Arc<Event>>) {
-        match conversion::events(&*self.api, &self.encoder.kind, batch).await {
+        let converted = match self.encoder.kind.converter {
+            // Boxed, or every watch would reserve memory for a webhook call.
+            Some(_) => Box::pin(conversion::events(&*self.api, &self.encoder.kind, batch)).await,
+            None => Ok(batch),
+        };
+        match converted {
             Ok(batch) => {
                 let frames = batch.iter().filter_map(|event| self.encoder.event(event, &self.selection));
                 self.ready.extend(frames);
@@ -310,7 +360,7 @@ impl Session {
 
     fn bookmark(&mut self) -> Option<Bytes> {
         // The revision is read first: a cursor that is at the end after that has seen everything up to it.
-        let revision = self.api.caches().revision().max(self.watcher.seen);
+        let revision = self.feed.revision().max(self.watcher.seen);
         (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
     }
 
@@ -319,13 +369,24 @@ impl Session {
         self.done = now >= self.deadline;
         let bookmark = self.bookmark();
         self.ready.extend(bookmark);
-        self.timer.as_mut().reset(self.deadline.min(now + BOOKMARK_INTERVAL));
+        self.timer.as_mut().reset(self.deadline.min(next_bookmark(self.bookmark_slot, now)));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_watches_of_a_connection_get_bookmarks_together_and_at_least_once_per_interval() {
+        let start = next_bookmark(7, Instant::now() + BOOKMARK_INTERVAL);
+        for opened in [0, 1, 29, 31, 59].map(|seconds| start + Duration::from_secs(seconds)) {
+            let first = first_bookmark(7, opened);
+            assert!((BOOKMARK_INTERVAL / 2..=BOOKMARK_INTERVAL).contains(&(first - opened)));
+            assert_eq!(next_bookmark(7, first), start + 2 * BOOKMARK_INTERVAL);
+        }
+        assert_ne!(next_bookmark(7, start), next_bookmark(8, start));
+    }
 
     #[test]
     fn small_frames_are_joined_in_order() {

@@ -2,22 +2,20 @@
 
 use api::status::GroupResource;
 use api::{ApiError, meta, names};
-use apiserver_admission::chain as admission;
-use apiserver_admission::dynamic::type_checking;
-use apiserver_admission::operation::Operation;
 use apiserver_model::catalog::Kind;
 use apiserver_model::validation;
 use apiserver_request::request::Writer;
 use apiserver_storage::conversion;
-use apiserver_storage::objects::{self, Encoded, Swapped};
+use apiserver_storage::objects::Swapped;
 use apiserver_storage::store::Precondition;
 use bytes::Bytes;
-use registry::Context;
+use registry::{Changed, Context, Draft};
 use serde_json::Value;
 
-use super::pending::{Retryable, keep_identity};
+use super::deps::{Write, WriteDeps};
+use super::pending::keep_identity;
 use super::update::Rules;
-use super::{Findings, WriteContext, managed_fields};
+use super::{WriteContext, managed_fields};
 
 /// Names are made again this often when `generateName` hits one that is taken.
 const MAX_NAMES: usize = 8;
@@ -27,77 +25,115 @@ pub async fn new_object(
     api: &dyn WriteContext,
     kind: &Kind,
     writer: &Writer<'_>,
-    mut object: Value,
+    object: Value,
 ) -> Result<Bytes, ApiError> {
-    kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
-    meta::set_type(&mut object, &kind.row);
-    managed_fields::created(kind, writer, &mut object);
-    owned_object(api, kind, writer, object).await
+    create(&WriteDeps::of(api, kind), kind, writer, object).await
 }
 
-/// Creates an object that has its defaults and its owners. What comes back is as it is kept.
+/// Creates an object that already has its defaults and `managedFields`.
 pub async fn owned_object(
     api: &dyn WriteContext,
     kind: &Kind,
     writer: &Writer<'_>,
     object: Value,
 ) -> Result<Bytes, ApiError> {
-    let Some(kept) = kind.ruled_by() else { return write_path(api, kind, writer, object).await };
-    let ctx = super::context(&object, writer, Rules::Main, "");
-    let generated = name_prefix(&object).map(|prefix| named(object.clone(), prefix));
-    super::validate(kind, generated.as_ref().unwrap_or(&object), None, &ctx)?;
-    let mut object = conversion::to_kept(api, kind, object).await?;
-    kept.strategy.default(&mut object).map_err(|e| validation::misfit(&kept.row, &e))?;
-    write_path(api, kept, writer, object).await
+    create_owned(&WriteDeps::of(api, kind), kind, writer, object.into()).await
+}
+
+/// Creates an object, and returns it in its storage version.
+pub(crate) async fn create(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    object: Value,
+) -> Result<Bytes, ApiError> {
+    let mut new = super::defaulted(kind, object)?;
+    super::set_type(kind, &mut new);
+    managed_fields::created(kind, writer, new.edit(Changed::Nothing));
+    create_owned(deps, kind, writer, new).await
+}
+
+/// Like [`create`], for an object that already has its defaults and `managedFields`.
+pub(crate) async fn create_owned(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    mut new: Draft,
+) -> Result<Bytes, ApiError> {
+    if let Some(kept) = kind.ruled_by() {
+        let ctx = super::context(&new, writer, Rules::Main, "");
+        // Validation needs a name, but the real one is generated after admission.
+        let prefix = name_prefix(&new).map(str::to_owned);
+        if let Some(prefix) = &prefix {
+            new = named(new, prefix);
+        }
+        super::validate_draft(kind, &mut new, None, &ctx)?;
+        if prefix.is_some() {
+            meta::metadata_mut(new.edit(Changed::Metadata)).remove("name");
+        }
+        new = super::defaulted(kept, conversion::to_kept(deps.objects.converters(), kind, new.into_tree()).await?)?;
+    }
+    let kind = kind.ruled_by().unwrap_or(kind);
+    write_path(deps, Write { kind, writer, subresource: "", old: None, is_abridged: false }, new).await
 }
 
 /// Runs the write path for a new object, in order. `update::write_path` is its counterpart for existing objects.
-async fn write_path(
-    api: &dyn WriteContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    mut object: Value,
-) -> Result<Bytes, ApiError> {
-    let has_version = meta::resource_version(&object).parse::<u64>().is_ok_and(|version| version > 0);
-    check_new(kind, &mut object)?;
-    admission::mutate(api, kind, writer, Operation::Create, "", None, &mut object).await?;
-    api::objectmeta::drop_repeated_owners(&mut object).into_iter().for_each(|warning| writer.warn(warning));
-    let Some(prefix) = name_prefix(&object).map(str::to_owned) else {
-        return attempt(api, kind, writer, object, has_version).await?;
+async fn write_path(deps: &WriteDeps<'_>, write: Write<'_>, mut new: Draft) -> Result<Bytes, ApiError> {
+    let Write { kind, writer, .. } = write;
+    let has_version = meta::resource_version(&new).parse::<u64>().is_ok_and(|version| version > 0);
+    check_new(kind, new.edit(Changed::Metadata))?;
+    deps.admission.mutate(write, &mut new).await?;
+    api::objectmeta::drop_repeated_owners(new.edit(Changed::Metadata))
+        .into_iter()
+        .for_each(|warning| writer.warn(warning));
+    let Some(prefix) = name_prefix(&new).map(str::to_owned) else {
+        return attempt(deps, write, &mut new, has_version).await?;
     };
-    let unnamed = Retryable::new(object)?;
+    let backup =
+        (!can_prepare_twice(kind)).then(|| serde_json::to_vec(&*new)).transpose().map_err(ApiError::internal)?;
     for _ in 0..MAX_NAMES {
-        if let Ok(created) = attempt(api, kind, writer, named(unnamed.take()?, &prefix), has_version).await? {
+        new = named(new, &prefix);
+        if let Ok(created) = attempt(deps, write, &mut new, has_version).await? {
             return Ok(created);
+        }
+        if let Some(json) = &backup {
+            new = restored(json)?;
         }
     }
     Err(ApiError::already_exists(kind.row.group_resource(), &prefix))
 }
 
+/// Returns whether a prepared object can be retried under another name. A Job, for example, has its name in its labels.
+fn can_prepare_twice(kind: &Kind) -> bool {
+    kind.is("", "pods")
+}
+
+fn restored(json: &[u8]) -> Result<Draft, ApiError> {
+    // Only an object that is nested too deeply fails to decode.
+    serde_json::from_slice::<Value>(json).map(Draft::from).map_err(|e| ApiError::bad_request(e.to_string()))
+}
+
 /// The rest of the write path, for one name. The inner error means that the name is taken.
 async fn attempt(
-    api: &dyn WriteContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    mut new: Value,
+    deps: &WriteDeps<'_>,
+    write: Write<'_>,
+    new: &mut Draft,
     has_version: bool,
 ) -> Result<Result<Bytes, ApiError>, ApiError> {
-    let (ctx, findings) = prepare(api, kind, writer, &mut new)?;
-    let allocated = api.services().allocate(api, kind, None, &mut new, writer.dry_run).await?;
+    let Write { kind, writer, .. } = write;
+    let ctx = prepare(deps, write, new)?;
+    let allocated = deps.allocate(write, new).await?;
     let written = async {
-        super::finish_validation(kind, &new, None, &ctx, findings)?
-            .into_iter()
-            .for_each(|warning| writer.warn(warning));
-        admission::validate(api, kind, writer, Operation::Create, "", None, &new).await?;
+        super::validate_draft(kind, new, None, &ctx)?.into_iter().for_each(|warning| writer.warn(warning));
+        deps.admission.validate(write, new).await?;
         // Upstream checks this in storage, so validation and admission errors come first.
         if has_version && !writer.dry_run {
             return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
         }
-        charge_and_store(api, kind, writer, &mut new).await
+        charge_and_store(deps, write, new).await
     }
     .await;
-    // Releases the allocations if the object was not written.
-    allocated.settle(api, &new, written.as_ref().map(Result::is_ok)).await;
+    deps.settle(allocated, new, written.as_ref().map(Result::is_ok)).await;
     written
 }
 
@@ -118,77 +154,65 @@ fn name_prefix(object: &Value) -> Option<&str> {
     Some(meta::text(object, "generateName")).filter(|prefix| meta::name(object).is_empty() && !prefix.is_empty())
 }
 
-fn named(mut object: Value, prefix: &str) -> Value {
-    meta::set_text(&mut object, "name", &names::generate(prefix, rand::random()));
-    object
+fn named(mut new: Draft, prefix: &str) -> Draft {
+    meta::set_text(new.edit(Changed::Metadata), "name", &names::generate(prefix, rand::random()));
+    new
 }
 
 /// Sets the fields that the server and the kind's strategy control.
-fn prepare(
-    api: &dyn WriteContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    object: &mut Value,
-) -> Result<(Context, Option<Findings>), ApiError> {
-    stamp(object, writer, kind);
-    let ctx = super::context(object, writer, Rules::Main, "");
-    super::drop_gated(api.generic_workload(), kind, object, None);
-    // Nothing changes a pod between here and its validation, so both steps share one typed object.
-    let prepared = if kind.is("", "pods") {
-        let _panics = apiserver_model::metrics::validation::PanicGuard;
-        kind.strategy.prepare_and_check_create(object, &ctx).map(Some)
-    } else {
-        kind.strategy.prepare_create(object, &ctx).map(|()| None)
-    };
-    let findings = prepared.map_err(|e| validation::misfit(&kind.row, &e))?;
-    meta::set_type(object, &kind.row);
-    type_checking::settle(&api.catalog(), kind, object);
-    Ok((ctx, findings))
+fn prepare(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Context, ApiError> {
+    let Write { kind, writer, .. } = write;
+    stamp(new.edit(Changed::Metadata), writer, kind);
+    let ctx = super::context(new, writer, Rules::Main, "");
+    deps.drop_gated(write, new);
+    new.prepare_create(&*kind.strategy, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+    super::set_type(kind, new);
+    deps.admission.type_check(kind, new);
+    Ok(ctx)
 }
 
-/// Charges quota and stores the object, leaving only its identity. The inner error means that the name is taken.
+/// Charges quota and stores the object. The inner error means that the name is taken.
 async fn charge_and_store(
-    api: &dyn WriteContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    object: &mut Value,
+    deps: &WriteDeps<'_>,
+    write: Write<'_>,
+    new: &mut Draft,
 ) -> Result<Result<Bytes, ApiError>, ApiError> {
-    let (gr, name) = (kind.row.group_resource(), meta::name(object));
-    if writer.dry_run
-        && let Some(holder) = objects::live(api, kind, meta::namespace(object), name).await?
+    let (gr, name) = (write.kind.row.group_resource(), meta::name(new));
+    if write.writer.dry_run
+        && let Some(holder) = deps.objects.live(write.kind, meta::namespace(new), name).await?
     {
         return Ok(Err(taken(gr, name, &holder.value)));
     }
-    let charge = admission::charge(api, kind, writer, Operation::Create, "", None, object).await?;
-    let stored = store(api, kind, writer, object).await?;
+    let charge = deps.admission.charge(write, new).await?;
+    let stored = store(deps, write, new).await?;
     if stored.is_err() {
-        charge.give_back(api).await;
+        deps.admission.refund(charge).await;
     }
-    Ok(stored.map_err(|holder| taken(gr, meta::name(object), &holder)))
+    Ok(stored.map_err(|holder| taken(gr, meta::name(new), &holder)))
 }
 
-/// Only into the namespace as it was seen: one that is deleted meanwhile, say while a webhook is asked, may have been emptied
-/// already. The inner error is who has the name.
-async fn store(
-    api: &dyn WriteContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    object: &mut Value,
-) -> Result<Result<Bytes, Value>, ApiError> {
-    let key = objects::store_key(api, &api.cached("namespaces").kind, "", meta::namespace(object));
-    let beside = admission::open_namespace(api, kind, writer, object).await?.map(|revision| (&*key, revision));
-    let encoded = Encoded::new(api, kind, object).await?;
-    keep_identity(object);
-    let mut swapped = encoded.swap(api, kind, Precondition { at: 0, beside }, writer.dry_run).await?;
+/// Stores the object, leaving only its identity in `new`. If the name is taken, it restores `new` and returns the
+/// existing object as the inner error.
+///
+/// The write depends on the namespace's revision: a namespace deleted during a webhook call may already be emptied.
+async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Result<Bytes, Value>, ApiError> {
+    let (kind, dry_run) = (write.kind, write.writer.dry_run);
+    let namespace = deps.admission.open_namespace(write, new, false).await?;
+    let beside = namespace.as_ref().map(|(key, revision)| (key.as_str(), *revision));
+    let encoded = deps.objects.encode(kind, new).await?;
+    keep_identity(new.edit(Changed::Anything));
+    let mut swapped = deps.objects.write(kind, &encoded, Precondition { at: 0, beside }, dry_run).await?;
     if matches!(swapped, Swapped::Clash(None)) {
-        // One that is open just now will do: it may be changed faster than anything can be written.
-        Box::pin(api.caches().fresh()).await?;
-        admission::open_namespace(api, kind, writer, object).await?;
-        swapped = Box::pin(encoded.swap(api, kind, 0.into(), writer.dry_run)).await?;
+        // Comparing the revision again would starve creates in a frequently updated namespace.
+        deps.admission.open_namespace(write, new, true).await?;
+        swapped = Box::pin(deps.objects.write(kind, &encoded, 0.into(), dry_run)).await?;
     }
     Ok(match swapped {
         Swapped::Done(bytes) => Ok(bytes),
-        Swapped::Clash(holder) => Err(holder.map(|holder| holder.value).unwrap_or_default()),
+        Swapped::Clash(holder) => {
+            *new = restored(encoded.json())?;
+            Err(holder.map(|holder| holder.value).unwrap_or_default())
+        }
     })
 }
 

@@ -2,17 +2,17 @@
 
 use api::status::GroupResource;
 use api::{ApiError, meta};
-use apiserver_admission::chain as admission;
 use apiserver_model::catalog::Kind;
 use apiserver_model::options::{Deletion, Propagation};
 use apiserver_model::{object, validation};
 use apiserver_request::request::Writer;
-use apiserver_storage::objects::{self, Current, Encoded, Swapped};
+use apiserver_storage::objects::{Current, Swapped};
 use apiserver_storage::store::Written;
 use bytes::Bytes;
 use jiff::SignedDuration;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::deps::WriteDeps;
 use super::pending::keep_identity;
 use super::{WriteContext, crd};
 
@@ -38,27 +38,39 @@ pub async fn one(
     name: &str,
     options: &Deletion,
 ) -> Result<Deleted, ApiError> {
+    delete(&WriteDeps::of(api, kind), kind, writer, namespace, name, options).await
+}
+
+/// Deletes or marks an object of a kind in its storage version, retrying after conflicts.
+pub(crate) async fn delete(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    writer: &Writer<'_>,
+    namespace: &str,
+    name: &str,
+    options: &Deletion,
+) -> Result<Deleted, ApiError> {
     let gr = kind.row.group_resource();
-    let key = objects::store_key(api, kind, namespace, name);
-    let mut turn = if options.resource_version.is_some() { None } else { Some(api.write_locks().begin(&key).await) };
-    let mut current = objects::first(api, kind, namespace, name, writer.dry_run).await?;
+    let key = deps.objects.key(namespace, name);
+    let mut turn = if options.resource_version.is_some() { None } else { Some(deps.locks.begin(&key).await) };
+    let mut current = deps.objects.first(kind, namespace, name, writer.dry_run).await?;
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
-        match attempt(api, kind, writer, &mut old, options).await {
+        match attempt(deps, kind, writer, &mut old, options).await {
             Ok((Swapped::Done(bytes), gone)) => {
                 return Ok(Deleted { bytes, uid: meta::uid(&old.value).to_owned(), gone });
             }
             Ok((Swapped::Clash(newer), _)) => {
-                current = objects::after_clash(api, kind, namespace, name, turn.as_mut(), newer).await?;
+                current = deps.objects.after_clash(kind, namespace, name, turn.as_mut(), newer).await?;
             }
-            Err(error) if !old.live => current = objects::newer(api, kind, namespace, name, &old, error).await?,
+            Err(error) if !old.live => current = deps.objects.newer(kind, namespace, name, &old, error).await?,
             Err(error) => return Err(error),
         }
     }
 }
 
 async fn attempt(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     kind: &Kind,
     writer: &Writer<'_>,
     old: &mut Current,
@@ -67,42 +79,63 @@ async fn attempt(
     check_preconditions(kind, &old.value, options)?;
     let grace = grace(kind, &old.value, options)?;
     let shown = Deletion { grace_period_seconds: grace.or(options.grace_period_seconds), ..options.clone() };
-    admission::delete(api, kind, writer, &old.value, &shown).await?;
+    deps.admission.delete(kind, writer, &old.value, &shown).await?;
     let propagation = propagation(kind, &old.value, writer, options);
-    let marked = mark(kind, &old.value, writer, propagation, grace);
+    let before = marked_parts(kind, &old.value);
+    let marked = mark(kind, &before, writer, propagation, grace);
+    let is_changed = marked != before;
+    drop(before);
     // A namespace is Terminating first, even if its finalizers were taken off before.
     let begins = kind.is("", "namespaces") && !meta::is_deleting(&old.value);
     if is_done(kind, &marked) && !begins {
         // What goes at once was never marked.
-        let last = if grace.is_some() { &marked } else { &old.value };
-        let done = if grace.is_some() && marked != old.value && !writer.dry_run {
-            Box::pin(mark_and_remove(api, kind, last, old.revision)).await?
+        if grace.is_some() {
+            replace_parts(&mut old.value, marked);
+        }
+        let done = if grace.is_some() && is_changed && !writer.dry_run {
+            Box::pin(mark_and_remove(deps, kind, &old.value, old.revision)).await?
         } else {
-            objects::swap_away(api, kind, last, old.revision, writer.dry_run).await?
+            deps.objects.swap_away(kind, &old.value, old.revision, writer.dry_run).await?
         };
         if matches!(done, Swapped::Done(_)) {
-            api.services().release(api, kind, &old.value, writer.dry_run).await;
+            deps.release(kind, &old.value, writer.dry_run).await;
         }
         return Ok((done, true));
     }
-    if marked == old.value {
-        return Ok((objects::leave(api, kind, old).await?, false));
+    if !is_changed {
+        return Ok((deps.objects.leave(kind, old).await?, false));
     }
-    let encoded = Encoded::new(api, kind, &marked).await?;
-    drop(marked);
+    replace_parts(&mut old.value, marked);
+    let encoded = deps.objects.encode(kind, &old.value).await?;
     keep_identity(&mut old.value);
-    Ok((encoded.swap(api, kind, old.revision.into(), writer.dry_run).await?, false))
+    Ok((deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await?, false))
 }
 
-/// Watchers of a kind with grace periods see the mark, also when there is no time to it.
-async fn mark_and_remove(api: &dyn WriteContext, kind: &Kind, marked: &Value, at: u64) -> Result<Swapped, ApiError> {
-    let key = objects::store_key(api, kind, meta::namespace(marked), meta::name(marked));
+/// Copies the top-level fields that [`mark`] and [`is_done`] use, without `managedFields`.
+fn marked_parts(kind: &Kind, object: &Value) -> Value {
+    if kind.is("", "namespaces") || kind.is(crd::GROUP, crd::PLURAL) {
+        return object::unowned(object);
+    }
+    object::unowned_parts(object, |part| part == "metadata")
+}
+
+/// Replaces top-level fields of an object, keeping its `managedFields`.
+fn replace_parts(object: &mut Value, mut parts: Value) {
+    meta::metadata_mut(&mut parts).extend(meta::metadata_mut(object).remove_entry("managedFields"));
+    if let (Value::Object(fields), Value::Object(parts)) = (object, parts) {
+        fields.extend(parts);
+    }
+}
+
+/// Writes the deletionTimestamp and then deletes, so that watchers see it even with a grace period of zero.
+async fn mark_and_remove(deps: &WriteDeps<'_>, kind: &Kind, marked: &Value, at: u64) -> Result<Swapped, ApiError> {
+    let key = deps.objects.key(meta::namespace(marked), meta::name(marked));
     let encoded = object::encode(marked);
     // Otherwise there has been a change, which the removal finds too, or there is no room for a mark.
-    let Ok(Written::At(at)) = objects::put(api, kind, &key, &encoded, at.into()).await else {
-        return objects::swap_away(api, kind, marked, at, false).await;
+    let Ok(Written::At(at)) = deps.objects.put(kind, &key, &encoded, at.into()).await else {
+        return deps.objects.remove(kind, &key, &encoded, at).await;
     };
-    Ok(match objects::swap_away(api, kind, marked, at, false).await? {
+    Ok(match deps.objects.remove(kind, &key, &encoded, at).await? {
         // Somebody saw the mark and was faster. A successor of the same name is not meant.
         Swapped::Clash(now) if now.as_ref().is_none_or(|now| meta::uid(&now.value) != meta::uid(marked)) => {
             Swapped::Done(object::with_revision(&encoded, at))
@@ -135,7 +168,16 @@ pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> R
 
 /// How long the object may take to go; `None` for kinds that go at once.
 fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>, ApiError> {
-    let default = kind.strategy.grace_period_seconds(object).map_err(|e| validation::misfit(&kind.row, &e))?;
+    // Only these fields decide a pod's grace period, so its containers and volumes are not decoded.
+    let excerpt = (kind.is("", "pods") && object["spec"].is_object()).then(|| {
+        let (node, seconds) = (&object["spec"]["nodeName"], &object["spec"]["terminationGracePeriodSeconds"]);
+        let spec = json!({"nodeName": node, "terminationGracePeriodSeconds": seconds});
+        json!({"spec": spec, "status": {"phase": object["status"]["phase"]}})
+    });
+    let default = kind
+        .strategy
+        .grace_period_seconds(excerpt.as_ref().unwrap_or(object))
+        .map_err(|e| validation::misfit(&kind.row, &e))?;
     let Some(default) = default else { return Ok(None) };
     let granted = object["metadata"]["deletionGracePeriodSeconds"].as_i64();
     let asked = options.grace_period_seconds.or(granted).unwrap_or(default);
@@ -255,7 +297,6 @@ mod tests {
 
     use apiserver_model::catalog::Catalog;
     use apiserver_model::user::User;
-    use serde_json::json;
 
     use super::*;
 

@@ -1,10 +1,12 @@
 //! The write path, shared by request handlers and built-in controllers. `create::write_path` and `update::write_path`
 //! list its steps in order.
 
+pub(crate) mod abridged;
 pub mod allocation;
 pub mod crd;
 pub mod create;
 pub mod delete;
+pub(crate) mod deps;
 pub mod loopback;
 pub mod managed_fields;
 pub(crate) mod pending;
@@ -18,29 +20,41 @@ use api::{ApiError, ErrorList, meta};
 use apiserver_admission::chain::AdmissionContext;
 use apiserver_model::blocking;
 use apiserver_model::catalog::Kind;
+use apiserver_model::metrics::validation::PanicGuard;
 use apiserver_model::validation::{self, refuse};
 use apiserver_request::request::Writer;
 use apiserver_storage::conversion;
 use apiserver_storage::keyed_mutex::KeyedMutex;
-use apiserver_storage::objects::{Storage, in_stored_version};
+use apiserver_storage::objects::{Objects, Storage};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use registry::Context;
+use registry::{Changed, Context, Draft};
 use serde_json::Value;
 
 use self::allocation::ServiceAllocator;
 use self::update::Rules;
 
-/// The same as it would be read again, if nothing but its metadata is new then: a default that the stored version has no
-/// place for is no change.
+/// Returns a custom resource as it would be read back, if only its metadata would then differ from `old`.
+///
+/// A default that the storage version cannot hold is not a change.
 pub async fn if_in_vain(api: &dyn Storage, kind: &Kind, new: &Value, old: &Value) -> Result<Option<Value>, ApiError> {
+    unchanged_once_stored(&Objects::of(api, kind), kind, new, old).await
+}
+
+async fn unchanged_once_stored(
+    objects: &Objects<'_>,
+    kind: &Kind,
+    new: &Value,
+    old: &Value,
+) -> Result<Option<Value>, ApiError> {
     if kind.custom.is_none() || kind.kept.is_none() || !spec_changed(kind, new, old) {
         return Ok(None);
     }
-    let Some(stored) = in_stored_version(api, kind, new).await? else { return Ok(None) };
-    Ok(Some(conversion::served(api, kind, stored).await?).filter(|again| !spec_changed(kind, again, old)))
+    let Some(stored) = objects.in_stored_version(kind, new).await? else { return Ok(None) };
+    Ok(Some(conversion::served(objects.converters(), kind, stored).await?)
+        .filter(|again| !spec_changed(kind, again, old)))
 }
 
-/// Provides the dependencies of the write path: storage, admission and Service allocation.
+/// Provides write access to all resources. Each write uses only the store of its resource and the admission chain.
 pub trait WriteContext: Storage + AdmissionContext {
     /// Returns the locks that serialize conflicting writers of one object.
     fn write_locks(&self) -> &KeyedMutex;
@@ -88,30 +102,53 @@ const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io",
 
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
-    finish_validation(kind, new, old, ctx, None)
+    let _panics = PanicGuard;
+    let checked = check_strategy(kind, || kind.strategy.check(new, old, ctx));
+    finish_validation(kind, new, old, checked, [None, None])
+}
+
+/// Like [`validate`], reusing the typed objects of earlier steps.
+fn validate_draft(kind: &Kind, new: &mut Draft, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
+    let _panics = PanicGuard;
+    let checked = check_strategy(kind, || new.check(&*kind.strategy, old, ctx));
+    let decoded = new.take_metadata();
+    finish_validation(kind, new, old, checked, decoded)
+}
+
+/// Applies the kind's defaults.
+pub(crate) fn defaulted(kind: &Kind, object: Value) -> Result<Draft, ApiError> {
+    Draft::defaulted(&*kind.strategy, object).map_err(|e| validation::misfit(&kind.row, &e))
+}
+
+/// Sets `apiVersion` and `kind`. An edit makes the draft copy and compare its tree, so it is avoided if possible.
+fn set_type(kind: &Kind, new: &mut Draft) {
+    if new["kind"] != *kind.row.kind || new["apiVersion"] != kind.row.api_version() {
+        meta::set_type(new.edit(Changed::Nothing), &kind.row);
+    }
 }
 
 /// The errors and warnings of a strategy.
-type Findings = (ErrorList, Vec<String>);
+type Findings = Result<(ErrorList, Vec<String>), serde_json::Error>;
 
-/// Like [`validate`], but skips the strategy if its findings are known.
+fn check_strategy(kind: &Kind, check: impl FnOnce() -> Findings) -> Findings {
+    if WITH_EXPRESSIONS.contains(&&*kind.row.group) { blocking::apart(check) } else { check() }
+}
+
+/// Validates the metadata, decoding what the strategy has not, and adds the strategy's findings.
 fn finish_validation(
     kind: &Kind,
     new: &Value,
     old: Option<&Value>,
-    ctx: &Context,
-    known: Option<Findings>,
+    checked: Findings,
+    [own, stored]: [Option<ObjectMeta>; 2],
 ) -> Result<Vec<String>, ApiError> {
-    let _panics = apiserver_model::metrics::validation::PanicGuard;
-    let (row, own, path) = (&kind.row, metadata(kind, new)?, Path::new("metadata"));
+    let (row, own, path) = (&kind.row, own.map_or_else(|| metadata(kind, new), Ok)?, Path::new("metadata"));
     let mut errors = match old {
-        Some(old) => api::objectmeta::validate_update(&own, &metadata(kind, old)?, &path),
+        Some(old) => api::objectmeta::validate_update(&own, &stored.map_or_else(|| metadata(kind, old), Ok)?, &path),
         None => api::objectmeta::validate_create(&own, row.scope, row.name_rule, &path),
     };
     errors.extend(managed_fields::validate(new, old));
     errors.extend(known_finalizers(kind, &own));
-    let check = || known.map_or_else(|| kind.strategy.check(new, old, ctx), Ok);
-    let checked = if WITH_EXPRESSIONS.contains(&&*row.group) { blocking::apart(check) } else { check() };
     let (faults, warnings) = checked.map_err(|e| validation::misfit(row, &e))?;
     errors.extend(faults);
     refuse(kind, new, &errors).map(|()| warnings)

@@ -2,20 +2,19 @@
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
-use apiserver_admission::chain as admission;
-use apiserver_admission::dynamic::type_checking;
-use apiserver_admission::operation::Operation;
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::{self, names_version};
 use apiserver_model::validation;
 use apiserver_request::request::{Writer, conversions};
 use apiserver_storage::conversion;
 use apiserver_storage::gated_fields::GatedFields;
-use apiserver_storage::objects::{self, Current, Encoded, Swapped};
+use apiserver_storage::objects::{Current, Swapped};
 use bytes::Bytes;
-use registry::Context;
+use registry::{Changed, Context, Draft};
 use serde_json::Value;
 
+use super::abridged::Abridged;
+use super::deps::{Write, WriteDeps};
 use super::pending::keep_identity;
 use super::{WriteContext, managed_fields};
 
@@ -43,6 +42,12 @@ pub struct Target<'a> {
     pub owns: Owns,
 }
 
+impl<'a> Target<'a> {
+    fn write(&self, writer: &'a Writer<'a>, old: &'a Current) -> Write<'a> {
+        Write { kind: self.kind, writer, subresource: self.subresource, old: Some(&old.value), is_abridged: false }
+    }
+}
+
 /// Whose the changed fields are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owns {
@@ -53,6 +58,8 @@ pub enum Owns {
 }
 
 pub type Mutation<'a> = &'a (dyn Fn(&Value) -> Result<Value, ApiError> + Send + Sync);
+/// A [`Mutation`] whose result keeps the typed object from defaulting.
+pub(crate) type DraftMutation<'a> = &'a (dyn Fn(&Value) -> Result<Draft, ApiError> + Send + Sync);
 pub type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send + Sync);
 
 /// A subresource with rules of its own. Both take the old object, then the new one.
@@ -89,15 +96,26 @@ pub async fn update_served(
     target: &Target<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
+    update_drafted(&WriteDeps::of(api, target.kind), writer, target, None, &|old| mutate(old).map(Draft::from)).await
+}
+
+/// Updates an object. `mutate` may run several times. It and the result use the version of `target.kind`.
+///
+/// Only its first run is given the `abridged` object.
+pub(crate) async fn update_drafted(
+    deps: &WriteDeps<'_>,
+    writer: &Writer<'_>,
+    target: &Target<'_>,
+    abridged: Option<Abridged>,
+    mutate: DraftMutation<'_>,
+) -> Result<Updated, ApiError> {
     let kind = target.kind;
-    let updated = match kind.ruled_by() {
-        Some(kept) => {
-            let of_kept = Target { kind: kept, owns: Owns::Settled, ..*target };
-            carry_through(api, writer, &of_kept, &Change { mutate, spoken: Some(target), part: None }).await?
-        }
-        None => update(api, writer, target, mutate).await?,
+    let (stored, spoken) = match kind.ruled_by() {
+        Some(kept) => (Target { kind: kept, owns: Owns::Settled, ..*target }, Some(target)),
+        None => (*target, None),
     };
-    Ok(Updated { bytes: conversion::bytes(api, kind, &updated.bytes).await?, ..updated })
+    let updated = carry_through(deps, writer, &stored, abridged, &Change { mutate, spoken, part: None }).await?;
+    Ok(Updated { bytes: conversion::bytes(deps.objects.converters(), kind, &updated.bytes).await?, ..updated })
 }
 
 /// Changes an object. `mutate` makes the new object from the old one and may run several times.
@@ -107,7 +125,9 @@ pub async fn update(
     target: &Target<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
-    carry_through(api, writer, target, &Change { mutate, spoken: None, part: None }).await
+    let mutate: DraftMutation<'_> = &|old| mutate(old).map(Draft::from);
+    carry_through(&WriteDeps::of(api, target.kind), writer, target, None, &Change { mutate, spoken: None, part: None })
+        .await
 }
 
 /// The same for a part, whose rules hold for what plugins and webhooks change as well.
@@ -118,66 +138,80 @@ pub async fn update_part(
     part: Part<'_>,
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
-    carry_through(api, writer, target, &Change { mutate, spoken: None, part: Some(part) }).await
+    let mutate: DraftMutation<'_> = &|old| mutate(old).map(Draft::from);
+    carry_through(
+        &WriteDeps::of(api, target.kind),
+        writer,
+        target,
+        None,
+        &Change { mutate, spoken: None, part: Some(part) },
+    )
+    .await
 }
 
 /// What is to be changed, and as what, if the client speaks another version than the one that is kept.
 struct Change<'a> {
-    mutate: Mutation<'a>,
+    mutate: DraftMutation<'a>,
     spoken: Option<&'a Target<'a>>,
     part: Option<Part<'a>>,
 }
 
 impl Change<'_> {
     /// The new object in the version that is kept.
-    async fn of(
-        &self,
-        api: &dyn WriteContext,
-        writer: &Writer<'_>,
-        kept: &Kind,
-        old: &Value,
-    ) -> Result<Value, ApiError> {
-        let Some(target) = self.spoken else { return conversions::with_all(api, writer, || (self.mutate)(old)).await? };
+    async fn of(&self, deps: &WriteDeps<'_>, writer: &Writer<'_>, kept: &Kind, old: &Value) -> Result<Draft, ApiError> {
+        let Some(target) = self.spoken else {
+            return conversions::with_all(deps.objects.converters(), writer, || (self.mutate)(old)).await?;
+        };
         let kind = target.kind;
-        let old = conversion::served(api, kind, old.clone()).await?;
+        let old = conversion::served(deps.objects.converters(), kind, old.clone()).await?;
         let mut new = (self.mutate)(&old)?;
         if target.owns == Owns::Changes {
-            managed_fields::updated(api, kind, writer, target.subresource, &old, &mut new).await;
+            let tree = new.edit(Changed::Metadata);
+            managed_fields::updated(deps.objects.converters(), kind, writer, target.subresource, &old, tree).await;
         }
         let ctx = super::context(&old, writer, target.rules, target.subresource);
-        // What only the server sets need not have been sent; which version was is asked later.
-        let mut whole = new.clone();
-        keep_metadata(&mut whole, &old);
-        super::validate(kind, &whole, Some(&old), &ctx)?;
-        let mut new = conversion::to_kept(api, kind, new).await?;
-        kept.strategy.default(&mut new).map_err(|e| validation::misfit(&kept.row, &e))?;
-        Ok(new)
+        // Validation needs the metadata that the server sets, but preconditions need the metadata as it was sent.
+        let sent = new["metadata"].clone();
+        keep_metadata(&mut new, &old);
+        super::validate_draft(kind, &mut new, Some(&old), &ctx)?;
+        let mut new = new.into_tree();
+        new["metadata"] = sent;
+        super::defaulted(kept, conversion::to_kept(deps.objects.converters(), kind, new).await?)
     }
 }
 
 async fn carry_through(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
+    mut abridged: Option<Abridged>,
     change: &Change<'_>,
 ) -> Result<Updated, ApiError> {
     let Target { kind, namespace, name, .. } = *target;
     let gr = kind.row.group_resource();
-    let key = objects::store_key(api, kind, namespace, name);
-    let mut turn = if target.conditional { None } else { Some(api.write_locks().begin(&key).await) };
-    let mut current = objects::first(api, kind, namespace, name, writer.dry_run).await?;
+    let key = deps.objects.key(namespace, name);
+    let mut turn = if target.conditional { None } else { Some(deps.locks.begin(&key).await) };
+    let mut current = match &mut abridged {
+        Some(abridged) => Some(abridged.take_current()),
+        None => deps.objects.first(kind, namespace, name, writer.dry_run).await?,
+    };
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
-        match write_path(api, writer, target, &mut old, change).await {
+        let abridged = abridged.take();
+        match write_path(deps, writer, target, &mut old, abridged.as_ref(), change).await {
             Ok(Swapped::Done(bytes)) => {
                 let deleted = false;
                 return Ok(Updated { bytes, deleted });
             }
             Ok(Swapped::Clash(newer)) => {
-                current = objects::after_clash(api, kind, namespace, name, turn.as_mut(), newer).await?;
+                current = deps.objects.after_clash(kind, namespace, name, turn.as_mut(), newer).await?;
+            }
+            // These errors can quote the object.
+            Err(error) if abridged.is_some() && matches!(error.code(), 400 | 422) => {
+                current = abridged.as_ref().map(Abridged::whole);
             }
             // The refusal may be due to an old view; the store has the last word.
-            Err(error) if !old.live => current = objects::newer(api, kind, namespace, name, &old, error).await?,
+            Err(error) if !old.live => current = deps.objects.newer(kind, namespace, name, &old, error).await?,
             Err(error) => return Err(error),
         }
     }
@@ -185,99 +219,115 @@ async fn carry_through(
 
 /// Runs the write path for one attempt to update an object, in order. It may consume `old.value`.
 async fn write_path(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &mut Current,
+    abridged: Option<&Abridged>,
     change: &Change<'_>,
 ) -> Result<Swapped, ApiError> {
     let Target { kind, subresource, rules, .. } = *target;
-    let mut new = requested(api, writer, target, old, change).await?;
+    let is_abridged = abridged.is_some();
+    let mut new = requested(deps, writer, target, old, change).await?;
     let version = meta::resource_version(&new).to_owned();
     // If the client is ahead of the cache, admission must not see the outdated object.
     if !old.live && version.parse().is_ok_and(|version: u64| version > old.revision) {
-        return Box::pin(objects::live(api, kind, target.namespace, target.name)).await.map(Swapped::Clash);
+        return Box::pin(deps.objects.live(kind, target.namespace, target.name)).await.map(Swapped::Clash);
     }
     let ctx = super::context(&old.value, writer, rules, subresource);
     // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
-    admission::mutate(api, kind, writer, Operation::Update, subresource, Some(&old.value), &mut new).await?;
+    deps.admission.mutate(Write { is_abridged, ..target.write(writer, old) }, &mut new).await?;
     // A webhook can change the resourceVersion, but dropping it does not make the update unconditional.
     if !names_version(&new) && !version.is_empty() {
-        meta::set_text(&mut new, "resourceVersion", &version);
+        meta::set_text(new.edit(Changed::Metadata), "resourceVersion", &version);
     }
     check_preconditions(kind, &new, old)?;
-    prepare(api, writer, target, old, change, &mut new, &ctx).await?;
+    prepare(deps, writer, target, old, change, &mut new, &ctx).await?;
     let allocated = match rules {
-        Rules::Main => Some(api.services().allocate(api, kind, Some(&old.value), &mut new, writer.dry_run).await?),
+        Rules::Main => deps.allocate(target.write(writer, old), &mut new).await?,
         Rules::Status | Rules::Trusted => None,
     };
     let written = async {
-        validate(writer, target, old, &new, &ctx)?;
-        admission::validate(api, kind, writer, Operation::Update, subresource, Some(&old.value), &new).await?;
-        charge_and_store(api, writer, target, old, &mut new).await
+        validate(writer, target, old, &mut new, &ctx)?;
+        deps.admission.validate(Write { is_abridged, ..target.write(writer, old) }, &new).await?;
+        charge_and_store(deps, writer, target, old, abridged, new.edit(Changed::Anything)).await
     }
     .await;
-    if let Some(allocated) = allocated {
-        allocated.settle(api, &new, written.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
-    }
+    deps.settle(allocated, &new, written.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
     written
 }
 
 /// Applies the change to the stored object, checks its UID and updates `managedFields`.
 async fn requested(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &Current,
     change: &Change<'_>,
-) -> Result<Value, ApiError> {
+) -> Result<Draft, ApiError> {
     let kind = target.kind;
-    let mut new = change.of(api, writer, kind, &old.value).await?;
+    let mut new = change.of(deps, writer, kind, &old.value).await?;
     check_uid(kind, &new, meta::uid(&old.value))?;
-    api::objectmeta::drop_repeated_owners(&mut new).into_iter().for_each(|warning| writer.warn(warning));
+    api::objectmeta::drop_repeated_owners(new.edit(Changed::Metadata))
+        .into_iter()
+        .for_each(|warning| writer.warn(warning));
     if target.owns == Owns::Changes {
-        managed_fields::updated(api, kind, writer, target.subresource, &old.value, &mut new).await;
+        managed_fields::updated(
+            deps.objects.converters(),
+            kind,
+            writer,
+            target.subresource,
+            &old.value,
+            new.edit(Changed::Nothing),
+        )
+        .await;
     }
-    meta::set_type(&mut new, &kind.row);
+    super::set_type(kind, &mut new);
     Ok(new)
 }
 
 /// Restores the fields that this write may not change, and sets those that the server controls.
 async fn prepare(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &Current,
     change: &Change<'_>,
-    new: &mut Value,
+    new: &mut Draft,
     ctx: &Context,
 ) -> Result<(), ApiError> {
     let (kind, status) = (target.kind, target.rules == Rules::Status);
     // A webhook that adds an owner adds it at every update.
-    api::objectmeta::drop_repeated_owners(new).into_iter().for_each(|warning| writer.warn(warning));
+    api::objectmeta::drop_repeated_owners(new.edit(Changed::Metadata))
+        .into_iter()
+        .for_each(|warning| writer.warn(warning));
     keep_metadata(new, &old.value);
     if let Some(part) = change.part {
+        let new = new.edit(Changed::Anything);
         let mutated = std::mem::take(new);
         *new = (part.fold)(&old.value, &mutated);
         keep(meta::metadata_mut(new), &mutated["metadata"], "managedFields");
         (part.check)(&old.value, new)?;
     }
-    GatedFields::carry_over(&kind.row, &old.value, new).into_iter().for_each(|warning| writer.warn(warning));
+    if GatedFields::of(&kind.row, &old.value).pointers().next().is_some() {
+        let warnings = GatedFields::carry_over(&kind.row, &old.value, new.edit(Changed::Anything));
+        warnings.into_iter().for_each(|warning| writer.warn(warning));
+    }
     apply_strategy(target, new, &old.value, ctx)?;
-    super::drop_gated(api.generic_workload(), kind, new, Some(&old.value));
+    deps.drop_gated(target.write(writer, old), new);
     if target.owns == Owns::Settled
-        && let Some(same) = Box::pin(super::if_in_vain(api, kind, new, &old.value)).await?
+        && let Some(same) = Box::pin(super::unchanged_once_stored(&deps.objects, kind, new, &old.value)).await?
     {
-        *new = same;
+        *new = same.into();
     }
     // A binding completes the spec that was asked for; it is not another one.
     let binding = target.subresource == "binding";
     if kind.strategy.has_generation() && !status && !binding && super::spec_changed(kind, new, &old.value) {
         let generation = meta::generation(&old.value) + 1;
-        meta::metadata_mut(new).insert("generation".to_owned(), generation.into());
+        meta::metadata_mut(new.edit(Changed::Metadata)).insert("generation".to_owned(), generation.into());
     }
     if target.rules == Rules::Main {
-        type_checking::settle(&api.catalog(), kind, new);
+        deps.admission.type_check(kind, new);
     }
     Ok(())
 }
@@ -286,12 +336,12 @@ fn validate(
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &Current,
-    new: &Value,
+    new: &mut Draft,
     ctx: &Context,
 ) -> Result<(), ApiError> {
     let kind = target.kind;
     if target.rules != Rules::Trusted {
-        let warnings = super::validate(kind, new, Some(&old.value), ctx)?;
+        let warnings = super::validate_draft(kind, new, Some(&old.value), ctx)?;
         // Who only labels an object is not told again what is amiss in its spec.
         let same_spec =
             !ctx.status && kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
@@ -301,57 +351,84 @@ fn validate(
 }
 
 async fn charge_and_store(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &mut Current,
+    abridged: Option<&Abridged>,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     let kind = target.kind;
-    let charge =
-        admission::charge(api, kind, writer, Operation::Update, target.subresource, Some(&old.value), new).await?;
+    let charge = deps.admission.charge(target.write(writer, old), new).await?;
     managed_fields::settle_times(&old.value, new);
-    let done = finish(api, writer, kind, old, new).await;
+    let done = match abridged {
+        Some(abridged) => finish_abridged(deps, kind, old, abridged, new).await,
+        None => finish(deps, writer, kind, old, new).await,
+    };
     if matches!(done, Ok(Swapped::Clash(_))) {
-        charge.give_back(api).await;
+        deps.admission.refund(charge).await;
     }
     done
 }
 
 /// Takes back what this write may not change.
-fn apply_strategy(target: &Target<'_>, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), ApiError> {
+fn apply_strategy(target: &Target<'_>, new: &mut Draft, old: &Value, ctx: &Context) -> Result<(), ApiError> {
     let kind = target.kind;
     if target.rules != Rules::Trusted {
-        kind.strategy.prepare_update(new, old, ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+        new.prepare_update(&*kind.strategy, old, ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
     }
     keep_metadata(new, old);
-    meta::set_type(new, &kind.row);
+    super::set_type(kind, new);
     Ok(())
 }
 
 /// Writes the change; one that changes nothing is not written, unless the object would be stored otherwise today, and one
 /// that takes the last finalizer deletes.
 async fn finish(
-    api: &dyn WriteContext,
+    deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     kind: &Kind,
     old: &mut Current,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     if is_finally_deleted(kind, old, new) {
-        let done = objects::swap_away(api, kind, new, old.revision, writer.dry_run).await?;
+        let done = deps.objects.swap_away(kind, new, old.revision, writer.dry_run).await?;
         if matches!(done, Swapped::Done(_)) {
-            api.services().release(api, kind, new, writer.dry_run).await;
+            deps.release(kind, new, writer.dry_run).await;
         }
         return Ok(done);
     }
     if !old.renewed && object::is_same(new, &old.value) {
-        return objects::leave(api, kind, old).await;
+        return deps.objects.leave(kind, old).await;
     }
-    let encoded = Encoded::new(api, kind, new).await?;
+    let encoded = deps.objects.encode(kind, new).await?;
     keep_identity(new);
     old.value.take();
-    encoded.swap(api, kind, old.revision.into(), writer.dry_run).await
+    deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await
+}
+
+/// Like [`finish`], restoring the omitted parts. Rare cases are returned as a conflict, to retry with the whole object.
+async fn finish_abridged(
+    deps: &WriteDeps<'_>,
+    kind: &Kind,
+    old: &mut Current,
+    abridged: &Abridged,
+    new: &mut Value,
+) -> Result<Swapped, ApiError> {
+    let retry = || Swapped::Clash(Some(abridged.whole()));
+    if is_finally_deleted(kind, old, new) {
+        return Ok(retry());
+    }
+    if !old.renewed && object::is_same(new, &old.value) {
+        return deps.objects.leave(kind, &abridged.whole()).await;
+    }
+    let encoded = deps.objects.encode(kind, new).await?;
+    let Some(encoded) = abridged.restore(encoded.json()).and_then(|json| encoded.with_json(json)) else {
+        return Ok(retry());
+    };
+    keep_identity(new);
+    old.value.take();
+    deps.objects.write(kind, &encoded, old.revision.into(), false).await
 }
 
 fn is_finally_deleted(kind: &Kind, old: &Current, new: &Value) -> bool {
@@ -394,11 +471,23 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), Ap
     }
 }
 
-/// What an update cannot change, whatever the client sent; absent means unchanged.
-fn keep_metadata(new: &mut Value, old: &Value) {
+/// Restores the metadata that an update cannot change. An absent field means unchanged.
+fn keep_metadata(new: &mut Draft, old: &Value) {
+    const KEPT: [&str; 6] = [
+        "resourceVersion",
+        "uid",
+        "deletionTimestamp",
+        "deletionGracePeriodSeconds",
+        "creationTimestamp",
+        "generation",
+    ];
+    let (before, sent) = (&old["metadata"], &new["metadata"]);
+    let is_kept = |field: &str| sent.get(field) == before.get(field).filter(|value| !value.is_null());
+    if KEPT.into_iter().all(is_kept) && sent.get("selfLink").is_none() {
+        return;
+    }
     let revision = meta::resource_version(old).to_owned();
-    let before = old.get("metadata").unwrap_or(&Value::Null);
-    let metadata = meta::metadata_mut(new);
+    let metadata = meta::metadata_mut(new.edit(Changed::Metadata));
     metadata.insert("resourceVersion".to_owned(), revision.into());
     for field in ["uid", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         if metadata.get(field).is_none_or(Value::is_null) || field == "deletionTimestamp" && meta::is_deleting(old) {

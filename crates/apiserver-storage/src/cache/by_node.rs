@@ -1,13 +1,12 @@
 //! Objects by `spec.nodeName`. Every kubelet lists its pods, and is authorized by them: that must not take a look at all.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
 
 use api::table::Resource;
 
 use super::selection::{self, Source};
 use super::slot::Slot;
-use super::{Entry, Selection};
+use super::{Cache, Selection};
 
 #[derive(Default)]
 pub(super) struct ByNode {
@@ -22,19 +21,22 @@ impl ByNode {
         Self { source: selection::source(row, "spec.nodeName"), ..Self::default() }
     }
 
-    fn node<'a>(&self, entry: &'a Entry) -> Option<&'a str> {
-        Some(self.source?.read(entry)).filter(|node| !node.is_empty())
+    fn node<'a>(&self, slot: &'a Slot) -> Option<&'a str> {
+        let Source::Selectable(field) = self.source? else { return None };
+        slot.field(field).filter(|node| !node.is_empty())
     }
 
-    pub fn insert(&mut self, entry: &Arc<Entry>) {
-        if let Some(node) = self.node(entry) {
-            self.objects.entry(node.into()).or_default().replace(Slot::Decoded(entry.clone()));
+    pub fn insert(&mut self, slot: &Slot) {
+        let Some(node) = self.node(slot) else { return };
+        match self.objects.get_mut(node) {
+            Some(all) => drop(all.replace(slot.clone())),
+            None => drop(self.objects.insert(node.into(), [slot.clone()].into())),
         }
     }
 
-    pub fn remove(&mut self, entry: &Entry) {
-        let Some(node) = self.node(entry) else { return };
-        if self.objects.get_mut(node).is_some_and(|all| all.remove(&*entry.key) && all.is_empty()) {
+    pub fn remove(&mut self, slot: &Slot) {
+        let Some(node) = self.node(slot) else { return };
+        if self.objects.get_mut(node).is_some_and(|all| all.remove(slot.key()) && all.is_empty()) {
             self.objects.remove(node);
         }
     }
@@ -43,5 +45,14 @@ impl ByNode {
     pub fn among(&self, selection: &Selection) -> Option<&BTreeSet<Slot>> {
         let node = selection.demands(self.source?).filter(|node| !node.is_empty())?;
         Some(self.objects.get(node).unwrap_or(&self.none))
+    }
+}
+
+impl Cache {
+    /// Returns the keys and revisions of a node's objects in a namespace (empty: all), without decoding them.
+    pub fn revisions_on_node(&self, node: &str, namespace: &str) -> Vec<(Box<str>, u64)> {
+        let (prefix, state) = (Selection::within(namespace).key_prefix(), self.state.read());
+        let slots = state.by_node.objects.get(node).into_iter().flatten();
+        slots.filter(|slot| slot.key().starts_with(&prefix)).map(|slot| (slot.key().into(), slot.revision())).collect()
     }
 }

@@ -1,80 +1,148 @@
-//! All caches, how far they have come together, and waiting for them to be fresh.
+//! The caches and stores of all resources. Revisions in this module are those of the core feed.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::ApiError;
 use apiserver_model::catalog::Kind;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::time::Instant;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use super::custom_resources::CustomCaches;
+use super::feed::{Feed, MAX_WAITERS, Phase, RevisionRequest, answer_revisions};
+use super::namespace_fence::NamespaceFence;
+use super::resource_store::{Backend, CacheSource, Class, ResourceStore};
+use super::side_feed::SideFeed;
 use super::{Cache, Observer};
-use crate::store::{self, Store};
+use crate::store::Store;
+use crate::store::memory::MemoryStore;
 
-/// How long a read waits for the cache to reach the store.
-const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Between two questions to the store how far the stream has come; the events themselves mostly answer first.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Caches that stand still for this long are believed no longer. Reading a large kind anew takes some seconds, too.
 const LONGEST_STALL: Duration = Duration::from_secs(15);
-/// Readers waiting for one read of the store's revision.
-const MAX_WAITERS: usize = 10_000;
-/// Kinds of which a write may end a right or a token, and those of which only a removal may.
-const DECISIVE: [&str; 7] =
-    ["roles", "clusterroles", "rolebindings", "clusterrolebindings", "serviceaccounts", "secrets", "persistentvolumes"];
-const DECISIVE_WHEN_GONE: [&str; 4] = ["pods", "minions", "volumeattachments", "resourceslices"];
 
 pub struct Caches {
     by_path: HashMap<String, Arc<Cache>>,
+    resources: HashMap<String, Arc<ResourceStore>>,
+    main: Backend,
     /// Of kinds that come and go.
-    pub(super) customs: CustomCaches,
+    pub(super) customs: Arc<CustomCaches>,
     pub(super) observer: OnceLock<Observer>,
-    progress: watch::Sender<u64>,
-    pub(super) progress_wanted: Notify,
-    decisive: AtomicU64,
+    pub(super) core: Arc<Feed>,
+    /// The feeds of Leases and Events.
+    pub(super) sides: Vec<SideFeed>,
     /// By an object of a vital kind that cannot be read.
     held_up: AtomicBool,
-    /// Since when they are known to be behind the store, and have not moved.
-    stalled: watch::Sender<Option<Instant>>,
-    ask: mpsc::Sender<oneshot::Sender<Result<u64, Arc<store::Error>>>>,
 }
 
 impl Caches {
-    /// The future must be driven: it reads the store's revision for those who wait for it.
+    /// Creates caches that all belong to the core feed. The future must be driven: it reads the store's revision.
     pub fn new(kinds: Vec<Arc<Kind>>, store: Store) -> (Arc<Self>, impl Future<Output = ()>) {
         let (ask, asked) = mpsc::channel(MAX_WAITERS);
-        (Arc::new(Self::empty(kinds, ask)), answer_revisions(store, asked))
+        (Arc::new(Self::empty(kinds, Backend::Etcd(Arc::new(store.clone())), ask)), answer_revisions(store, asked))
     }
 
-    /// Creates caches that follow no store and always count as fresh.
+    /// Like [`Caches::new`], but gives Leases and Events their own feeds, and their own stores if any are passed.
+    pub fn with_feeds(
+        kinds: Vec<Arc<Kind>>,
+        main: Store,
+        leases: Option<Store>,
+        events: Option<Store>,
+    ) -> (Arc<Self>, impl Future<Output = ()>) {
+        let mut readers = Vec::new();
+        let mut revisions_of = |store: &Store| {
+            let (ask, asked) = mpsc::channel(MAX_WAITERS);
+            readers.push(answer_revisions(store.clone(), asked));
+            ask
+        };
+        let mut caches = Self::empty(kinds, Backend::Etcd(Arc::new(main.clone())), revisions_of(&main));
+        for (path, class, separate) in [("leases", Class::Leases, leases), ("events", Class::Events, events)] {
+            let Some(cache) = caches.get(path).cloned() else { continue };
+            caches.add_side(match &separate {
+                Some(store) => SideFeed::new(class, cache, Feed::new(revisions_of(store)), store),
+                None => SideFeed::new(class, cache, Feed::relayed_by(&caches.core), &main),
+            });
+        }
+        (Arc::new(caches), futures::future::join_all(readers).map(drop))
+    }
+
+    /// Creates caches over an in-memory store, which are always fresh.
     pub(crate) fn without_store(kinds: Vec<Arc<Kind>>) -> Self {
-        let (ask, mut asked) = mpsc::channel(MAX_WAITERS);
-        let caches = Self::empty(kinds, ask);
+        let ((ask, mut asked), memory) = (mpsc::channel(MAX_WAITERS), Arc::<Mutex<MemoryStore>>::default());
+        let caches = Self::empty(kinds, Backend::Memory(memory.clone()), ask);
         caches.advance(1);
         tokio::spawn(async move {
             while let Some(waiter) = asked.recv().await {
-                let _ = waiter.send(Ok(1));
+                let _ = waiter.send(Ok(memory.lock().revision()));
             }
         });
         caches
     }
 
-    fn empty(kinds: Vec<Arc<Kind>>, ask: mpsc::Sender<oneshot::Sender<Result<u64, Arc<store::Error>>>>) -> Self {
-        let by_path = kinds.into_iter().map(|kind| (kind.storage_path.clone(), Arc::new(Cache::new(kind)))).collect();
+    fn empty(kinds: Vec<Arc<Kind>>, main: Backend, ask: mpsc::Sender<RevisionRequest>) -> Self {
+        let (core, mut by_path, mut resources) = (Arc::new(Feed::new(ask)), HashMap::new(), HashMap::new());
+        for kind in kinds {
+            let cache = Arc::new(Cache::new(kind.clone()));
+            by_path.insert(kind.storage_path.clone(), cache.clone());
+            let resource =
+                ResourceStore::new(&kind, Class::Core, main.clone(), CacheSource::Builtin(cache), core.clone());
+            resources.insert(kind.storage_path.clone(), Arc::new(resource));
+        }
         Self {
             by_path,
-            customs: CustomCaches::default(),
+            resources,
+            main,
+            customs: Arc::default(),
             observer: OnceLock::new(),
-            progress: watch::Sender::new(0),
-            progress_wanted: Notify::new(),
-            decisive: AtomicU64::new(0),
+            core,
+            sides: Vec::new(),
             held_up: AtomicBool::new(false),
-            stalled: watch::Sender::new(None),
-            ask,
         }
+    }
+
+    fn add_side(&mut self, side: SideFeed) {
+        let (kind, backend) = (&side.cache.kind, Backend::Etcd(Arc::new(side.store.clone())));
+        let namespaces = self.get("namespaces").filter(|_| !side.feed.is_relayed());
+        let namespaces = namespaces
+            .map(|cache| NamespaceFence::new(side.store.clone(), &kind.storage_path, cache.clone(), self.core.clone()));
+        let resource =
+            ResourceStore::new(kind, side.class, backend, CacheSource::Builtin(side.cache.clone()), side.feed.clone());
+        self.resources.insert(kind.storage_path.clone(), Arc::new(resource.with_namespaces(namespaces)));
+        self.sides.push(side);
+    }
+
+    /// Returns the storage of a resource. All versions of a kind share it.
+    pub fn resource(&self, kind: &Kind) -> Arc<ResourceStore> {
+        self.resources.get(&kind.storage_path).filter(|_| kind.custom.is_none()).cloned().unwrap_or_else(|| {
+            let cache = CacheSource::Custom(self.customs.clone());
+            Arc::new(ResourceStore::new(kind, Class::Core, self.main.clone(), cache, self.core.clone()))
+        })
+    }
+
+    /// Like [`Self::resource`], but uses `store` in place of an in-memory one.
+    pub(crate) fn resource_in(&self, kind: &Kind, store: &Store) -> Arc<ResourceStore> {
+        if let Backend::Etcd(_) = self.main {
+            return self.resource(kind);
+        }
+        let cache = self.get(&kind.storage_path).cloned();
+        let cache = cache.map_or_else(|| CacheSource::Custom(self.customs.clone()), CacheSource::Builtin);
+        Arc::new(ResourceStore::new(
+            kind,
+            Class::Core,
+            Backend::Etcd(Arc::new(store.clone())),
+            cache,
+            self.core.clone(),
+        ))
+    }
+
+    fn side(&self, cache: &Cache) -> Option<&SideFeed> {
+        self.sides.iter().find(|side| std::ptr::eq(&*side.cache, cache))
+    }
+
+    pub(super) fn core_caches(&self) -> Vec<Arc<Cache>> {
+        self.all().filter(|cache| self.side(cache).is_none()).collect()
     }
 
     pub fn get(&self, storage_path: &str) -> Option<&Arc<Cache>> {
@@ -100,20 +168,20 @@ impl Caches {
         self.by_path.values().cloned().chain(self.customs.all())
     }
 
-    /// The cache that a key (without the store's prefix and slash) belongs to, and the key within it.
+    /// The core cache that a key (without the store's prefix and slash) belongs to, and the key within it.
     pub(super) fn route<'a>(&self, key: &'a str) -> Option<(Arc<Cache>, &'a str)> {
         let (first, rest) = key.split_once('/')?;
         if let Some(cache) = self.by_path.get(first) {
-            return Some((cache.clone(), rest));
+            return self.side(cache).is_none().then(|| (cache.clone(), rest));
         }
         let (second, rest) = rest.split_once('/')?;
         let path = &key[..first.len() + 1 + second.len()];
         self.by_path.get(path).cloned().or_else(|| self.custom(path)).map(|cache| (cache, rest))
     }
 
-    /// Every change up to this revision has been applied.
+    /// Every change of a core object up to this revision has been applied.
     pub fn revision(&self) -> u64 {
-        *self.progress.borrow()
+        self.core.revision()
     }
 
     /// Sets the observer of all caches. Panics if there already is one.
@@ -121,14 +189,14 @@ impl Caches {
         assert!(self.observer.set(observer).is_ok(), "the caches already have an observer");
     }
 
-    /// Returns the last revision at which a cache was filled from a list. The observer sees every later change.
+    /// Returns the last revision at which a core cache was filled from a list. The observer sees every later change.
     pub fn last_loaded(&self) -> u64 {
-        self.all().map(|cache| cache.state.read().loaded).max().unwrap_or(0)
+        self.core_caches().iter().map(|cache| cache.state.read().loaded).max().unwrap_or(0)
     }
 
-    /// Returns the revision of this server's last write of an object.
+    /// Returns the revision of this server's last write of a core object.
     pub fn last_written(&self) -> u64 {
-        self.all().map(|cache| cache.written()).max().unwrap_or(0)
+        self.core_caches().iter().map(|cache| cache.written()).max().unwrap_or(0)
     }
 
     pub fn is_loaded(&self) -> bool {
@@ -145,153 +213,92 @@ impl Caches {
         if self.held_up.load(Ordering::Acquire) {
             return Err("an object in etcd cannot be read; see the API server log for its key");
         }
-        let is_silent = self.stalled.borrow().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
+        let is_silent = self.core.stalled_since().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
         if is_silent { Err("the etcd watch is stalled") } else { Ok(()) }
     }
 
-    /// Ends when the caches are stalled, and stay so for that long.
-    pub(super) async fn stay_stalled(&self, patience: Duration) {
-        let mut stalled = self.stalled.subscribe();
-        loop {
-            // The sender lives as long as this future.
-            drop(stalled.wait_for(Option::is_some).await);
-            self.progress_wanted.notify_one();
-            if tokio::time::timeout(patience, stalled.wait_for(Option::is_none)).await.is_err() {
-                return;
-            }
-        }
-    }
-
     pub fn note_written(&self, kind: &Kind, revision: u64) {
-        let custom = || self.custom(&kind.storage_path);
-        if let Some(cache) = self.get(&kind.storage_path).cloned().or_else(custom) {
-            cache.written.fetch_max(revision, Ordering::AcqRel);
-        }
-        if DECISIVE.contains(&&*kind.storage_path) {
-            self.decisive.fetch_max(revision, Ordering::AcqRel);
-        }
+        self.resource(kind).note_write(revision, false);
     }
 
     pub fn note_removed(&self, kind: &Kind, revision: u64) {
-        self.note_written(kind, revision);
-        if DECISIVE_WHEN_GONE.contains(&&*kind.storage_path) {
-            self.decisive.fetch_max(revision, Ordering::AcqRel);
-        }
+        self.resource(kind).note_write(revision, true);
     }
 
     /// This server's last write that may have ended a right or a token.
     pub fn decisive(&self) -> u64 {
-        self.decisive.load(Ordering::Acquire)
+        self.core.decisive.load(Ordering::Acquire)
     }
 
     /// Waits until a cache holds what this server itself has written of its resource: a client that was told of a
     /// change must not be answered as if it had not happened. Costs nothing while nothing is on its way.
     pub async fn own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
-        self.reach(cache.written()).await
+        let side = self.side(cache);
+        if side.is_some() {
+            self.resource(&cache.kind).ready().await?;
+        }
+        side.map_or(&self.core, |side| &side.feed).reach(cache.written()).await
     }
 
     pub(super) fn advance(&self, revision: u64) {
         self.held_up.store(false, Ordering::Release);
-        let grows = self.progress.send_if_modified(|current| {
-            let grows = revision > *current;
-            *current = (*current).max(revision);
-            grows
-        });
-        if grows {
-            self.excuse();
+        self.core.advance(revision);
+        if self.core.phase() == Phase::Loading {
+            self.core.set_phase(Phase::Following);
         }
     }
 
-    /// They are not stalled: they have moved, or the store itself is away and they are the best that there is.
+    /// Clears a stall of the core feed. While the store is down, the caches are the best that there is.
     pub fn excuse(&self) {
-        self.stalled.send_if_modified(|since| since.take().is_some());
+        self.core.clear_stall();
     }
 
-    /// Waits until everything committed before this call is in the caches.
+    /// Waits until everything committed to the main store before this call is in the caches. Leases and Events are left
+    /// out while they load or stall; to read those, use [`ResourceStore::feed`].
     pub async fn fresh(&self) -> Result<u64, ApiError> {
-        let revision = self.latest().await?;
-        self.reach(revision).await.map(|()| revision)
+        let revision = self.core.fresh().await?;
+        for SideFeed { feed, .. } in &self.sides {
+            if feed.is_relayed() && feed.phase() == Phase::Following {
+                drop(feed.reach_soon(revision).await);
+            }
+        }
+        Ok(revision)
     }
 
-    /// The store's revision.
+    /// Reads the main store's revision.
     pub async fn latest(&self) -> Result<u64, ApiError> {
-        let (tx, rx) = oneshot::channel();
-        self.ask
-            .try_send(tx)
-            .map_err(|_| ApiError::too_many_requests("too many requests, please try again later", 1))?;
-        let revision = rx.await.map_err(|_| ApiError::service_unavailable("the server is shutting down"))?;
-        revision.map_err(|error| ApiError::from(&*error))
+        self.core.latest().await
     }
 
-    /// [`Caches::wait_for`] a revision that the store is known to have, so that waiting in vain says something about the caches.
+    /// Calls [`Feed::reach`] on the core feed.
     pub async fn reach(&self, revision: u64) -> Result<(), ApiError> {
-        let before = self.revision();
-        if before >= revision {
-            return Ok(());
-        }
-        self.wait_for(revision).await.inspect_err(|_| {
-            // Asked under the lock that `advance` takes after it has moved on.
-            self.stalled.send_if_modified(|since| {
-                let begins = since.is_none() && before > 0 && self.revision() == before;
-                *since = since.or(begins.then(Instant::now));
-                begins
-            });
-        })
+        self.core.reach(revision).await
     }
 
-    /// The same for who can ask the store instead, and does not wait where others have waited in vain.
+    /// Calls [`Feed::reach_soon`] on the core feed.
     pub async fn reach_soon(&self, revision: u64) -> Result<(), ApiError> {
-        if self.revision() < revision && self.stalled.borrow().is_some() {
-            return Err(ApiError::too_large_resource_version(revision, self.revision()));
-        }
-        self.reach(revision).await
+        self.core.reach_soon(revision).await
     }
 
-    /// Waits until the caches have reached a revision.
+    /// Calls [`Feed::wait_for`] on the core feed.
     pub async fn wait_for(&self, revision: u64) -> Result<(), ApiError> {
-        let mut progress = self.progress.subscribe();
-        let deadline = Instant::now() + FRESH_TIMEOUT;
-        loop {
-            if *progress.borrow_and_update() >= revision {
-                return Ok(());
-            }
-            tokio::select! {
-                changed = progress.changed() => {
-                    changed.map_err(|_| ApiError::service_unavailable("the server is shutting down"))?;
-                }
-                () = tokio::time::sleep(PROGRESS_INTERVAL) => self.progress_wanted.notify_one(),
-                () = tokio::time::sleep_until(deadline) => {
-                    return Err(ApiError::too_large_resource_version(revision, self.revision()));
-                }
-            }
-        }
+        self.core.wait_for(revision).await
     }
 
+    /// Waits until the core caches are loaded.
     pub async fn wait_loaded(&self) {
-        let mut progress = self.progress.subscribe();
-        // An error means that the caches are gone, and with them whoever waits.
-        let _ = progress.wait_for(|revision| *revision > 0).await;
-    }
-}
-
-/// Answers everyone who asked before a read of the store began with that one read.
-async fn answer_revisions(store: Store, mut asked: mpsc::Receiver<oneshot::Sender<Result<u64, Arc<store::Error>>>>) {
-    let mut waiting = Vec::new();
-    while asked.recv_many(&mut waiting, MAX_WAITERS).await > 0 {
-        let answer = store.revision().await.map_err(Arc::new);
-        for waiter in waiting.drain(..) {
-            // Whoever went away needs no answer.
-            let _ = waiter.send(answer.clone());
-        }
+        self.core.wait_loaded().await;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use apiserver_model::catalog::Catalog;
-    use futures::FutureExt as _;
 
     use super::*;
+    use crate::cache::feed::FRESH_TIMEOUT;
+    use crate::cache::resource_store::{DECISIVE, DECISIVE_WHEN_GONE};
+    use crate::store;
 
     #[tokio::test]
     async fn a_pod_decides_on_rights_when_it_goes_and_a_secret_whenever_it_changes() {
@@ -316,14 +323,33 @@ mod tests {
             follows_encryption: false,
         };
         let store = Store::connect(&config, &Catalog::builtin(), &daemon::metrics::Metrics::default()).await;
-        Caches::new(kinds, store.expect("nothing is contacted yet")).0
+        Caches::with_feeds(kinds, store.expect("nothing is contacted yet"), None, None).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn events_have_their_own_readiness_and_revision() {
+        let catalog = Catalog::builtin();
+        let caches = caches_of(catalog.stored().collect()).await;
+        let kind = catalog.find("events.k8s.io", "v1", "events").expect("built in");
+        let (events, cache) = (caches.resource(kind), caches.get("events").expect("a cache"));
+        caches.advance(100);
+        assert!(caches.is_loaded());
+        assert_eq!(events.ready().await.expect_err("an empty list would be wrong").code(), 429);
+        assert_eq!(caches.own_writes(cache).await.expect_err("also for admission").code(), 429);
+
+        events.feed().restart_at(4, 0);
+        caches.note_written(kind, 5);
+        assert_eq!(caches.own_writes(cache).await.expect_err("the write has not arrived").code(), 504);
+        assert_eq!((caches.core.stalled_since(), caches.last_written()), (None, 0));
+        events.feed().advance(5);
+        caches.own_writes(cache).await.expect("the write has arrived");
     }
 
     #[tokio::test(start_paused = true)]
     async fn caches_that_stand_still_behind_the_store_are_given_up_until_they_move() {
         let caches = caches_of(Vec::new()).await;
         let is_given_up =
-            async || tokio::time::timeout(LONGEST_STALL, caches.stay_stalled(FRESH_TIMEOUT)).await.is_ok();
+            async || tokio::time::timeout(LONGEST_STALL, caches.core.stay_stalled(FRESH_TIMEOUT)).await.is_ok();
         caches.advance(4);
         caches.wait_for(9).await.expect_err("a client may name any revision");
         let slowly = async { caches.advance(5) };

@@ -7,19 +7,20 @@ use std::sync::Arc;
 use api::ApiError;
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::EventType;
-use packed::Packer;
 
 use super::ring::Ring;
-use super::slot::Slot;
+use super::slot::{self, Slot, SlotPacker};
 use super::{Cache, Entry, Selection, State};
-use crate::store::{Error, Store, Stored};
+use crate::store::Stored;
 
 /// All of one resource, as it is read from the store.
 #[derive(Default)]
 pub struct Contents {
     pub(super) slots: Vec<Slot>,
     pub(super) corrupt: BTreeSet<String>,
-    packer: Packer,
+    packer: SlotPacker,
+    /// The number of objects in the whole resource, if known.
+    total: usize,
 }
 
 impl From<Vec<Arc<Entry>>> for Contents {
@@ -29,9 +30,23 @@ impl From<Vec<Arc<Entry>>> for Contents {
 }
 
 impl Contents {
+    /// Creates an empty page of a resource with `total` objects.
+    pub(super) fn part_of(total: usize) -> Self {
+        Self { total, ..Self::default() }
+    }
+
+    pub(super) fn append(&mut self, mut other: Self) {
+        self.slots.append(&mut other.slots);
+        self.corrupt.append(&mut other.corrupt);
+    }
+
     pub(super) fn add(&mut self, kind: &Kind, key: &str, stored: &Stored) {
         match Entry::decode(kind, EventType::Added, key, &stored.value, stored.revision) {
-            Ok((entry, _)) => self.slots.push(Slot::new(kind, Arc::new(entry), &stored.value, &mut self.packer)),
+            Ok((entry, _)) => {
+                let is_packed = slot::is_packed(kind, self.total.max(self.slots.len()));
+                let packed = is_packed.then(|| self.packer.pack(kind, &entry)).flatten();
+                self.slots.push(packed.unwrap_or_else(|| Slot::Decoded(Arc::new(entry))));
+            }
             Err(error) => {
                 tracing::error!(key = stored.key, %error, "failed to decode object stored in etcd");
                 self.corrupt.insert(key.to_owned());
@@ -49,14 +64,13 @@ impl State {
 }
 
 impl Cache {
-    /// Replaces the contents with the store's. No watch events may be applied meanwhile.
-    pub(super) async fn relist(&self, store: &Store) -> Result<(), Error> {
-        let prefix = format!("{}/{}/", store.prefix(), self.kind.storage_path);
-        let mut contents = Contents::default();
-        let add = |stored: Stored| contents.add(&self.kind, &stored.key[prefix.len()..], &stored);
-        let revision = store.scan(&prefix, add).await?;
-        self.install(contents, revision);
-        Ok(())
+    /// Ends all open watches with 410.
+    pub(super) fn expire_watches(&self) {
+        let mut state = self.state.write();
+        let revision = state.revision;
+        state.forget_history(revision);
+        drop(state);
+        self.notifier.lock().wake_all();
     }
 
     pub(super) fn is_unreadable(&self, key: &str) -> bool {

@@ -10,10 +10,12 @@ use std::sync::Arc;
 use api::ApiError;
 use apiserver_model::catalog::Kind;
 use arc_swap::ArcSwap;
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::Cache;
+use super::loader::Loader;
 use crate::store::{Error, Store};
 
 #[derive(Default)]
@@ -49,7 +51,7 @@ impl CustomCaches {
         let mut kinds = Vec::with_capacity(asked.len());
         for kind in asked {
             let has_changed = self.get(&kind.storage_path).is_some_and(|cache| !Arc::ptr_eq(&cache.kind, &kind));
-            let read = if has_changed { Some(load(&kind, store).await?) } else { None };
+            let read = if has_changed { Some(load(&kind, &Loader::new(store)).await?) } else { None };
             kinds.push((kind, read));
         }
         let (done, settled) = oneshot::channel();
@@ -75,22 +77,23 @@ impl CustomCaches {
     /// Reads what is not cached yet. After an error it is still wanted.
     pub async fn settle(&self, wanted: Wanted, store: &Store) -> Result<(), Error> {
         let before = self.by_path.load_full();
-        let mut after = HashMap::new();
+        let (loader, mut after, mut loads) = (Loader::new(store), HashMap::new(), Vec::new());
         for (kind, read) in &wanted.kinds {
             let old = before.get(&kind.storage_path);
             let same = old.filter(|cache| Arc::ptr_eq(&cache.kind, kind));
-            let cache = match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.catch_up(old)))) {
-                Some(cache) => cache.clone(),
-                None => match load(kind, store).await {
-                    Ok(cache) => cache,
-                    Err(error) => {
-                        self.asked.lock().get_or_insert(wanted);
-                        self.changed.notify_one();
-                        return Err(error);
-                    }
-                },
-            };
-            after.insert(kind.storage_path.clone(), cache);
+            match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.catch_up(old)))) {
+                Some(cache) => drop(after.insert(kind.storage_path.clone(), cache.clone())),
+                None => loads.push(load(kind, &loader)),
+            }
+        }
+        let loaded = try_join_all(loads).await;
+        match loaded {
+            Ok(caches) => after.extend(caches.into_iter().map(|cache| (cache.kind.storage_path.clone(), cache))),
+            Err(error) => {
+                self.asked.lock().get_or_insert(wanted);
+                self.changed.notify_one();
+                return Err(error);
+            }
         }
         let gone = before.values().filter(|cache| !after.values().any(|kept| Arc::ptr_eq(cache, kept)));
         let gone: Vec<Arc<Cache>> = gone.cloned().collect();
@@ -105,8 +108,9 @@ impl CustomCaches {
     }
 }
 
-async fn load(kind: &Arc<Kind>, store: &Store) -> Result<Arc<Cache>, Error> {
+async fn load(kind: &Arc<Kind>, loader: &Loader<'_>) -> Result<Arc<Cache>, Error> {
     let cache = Arc::new(Cache::new(kind.clone()));
-    cache.relist(store).await?;
+    let (contents, revision) = loader.read(kind, 0).await?;
+    cache.install(contents, revision);
     Ok(cache)
 }

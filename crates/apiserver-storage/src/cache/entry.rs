@@ -1,5 +1,8 @@
 //! One cached object: its bytes and what selectors, authorizers and keys need of it, parsed once.
 
+pub(super) mod index;
+mod strings;
+
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -13,6 +16,7 @@ use bytes::Bytes;
 use schema::Node;
 use serde_json::Value;
 
+use self::strings::Strings;
 use super::encodings::{Message, OfRow, Share};
 use super::outline;
 
@@ -26,8 +30,8 @@ pub struct Entry {
     pub key: Text,
     pub uid: Text,
     pub revision: u64,
-    /// Sorted.
-    labels: Box<[(Text, Text)]>,
+    /// Keys and values in turn, sorted by key.
+    labels: Option<Arc<Strings>>,
     /// In the order of the resource row's `selectable`.
     pub fields: Box<[Text]>,
     /// The object as it is served.
@@ -39,13 +43,19 @@ pub struct Entry {
 
 #[derive(Debug, Default)]
 struct Forms {
-    /// Where in the body.
-    metadata: OnceLock<Range<usize>>,
+    small: OnceLock<Arc<SmallForms>>,
     message: Message,
     partial_message: Message,
     yaml: Message,
-    line: OfRow<Line>,
     turned: OfRow<(Arc<Entry>, Share)>,
+}
+
+/// The forms that are kept even while the body is compressed.
+#[derive(Debug, Default)]
+struct SmallForms {
+    /// The position of the metadata in the body.
+    metadata: OnceLock<Range<usize>>,
+    line: OfRow<Line>,
 }
 
 impl Entry {
@@ -62,23 +72,37 @@ impl Entry {
         let anew = refreshed.as_ref().map(object::encode);
         let (frame, body) = object::frame(event_type, anew.as_deref().unwrap_or(stored), revision);
         let renewed = refreshed.is_some();
-        let parsed = refreshed.unwrap_or(parsed);
+        Ok((Self { renewed, ..Self::new(kind, key, revision, body, &refreshed.unwrap_or(parsed)) }, frame))
+    }
+
+    /// Rebuilds an entry of a built-in kind from its body.
+    pub(super) fn from_body(kind: &Kind, key: &str, revision: u64, body: Bytes) -> Self {
+        let parsed = outline::read(&body).expect(PARSED);
+        Self::new(kind, key, revision, body, &parsed)
+    }
+
+    fn new(kind: &Kind, key: &str, revision: u64, body: Bytes, parsed: &Value) -> Self {
         let metadata = &parsed["metadata"];
-        let labels = metadata["labels"].as_object().into_iter().flatten();
-        let mut labels: Box<[(Text, Text)]> =
-            labels.map(|(k, v)| (k.as_str().into(), v.as_str().unwrap_or_default().into())).collect();
-        labels.sort_unstable();
-        let entry = Self {
+        let labels = metadata["labels"].as_object().map(|all| {
+            let mut pairs =
+                Vec::from_iter(all.iter().map(|(key, value)| [key.as_str(), value.as_str().unwrap_or_default()]));
+            pairs.sort_unstable();
+            Arc::new(Strings::new(pairs.as_flattened().iter().copied()))
+        });
+        Self {
             key: key.into(),
             uid: metadata["uid"].as_str().unwrap_or_default().into(),
             revision,
             labels,
-            fields: kind.row.selectable.iter().map(|(_, field)| field.read(&parsed).into_boxed_str()).collect(),
+            fields: kind.row.selectable.iter().map(|(_, field)| field.read(parsed).into_boxed_str()).collect(),
             body,
-            renewed,
+            renewed: false,
             forms: Forms::default(),
-        };
-        Ok((entry, frame))
+        }
+    }
+
+    fn small_forms(&self) -> &Arc<SmallForms> {
+        self.forms.small.get_or_init(Arc::default)
     }
 
     pub fn namespace(&self) -> &str {
@@ -90,7 +114,7 @@ impl Entry {
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.labels.binary_search_by(|(k, _)| (**k).cmp(key)).ok().map(|at| &*self.labels[at].1)
+        self.labels.as_ref()?.value(key)
     }
 
     /// Whether it has that text anywhere: what has not need not be decoded.
@@ -137,13 +161,13 @@ impl Entry {
 
     /// Its cells in a table.
     pub fn line(&self, row: &Arc<Resource>) -> Cow<'_, Line> {
-        if let Some(line) = self.forms.line.get(row) {
+        if let Some(line) = self.small_forms().line.get(row) {
             return Cow::Borrowed(line);
         }
         let line = row.line(&self.value());
         // The columns of a custom resource may show all of it, many times over.
         if line.size() < self.body.len() {
-            self.forms.line.offer(row, line.clone());
+            self.small_forms().line.offer(row, line.clone());
         }
         Cow::Owned(line)
     }
@@ -173,7 +197,7 @@ impl Entry {
 
     /// That part of the body.
     pub fn metadata(&self) -> Bytes {
-        self.body.slice(self.forms.metadata.get_or_init(|| object::metadata(&self.body)).clone())
+        self.body.slice(self.small_forms().metadata.get_or_init(|| object::metadata(&self.body)).clone())
     }
 
     /// The object, decoded anew.

@@ -9,12 +9,22 @@ mod corrupt_objects;
 mod custom_resources;
 pub mod encodings;
 mod entry;
+mod feed;
+mod items;
+mod loader;
+mod namespace_fence;
 mod outline;
 mod pages;
+mod reconnect;
 mod reflector;
+mod relay;
+mod replay;
+mod resource_store;
 mod ring;
 pub mod selection;
+mod side_feed;
 mod slot;
+mod sweep;
 mod watch_notifier;
 mod watcher;
 
@@ -25,19 +35,21 @@ use std::time::Duration;
 
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::{self, EventType};
-use packed::Packer;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use self::by_node::ByNode;
 use self::corrupt_objects::Contents;
 use self::ring::Ring;
-use self::slot::Slot;
+use self::slot::{Slot, SlotPacker};
 use self::watch_notifier::WatchNotifier;
 
 pub use self::caches::Caches;
 pub use self::entry::{Entry, Event, message_frame};
-pub use self::pages::Listed;
+pub use self::feed::Feed;
+pub use self::items::Items;
+pub use self::pages::{Listed, Snapshot};
+pub use self::resource_store::ResourceStore;
 pub use self::selection::Selection;
 pub use self::watcher::{Start, WatchLost, Watcher};
 
@@ -61,7 +73,9 @@ pub struct Cache {
 #[derive(Default)]
 struct State {
     objects: BTreeSet<Slot>,
-    packer: Packer,
+    packer: SlotPacker,
+    /// The last key that the sweep has visited.
+    swept: String,
     by_node: ByNode,
     /// The keys of those that cannot be read.
     corrupt: BTreeSet<String>,
@@ -141,7 +155,8 @@ impl Cache {
     /// What was written or deleted after a revision; `None` when that is not known any more.
     pub fn changed_since(&self, revision: u64) -> Option<Vec<Arc<Entry>>> {
         let ring = &self.state.read().ring;
-        (revision >= ring.floor()).then(|| ring.after(revision).map(|event| event.entry.clone()).collect())
+        let events = ring.after(revision).map(|record| record.clone().into_event(&self.kind));
+        (revision >= ring.floor()).then(|| events.map(|event| event.entry.clone()).collect())
     }
 
     /// Everything in a namespace (all namespaces when empty).
@@ -151,6 +166,11 @@ impl Cache {
 
     /// What the selection takes, in key order after `after`, at most `limit` (0: all).
     pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
+        self.snapshot(selection, after, limit).into()
+    }
+
+    /// Like [`Self::list`], without unpacking a long list.
+    pub fn snapshot(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Snapshot {
         let state = self.state.read();
         let revision = state.revision;
         pages::read(&self.kind, state, selection, after, limit, revision)
@@ -158,6 +178,17 @@ impl Cache {
 
     /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
     pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
+        self.snapshot_at(selection, after, limit, revision).map(Listed::from)
+    }
+
+    /// Like [`Self::list_at`], without unpacking a long list.
+    pub fn snapshot_at(
+        &self,
+        selection: &Selection,
+        after: Option<&str>,
+        limit: usize,
+        revision: u64,
+    ) -> Option<Snapshot> {
         let state = self.state.read();
         let is_kept = revision >= state.ring.floor();
         is_kept.then(|| pages::read(&self.kind, state, selection, after, limit, revision))
@@ -185,9 +216,7 @@ impl Cache {
         let (Contents { slots, corrupt, .. }, mut state) = (contents.into(), self.state.write());
         state.by_node = ByNode::new(&self.kind.row);
         for slot in &slots {
-            if let Slot::Decoded(entry) = slot {
-                state.by_node.insert(entry);
-            }
+            state.by_node.insert(slot);
         }
         (state.objects, state.corrupt) = (slots.into_iter().collect(), corrupt);
         state.loaded = revision;
@@ -201,13 +230,14 @@ impl Cache {
     /// of it, or knows an object only as it serves it.
     pub(super) fn catch_up(&self, other: &Self) -> bool {
         let (revision, other) = (self.revision(), other.state.read());
-        let change = |event: &Arc<Event>| {
+        let change = |event: Arc<Event>| {
             let is_put = event.event_type != EventType::Deleted;
             let value = is_put.then(|| object::encode(&event.entry.value()));
             let change = RawChange { key: event.entry.key.to_string(), revision: event.revision, value };
             (!is_put || !event.entry.renewed).then_some(change)
         };
-        let changes: Option<Vec<RawChange>> = other.ring.after(revision).map(change).collect();
+        let changes: Option<Vec<RawChange>> =
+            other.ring.after(revision).map(|record| change(record.clone().into_event(&self.kind))).collect();
         changes.filter(|_| other.ring.floor() <= revision).map(|changes| self.apply(changes)).is_some()
     }
 
@@ -225,11 +255,8 @@ impl Cache {
             let event = state.apply(&self.kind, change);
             if state.epoch != epoch {
                 events.clear();
-            } else if let Some(event) = event.map(Arc::new) {
-                state.revision = event.revision;
-                events.push((state.ring.end(), event.clone()));
-                let objects = state.ring_scale(&self.kind);
-                state.ring.push(event, objects);
+            } else if let Some(event) = event {
+                events.push((state.ring.end() - 1, event));
             }
         }
         let are_all_lost = state.epoch != began;
@@ -257,30 +284,49 @@ pub(crate) struct RawChange {
 }
 
 impl State {
-    /// Returns the number of objects that the ring is sized for. The ring holds decoded objects, so at its full size it
-    /// would take more memory than all objects of a packed kind.
+    /// Returns the number of objects that the ring is sized for. Events are numerous, and rarely listed in full.
     fn ring_scale(&self, kind: &Kind) -> usize {
-        self.objects.len() / if slot::is_packed(kind) { 8 } else { 1 }
+        if slot::is_events(kind) { self.objects.len() / 8 } else { self.objects.len() }
+    }
+
+    /// Adds an applied change to the ring. For a deletion, `object` is the last version.
+    fn record(&mut self, kind: &Kind, event: Event, object: Slot, previous: Option<Slot>) -> Arc<Event> {
+        let (event, objects) = (Arc::new(event), self.ring_scale(kind));
+        self.revision = event.revision;
+        if slot::is_events(kind) {
+            self.ring.push_packed(event.clone(), object, previous, objects);
+        } else {
+            self.ring.push(event.clone(), objects);
+        }
+        event
+    }
+
+    fn put(&mut self, slot: Slot) {
+        if let Some(replaced) = self.objects.replace(slot.clone()) {
+            self.by_node.remove(&replaced);
+        }
+        self.by_node.insert(&slot);
     }
 
     fn remove(&mut self, key: &str) {
-        if let Some(Slot::Decoded(entry)) = self.objects.take(key) {
-            self.by_node.remove(&entry);
+        if let Some(slot) = self.objects.take(key) {
+            self.by_node.remove(&slot);
         }
     }
 
-    fn apply(&mut self, kind: &Kind, change: RawChange) -> Option<Event> {
+    fn apply(&mut self, kind: &Kind, change: RawChange) -> Option<Arc<Event>> {
         if change.revision <= self.loaded {
             return None;
         }
         if self.corrupt.remove(&change.key) {
             self.forget_history(change.revision);
         }
-        let previous = self.objects.get(change.key.as_str()).map(|slot| slot.entry(kind));
+        let previous = self.objects.get(change.key.as_str()).cloned();
         let Some(value) = change.value else {
             let previous = previous?;
             self.remove(&change.key);
-            return Some(Event::deleted(previous, change.revision));
+            let event = Event::deleted(previous.entry(kind), change.revision);
+            return Some(self.record(kind, event, previous.clone(), Some(previous)));
         };
         let event_type = if previous.is_some() { EventType::Modified } else { EventType::Added };
         let (entry, frame) = match Entry::decode(kind, event_type, &change.key, &value, change.revision) {
@@ -297,10 +343,13 @@ impl State {
             }
         };
         let entry = Arc::new(entry);
-        previous.iter().for_each(|previous| self.by_node.remove(previous));
-        self.by_node.insert(&entry);
-        self.objects.replace(Slot::new(kind, entry.clone(), &value, &mut self.packer));
-        Some(Event::new(event_type, entry, previous, change.revision, frame))
+        let packed = slot::is_events(kind).then(|| self.packer.pack(kind, &entry)).flatten();
+        let object = packed.unwrap_or_else(|| Slot::Decoded(entry.clone()));
+        self.put(object.clone());
+        self.sweep(kind);
+        let event =
+            Event::new(event_type, entry, previous.as_ref().map(|slot| slot.entry(kind)), change.revision, frame);
+        Some(self.record(kind, event, object, previous))
     }
 }
 

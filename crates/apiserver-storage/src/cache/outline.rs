@@ -5,10 +5,18 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
+/// Objects of these sizes tend to consist of lists. For others, a second pass would cost more than it saves.
+const SCANNED_BYTES: std::ops::Range<usize> = 1500..65_536;
+
 /// Every list is null. It fails wherever decoding the whole would.
 pub fn read(json: &[u8]) -> Result<Value, serde_json::Error> {
     // Once for the whole is faster than once for each string.
     let json = std::str::from_utf8(json).map_err(serde_json::Error::custom)?;
+    if SCANNED_BYTES.contains(&json.len())
+        && let Some(Ok(Outline::<true>(outline))) = skim::without_lists(json).map(|short| serde_json::from_str(&short))
+    {
+        return Ok(outline);
+    }
     serde_json::from_str(json).map(|outline: Outline<true>| outline.0)
 }
 
@@ -86,5 +94,16 @@ mod tests {
         assert_eq!(outline, json!({"a": {"b": "c", "d": -1, "e": true, "f": null}}));
         assert!(read(b"{\"a\": [\"\xff\"]}").is_err());
         assert!(read(("[".repeat(200) + &"]".repeat(200)).as_bytes()).is_err());
+    }
+
+    #[test]
+    fn large_objects_are_checked_as_strictly() {
+        let outline = |item: &str| read(format!(r#"{{"a":1,"b":["{:2000}",{item}]}}"#, "").as_bytes()).ok();
+        for valid in ["{}", "1.5", " 1", r#""\ud83d\ude00""#] {
+            assert_eq!(outline(valid), Some(json!({"a": 1, "b": null})), "{valid}");
+        }
+        for invalid in ["", "{1}", "1e999", r#""\ud83d""#, "1]"] {
+            assert_eq!(outline(invalid), None, "{invalid}");
+        }
     }
 }

@@ -12,6 +12,8 @@ use apiserver_model::catalog::Kind;
 use apiserver_model::object::EventType;
 use parking_lot::RwLockReadGuard;
 
+use super::items::{DECODED_INLINE, Items, MAX_UNPACKED};
+use super::ring::Record;
 use super::slot::{self, FieldFilter, Slot};
 use super::{Entry, Selection, State};
 
@@ -25,21 +27,39 @@ pub struct Listed {
     pub remaining: Option<u64>,
 }
 
-type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);
+/// Like [`Listed`], but the objects may still be compressed.
+#[non_exhaustive]
+pub struct Snapshot {
+    pub items: Items,
+    pub revision: u64,
+    pub next_after: Option<String>,
+    pub remaining: Option<u64>,
+}
 
-/// Decoding more packed objects than this would delay the other requests of a runtime thread.
-const DECODED_INLINE: usize = 100;
+impl From<Listed> for Snapshot {
+    fn from(Listed { items, revision, next_after, remaining }: Listed) -> Self {
+        Self { items: items.into(), revision, next_after, remaining }
+    }
+}
+
+impl From<Snapshot> for Listed {
+    fn from(Snapshot { items, revision, next_after, remaining }: Snapshot) -> Self {
+        Self { items: items.into_vec(), revision, next_after, remaining }
+    }
+}
+
+type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);
 
 /// Returns the selected objects at a revision that is not below the ring's floor: in key order after `after`, and at most
 /// `limit` (0: all). Long selectors and decoding run without the lock, because a blocked writer stalls all caches.
 pub(super) fn read(
-    kind: &Kind,
+    kind: &Arc<Kind>,
     state: RwLockReadGuard<'_, State>,
     selection: &Selection,
     after: Option<&str>,
     limit: usize,
     revision: u64,
-) -> Listed {
+) -> Snapshot {
     // A slash ends the namespace in a key, and `0` is the character after it.
     let (first, beyond) = (selection.key_prefix(), format!("{}0", selection.namespace));
     let keys = match after.filter(|after| *after >= first.as_str()) {
@@ -52,53 +72,49 @@ pub(super) fn read(
     let only = selection.only_key().filter(|_| after.is_none());
     let keys = only.as_deref().map_or(keys, |key| (Bound::Included(key), Bound::Included(key)));
     let limit = if limit == 0 { usize::MAX } else { limit };
+    // One more object shows whether another page follows.
+    let wanted = limit.saturating_add(1);
+    let needs_decoding = !selection.is_plain() && (selection.is_long || slot::is_events(kind));
+    let mut slots: Vec<Slot> = if needs_decoding {
+        let filter = FieldFilter::new(selection);
+        state.objects_at(selection, keys, revision).filter(|slot| filter.may_match(slot)).map(Cow::into_owned).collect()
+    } else {
+        let matches = |slot: &Slot| slot.matches(selection).unwrap_or_else(|| selection.may_take(slot.key()));
+        let found = state.objects_at(selection, keys, revision).filter(|slot| matches(slot));
+        found.take(wanted).map(Cow::into_owned).collect()
+    };
     let remaining =
-        |has_more: bool| (has_more && selection.is_plain()).then(|| (state.count_at(keys, revision) - limit) as u64);
-    if !selection.is_long && !slot::is_packed(kind) {
-        let (items, next_after) = select(kind, state.objects_at(selection, keys, revision), selection, limit);
-        return Listed { items, revision, remaining: remaining(next_after.is_some()), next_after };
-    }
-    let filter = FieldFilter::new(selection);
-    let candidates: Vec<Slot> = state
-        .objects_at(selection, keys, revision)
-        .filter(|slot| filter.may_match(slot))
-        .take(if selection.is_plain() { limit.saturating_add(1) } else { usize::MAX })
-        .map(Cow::into_owned)
-        .collect();
-    let remaining = remaining(candidates.len() > limit);
+        (slots.len() > limit && selection.is_plain()).then(|| (state.count_at(keys, revision) - limit) as u64);
     drop(state);
-    let work = || select(kind, candidates.iter().map(Cow::Borrowed), selection, limit);
-    let is_slow = selection.is_long || candidates.len() > DECODED_INLINE;
-    let (items, next_after) = if is_slow { blocking::apart(work) } else { work() };
-    Listed { items, revision, next_after, remaining }
+    if needs_decoding {
+        let is_slow = selection.is_long || slots.len() > DECODED_INLINE;
+        let work = || select(kind, &slots, selection, wanted);
+        slots = if is_slow { blocking::apart(work) } else { work() };
+    }
+    let next_after = (slots.len() > limit).then(|| slots[limit - 1].key().to_owned());
+    slots.truncate(limit);
+    Snapshot { items: Items::new(kind, slots), revision, next_after, remaining }
 }
 
-/// With the last key, if there are more.
-fn select<'a>(
-    kind: &Kind,
-    all: impl Iterator<Item = Cow<'a, Slot>>,
-    selection: &Selection,
-    limit: usize,
-) -> (Vec<Arc<Entry>>, Option<String>) {
-    let mut found = all.filter_map(|slot| slot.entry_if(kind, |entry| selection.matches(entry)));
-    let items: Vec<_> = found.by_ref().take(limit).collect();
-    let next_after = found.next().and(items.last()).map(|last| last.key.to_string());
-    (items, next_after)
+/// Returns up to `limit` candidates that match once they are decoded. Only the first ones stay decoded.
+fn select(kind: &Kind, candidates: &[Slot], selection: &Selection, limit: usize) -> Vec<Slot> {
+    let found = candidates.iter().filter_map(|slot| Some((slot, slot.entry_if(kind, |it| selection.matches(it))?)));
+    let numbered = found.take(limit).enumerate();
+    numbered.map(|(n, (slot, entry))| if n < MAX_UNPACKED { Slot::Decoded(entry) } else { slot.clone() }).collect()
 }
 
 impl State {
     /// At least those that the selection takes.
     fn objects_at(&self, selection: &Selection, keys: Keys<'_>, revision: u64) -> impl Iterator<Item = Cow<'_, Slot>> {
-        let was_there = move |entry: &&Arc<Entry>| entry.revision <= revision;
-        let replaced = self.ring.after(revision).filter_map(|event| event.previous.as_ref()).filter(was_there);
-        let mut replaced: Vec<_> = replaced.filter(|entry| within(keys, entry)).collect();
-        replaced.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        let replaced = self.ring.after(revision).filter(|e| within(keys, e.key())).filter_map(Record::previous);
+        let mut replaced: Vec<Slot> = replaced.filter(|slot| slot.revision() <= revision).collect();
+        replaced.sort_unstable();
         let mut replaced = replaced.into_iter().peekable();
         let today = self.by_node.among(selection).unwrap_or(&self.objects).range::<str, _>(keys);
         let mut kept = today.filter(move |slot| slot.revision() <= revision).peekable();
         std::iter::from_fn(move || {
-            match replaced.next_if(|old| kept.peek().is_none_or(|next| &*old.key < next.key())) {
-                Some(old) => Some(Cow::Owned(Slot::Decoded(old.clone()))),
+            match replaced.next_if(|old| kept.peek().is_none_or(|next| old.key() < next.key())) {
+                Some(old) => Some(Cow::Owned(old)),
                 None => kept.next().map(Cow::Borrowed),
             }
         })
@@ -107,12 +123,12 @@ impl State {
     /// Without a look at any object that has not changed: that would be most of what a page costs.
     fn count_at(&self, keys: Keys<'_>, revision: u64) -> usize {
         let since = |event_type| {
-            self.ring.after(revision).filter(|e| e.event_type == event_type && within(keys, &e.entry)).count()
+            self.ring.after(revision).filter(|e| e.event_type() == event_type && within(keys, e.key())).count()
         };
         self.objects.range::<str, _>(keys).count() + since(EventType::Deleted) - since(EventType::Added)
     }
 }
 
-fn within(keys: Keys<'_>, entry: &Entry) -> bool {
-    RangeBounds::<str>::contains(&keys, &*entry.key)
+fn within(keys: Keys<'_>, key: &str) -> bool {
+    RangeBounds::<str>::contains(&keys, key)
 }

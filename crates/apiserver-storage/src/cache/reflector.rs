@@ -1,47 +1,41 @@
-//! Keeps the caches in step with the store: reads everything at one revision, then follows one watch from there on;
-//! reconnects where it stopped, and reads everything anew when that point has been compacted away.
+//! Keeps the core caches current: reads them at one revision, then follows one watch from there on. After an
+//! interruption it resumes where it stopped, and relists only if that revision has been compacted.
 
-use std::collections::HashMap;
+use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures::future::try_join_all;
 use futures::{Stream, StreamExt as _, stream};
+use tokio::task::JoinSet;
 
-use super::corrupt_objects::Contents;
+use super::loader::Loader;
+use super::reconnect::{BACKOFF_MAX, Backoff, Patience};
 use super::{Caches, RawChange};
-use crate::store::{Change, Changes, Error, Store, Stored, WatchEnd};
-
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
-const PATIENCE_MIN: Duration = Duration::from_secs(3);
-const PATIENCE_MAX: Duration = Duration::from_secs(120);
-
-/// How long a watch may bring nothing while the caches are stalled. etcd sends a backlog as one message, which begins anew with
-/// each watch: so one that begins where the last did gets twice the time.
-#[derive(Default)]
-struct Patience {
-    revision: u64,
-    time: Duration,
-}
-
-impl Patience {
-    fn of_watch_from(&mut self, revision: u64) -> Duration {
-        let earlier =
-            if std::mem::replace(&mut self.revision, revision) == revision { self.time } else { Duration::ZERO };
-        self.time = (earlier * 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
-        self.time
-    }
-}
+use crate::store::{Change, Changes, Error, Store, WatchEnd};
 
 impl Caches {
-    /// Runs until it is dropped.
+    /// Runs all feeds until it is dropped. `store` is the main store.
     pub async fn feed(self: Arc<Self>, store: Store) {
-        let store = &store;
-        let mut backoff = BACKOFF_MIN;
+        let mut tasks = JoinSet::new();
+        for index in 0..self.sides.len() {
+            let (caches, main) = (self.clone(), store.clone());
+            tasks.spawn(async move { caches.sides[index].run(&main, &caches.core, &caches.observer).await });
+        }
+        tasks.spawn(async move { Box::pin(self.feed_core(&store)).await });
+        if let Some(Err(error)) = tasks.join_next().await
+            && error.is_panic()
+        {
+            std::panic::resume_unwind(error.into_panic());
+        }
+    }
+
+    async fn feed_core(&self, store: &Store) -> Infallible {
+        let mut backoff = Backoff::default();
         let (mut reload, mut patience) = (true, Patience::default());
         loop {
-            let outcome = if reload { self.load(store).await.map(drop) } else { Ok(()) };
+            // Reads are retried at short intervals, so the watch resumes as soon as a restarted store answers.
+            let outcome = if reload { self.load(store).await } else { store.revision().await.map(drop) };
             let ended = match outcome {
                 Ok(()) => {
                     reload = false;
@@ -69,8 +63,7 @@ impl Caches {
                     }
                 }
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            backoff.wait().await;
         }
     }
 
@@ -86,33 +79,32 @@ impl Caches {
         }
     }
 
-    async fn load(&self, store: &Store) -> Result<u64, Error> {
-        let mut found: HashMap<String, Contents> = HashMap::new();
-        let prefix = format!("{}/", store.prefix());
-        let revision = store.scan(&prefix, |stored| self.sort_in(&prefix, &stored, &mut found)).await?;
-        for cache in self.all() {
-            cache.install(found.remove(&cache.kind.storage_path).unwrap_or_default(), revision);
+    async fn load(&self, store: &Store) -> Result<(), Error> {
+        let revision = store.revision().await?;
+        self.sides.iter().for_each(|side| side.relay.reset());
+        let (loader, mut caches) = (Loader::new(store), self.core_caches());
+        // Pods take the longest.
+        caches.sort_by_key(|cache| !cache.kind.is("", "pods"));
+        let reads = Vec::from_iter(caches.iter().map(|cache| loader.read(&cache.kind, revision)));
+        let found = try_join_all(reads).await?;
+        for (cache, (contents, _)) in caches.iter().zip(found) {
+            cache.install(contents, revision);
         }
         self.advance(revision);
-        Ok(revision)
+        Ok(())
     }
 
-    fn sort_in(&self, prefix: &str, stored: &Stored, found: &mut HashMap<String, Contents>) {
-        let Some((cache, key)) = stored.key.strip_prefix(prefix).and_then(|key| self.route(key)) else { return };
-        found.entry(cache.kind.storage_path.clone()).or_default().add(&cache.kind, key, stored);
-    }
-
-    async fn watch(&self, store: &Store, backoff: &mut Duration, patience: &mut Patience) -> WatchEnd {
+    async fn watch(&self, store: &Store, backoff: &mut Backoff, patience: &mut Patience) -> WatchEnd {
         let mut changes = match store.watch(self.revision() + 1).await {
             Ok(changes) => changes,
             Err(error) => return WatchEnd::Failed(error),
         };
         let prefix = format!("{}/", store.prefix());
-        let mut stalled = pin!(self.stay_stalled(patience.of_watch_from(self.revision())));
+        let mut stalled = pin!(self.core.stay_stalled(patience.of_watch_from(self.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
             match self.step(store, &mut changes, &prefix, stalled.as_mut(), decryptable.as_mut()).await {
-                Ok(()) => *backoff = BACKOFF_MIN,
+                Ok(()) => backoff.reset(),
                 Err(end) => return end,
             }
         }
@@ -129,12 +121,17 @@ impl Caches {
         tokio::select! {
             next = changes.next() => {
                 let (mut batch, reached) = next?;
+                for side in &self.sides {
+                    // If the feed has a separate store, its relay is detached and drops what the main store still has.
+                    let changes = batch.extract_if(.., |change| side.owns(change.key())).collect();
+                    side.relay.send(changes, reached, &side.feed);
+                }
                 store.open_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
                 self.apply_all(prefix, batch);
                 self.advance(reached);
                 Ok(())
             }
-            () = self.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
+            () = self.core.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
             _ = stalled => Err(WatchEnd::Silent),
             // While these are read nothing is applied: what happens meanwhile comes after it.
             wanted = self.customs.wanted() => self.customs.settle(wanted, store).await.map_err(WatchEnd::Failed),
@@ -152,7 +149,9 @@ impl Caches {
         store.forget_undecryptable(|other| other == key);
         if let Some(cache) = route(key) {
             tracing::info!(key, "object in etcd can be decrypted again; relisting its kind");
-            cache.relist(store).await.inspect_err(|_| store.retry_undecryptable(key))?;
+            let read = Loader::new(store).read(&cache.kind, 0).await;
+            let (contents, revision) = read.inspect_err(|_| store.retry_undecryptable(key))?;
+            cache.install(contents, revision);
         }
         store.forget_undecryptable(|other| route(other).is_none());
         Ok(())
@@ -182,17 +181,5 @@ impl Caches {
         if let Some((cache, changes)) = run {
             cache.apply_observed(changes, self.observer.get());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_watch_that_got_nowhere_is_followed_by_a_more_patient_one() {
-        let mut patience = Patience::default();
-        let seconds = [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| patience.of_watch_from(revision).as_secs());
-        assert_eq!(seconds, [3, 6, 12, 3, 6, 12, 24, 48, 96, 120, 120]);
     }
 }

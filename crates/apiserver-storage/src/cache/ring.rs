@@ -3,10 +3,18 @@
 //! Every event after `floor` is here. Events have consecutive sequence numbers, so a cursor is one number and costs
 //! nothing while it sleeps.
 
+mod record;
+mod summary;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use self::summary::{Bloom, Evicted};
 use super::Event;
+use super::slot::Slot;
+
+pub(super) use self::record::Record;
+pub use self::summary::ValueHash;
 
 const MAX_EVENTS: usize = 8192;
 const MAX_BYTES: usize = 8 << 20;
@@ -16,10 +24,18 @@ const OBJECTS: usize = 16_384;
 const MIN_EVENTS: usize = 100;
 /// Of the events that are read at once, but for the last: a watcher that stalls keeps them alive.
 const READ_BYTES: usize = 256 << 10;
+/// Smaller resources are cheap to relist, and keep no summary of evicted events.
+const MIN_OBJECTS_FOR_SUMMARY: usize = 1000;
+/// The newest events also stay uncompressed.
+const RECENT: usize = 256;
+/// The first sequence number. Lower ones are for prepended events.
+const START: u64 = 1 << 32;
 
-#[derive(Default)]
-pub struct Ring {
-    events: VecDeque<Arc<Event>>,
+pub(super) struct Ring {
+    events: VecDeque<Record>,
+    /// One for each event, so that a watch can skip events without touching them.
+    filters: VecDeque<Bloom>,
+    evicted: Option<Evicted>,
     /// The sequence number of the first event kept.
     first: u64,
     /// All events with a greater revision are kept.
@@ -27,16 +43,78 @@ pub struct Ring {
     bytes: usize,
 }
 
+impl Default for Ring {
+    fn default() -> Self {
+        Self::starting_at(0)
+    }
+}
+
+/// Returns the limits on events and bytes for a resource with this many objects.
+fn limits(objects: usize) -> [usize; 2] {
+    [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS).max(1))
+}
+
 impl Ring {
     pub fn starting_at(revision: u64) -> Self {
-        Self { floor: revision, ..Self::default() }
+        Self {
+            events: VecDeque::new(),
+            filters: VecDeque::new(),
+            evicted: None,
+            first: START,
+            floor: revision,
+            bytes: 0,
+        }
     }
 
     /// `objects`: how many the resource has.
     pub fn push(&mut self, event: Arc<Event>, objects: usize) {
-        self.bytes += event.weight();
-        self.events.push_back(event);
+        self.append(Bloom::of_event(&event), Record::Plain(event), objects);
+    }
+
+    /// Like [`Self::push`], but soon keeps only the cache's slots of the object and of its previous version.
+    pub fn push_packed(&mut self, event: Arc<Event>, object: Slot, previous: Option<Slot>, objects: usize) {
+        if let Some(Record::Packed(_, recent)) = self.events.len().checked_sub(RECENT).map(|at| &mut self.events[at]) {
+            *recent = None;
+        }
+        self.append(Bloom::of_event(&event), Record::new_packed(event, object, previous), objects);
+    }
+
+    fn append(&mut self, filter: Bloom, record: Record, objects: usize) {
+        self.bytes += record.weight();
+        self.filters.push_back(filter);
+        self.events.push_back(record);
         self.trim(objects, MIN_EVENTS);
+    }
+
+    /// Adds all events after `floor` and up to the current floor, oldest first. Cursors stay valid.
+    /// Returns false if the limits evicted some of them again.
+    pub fn prepend(&mut self, mut older: Vec<Arc<Event>>, floor: u64, objects: usize) -> bool {
+        // Eviction can stop in the middle of a transaction.
+        for kept in self.events.iter().take_while(|kept| kept.revision() <= self.floor) {
+            older.retain(|event| event.revision != kept.revision() || &*event.entry.key != kept.key());
+        }
+        for event in older.into_iter().rev() {
+            self.bytes += event.weight();
+            self.first -= 1;
+            self.filters.push_front(Bloom::of_event(&event));
+            self.events.push_front(Record::Plain(event));
+        }
+        self.floor = self.floor.min(floor);
+        if let Some(evicted) = &mut self.evicted {
+            evicted.since = evicted.since.min(floor);
+        }
+        self.trim(objects, MIN_EVENTS);
+        self.floor <= floor
+    }
+
+    /// Adds all events after `since` and up to [`Self::known_since`], oldest first.
+    pub fn extend_history(&mut self, older: Vec<Arc<Event>>, since: u64, objects: usize) {
+        let Some(evicted) = &mut self.evicted else {
+            self.prepend(older, since, objects);
+            return;
+        };
+        older.iter().for_each(|event| evicted.record(event));
+        evicted.since = evicted.since.min(since);
     }
 
     /// Holds the bound of bytes whatever that leaves, for when memory is short.
@@ -45,11 +123,19 @@ impl Ring {
     }
 
     fn trim(&mut self, objects: usize, least: usize) {
-        let [max_events, max_bytes] = [MAX_EVENTS, MAX_BYTES].map(|bound| bound * (objects / OBJECTS).max(1));
+        let [max_events, max_bytes] = limits(objects);
         while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > least) {
             let Some(oldest) = self.events.pop_front() else { return };
+            self.filters.pop_front();
+            match &oldest {
+                Record::Plain(event) if self.evicted.is_some() || objects >= MIN_OBJECTS_FOR_SUMMARY => {
+                    self.evicted.get_or_insert_with(|| Evicted::new(self.floor)).record(event);
+                }
+                // A compressed event would have to be decoded for the summary.
+                _ => self.evicted = None,
+            }
             self.bytes -= oldest.weight();
-            self.floor = oldest.revision;
+            self.floor = oldest.revision();
             self.first += 1;
         }
     }
@@ -58,34 +144,50 @@ impl Ring {
         self.floor
     }
 
+    /// Returns the revision after which every event is either kept or summarized.
+    pub fn known_since(&self) -> u64 {
+        self.evicted.as_ref().map_or(self.floor, |evicted| evicted.since)
+    }
+
     /// The sequence number that the next event will get.
     pub fn end(&self) -> u64 {
         self.first + self.events.len() as u64
     }
 
-    /// The cursor at the first event after `revision`; `None` when some of those are gone.
-    pub fn cursor_after(&self, revision: u64) -> Option<u64> {
-        if revision < self.floor {
+    /// Returns the cursor of the first event after `revision` that may have `value`, or `None` if one was evicted.
+    pub fn cursor_after(&self, revision: u64, value: Option<ValueHash>) -> Option<u64> {
+        if revision < self.floor && !self.evicted.as_ref()?.has_none_after(revision, value?) {
             return None;
         }
-        Some(self.first + self.events.partition_point(|e| e.revision <= revision) as u64)
+        let index = self.events.partition_point(|e| e.revision() <= revision);
+        Some(self.candidates(index, value).next().map_or(self.end(), |index| self.first + index as u64))
+    }
+
+    /// Returns the indexes, from `start` on, of the events that may have `value`.
+    fn candidates(&self, start: usize, value: Option<ValueHash>) -> impl Iterator<Item = usize> {
+        let wanted = Bloom::new(value);
+        let filters = self.filters.range(start.min(self.filters.len())..).zip(start..);
+        filters.filter_map(move |(filter, index)| filter.may_contain(wanted).then_some(index))
     }
 
     /// Those that are kept of the events after a revision.
-    pub fn after(&self, revision: u64) -> impl Iterator<Item = &Arc<Event>> {
-        self.events.range(self.events.partition_point(|e| e.revision <= revision)..)
+    pub fn after(&self, revision: u64) -> impl Iterator<Item = &Record> {
+        self.events.range(self.events.partition_point(|e| e.revision() <= revision)..)
     }
 
-    /// Up to `max` events from a cursor on; `None` when the cursor has fallen off the ring.
-    pub fn read(&self, cursor: u64, max: usize) -> Option<Vec<Arc<Event>>> {
-        let skip = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
-        let mut bytes = 0;
-        let fits = |event: &&Arc<Event>| {
-            let room = bytes < READ_BYTES;
-            bytes += event.weight();
-            room
-        };
-        Some(self.events.iter().skip(skip).take(max).take_while(fits).cloned().collect())
+    /// Returns up to `max` events that may have `value`, and the cursor of the next such event.
+    /// Returns `None` if the event at `cursor` was evicted.
+    pub fn read(&self, cursor: u64, max: usize, value: Option<ValueHash>) -> Option<(Vec<Record>, u64)> {
+        let start = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for index in self.candidates(start, value) {
+            if batch.len() == max || bytes >= READ_BYTES {
+                return Some((batch, self.first + index as u64));
+            }
+            bytes += self.events[index].weight();
+            batch.push(self.events[index].clone());
+        }
+        Some((batch, self.end()))
     }
 }
 
@@ -96,12 +198,23 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::cache::Entry;
+    use crate::cache::{Entry, Selection};
 
     fn event(revision: u64, weight: usize) -> Arc<Event> {
+        event_of("a", revision, weight)
+    }
+
+    /// Returns the revisions that a watch of a namespace reads when it resumes.
+    fn resume(ring: &Ring, namespace: &str, revision: u64) -> Option<Vec<u64>> {
+        let value = ValueHash::of_topic(&Selection::within(namespace).topic());
+        let (events, _) = ring.read(ring.cursor_after(revision, value)?, 10, value)?;
+        Some(events.iter().map(Record::revision).collect())
+    }
+
+    fn event_of(key: &str, revision: u64, weight: usize) -> Arc<Event> {
         let catalog = Catalog::builtin();
         let kind = catalog.find("", "v1", "configmaps").expect("built in");
-        let (entry, _) = Entry::decode(kind, EventType::Added, "a", b"{}", revision).expect("JSON");
+        let (entry, _) = Entry::decode(kind, EventType::Added, key, b"{}", revision).expect("JSON");
         let frame = Bytes::from(vec![0; weight]);
         Arc::new(Event::new(EventType::Added, Arc::new(entry), None, revision, frame))
     }
@@ -111,8 +224,7 @@ mod tests {
         let mut ring = Ring::starting_at(10);
         [12, 15, 15, 20].into_iter().for_each(|r| ring.push(event(r, 1), 1));
         let check = |revision, expected: Option<&[u64]>| {
-            let read = ring.cursor_after(revision).and_then(|c| ring.read(c, 10));
-            assert_eq!(read.map(|e| e.iter().map(|e| e.revision).collect::<Vec<_>>()), expected.map(<[u64]>::to_vec));
+            assert_eq!(resume(&ring, "", revision).as_deref(), expected);
         };
         check(9, None);
         check(10, Some(&[12, 15, 15, 20]));
@@ -122,17 +234,45 @@ mod tests {
     }
 
     #[test]
+    fn a_watch_resumes_below_the_floor_unless_it_missed_an_event() {
+        let mut ring = Ring::starting_at(10);
+        for (key, revision, weight) in [("a/x", 11, 1), ("b/y", 12, MAX_BYTES), ("b/y", 13, 1), ("a/x", 14, 1)] {
+            ring.push(event_of(key, revision, weight), 1);
+        }
+        ring.tighten(MIN_OBJECTS_FOR_SUMMARY);
+        assert_eq!((ring.known_since(), ring.floor()), (10, 12));
+        assert_eq!((resume(&ring, "a", 11), resume(&ring, "c", 10)), (Some(vec![14]), Some(vec![])));
+        for (namespace, revision) in [("a", 10), ("b", 11), ("", 11), ("c", 9)] {
+            assert_eq!(resume(&ring, namespace, revision), None, "{namespace} after {revision}");
+        }
+    }
+
+    #[test]
+    fn prepending_keeps_cursors_and_repeats_no_event() {
+        let mut ring = Ring::starting_at(10);
+        for (key, revision, weight) in [("a/x", 11, MAX_BYTES), ("a/y", 11, 1), ("a/x", 12, 1)] {
+            ring.push(event_of(key, revision, weight), 1);
+        }
+        ring.tighten(1);
+        let cursor = ring.cursor_after(11, None);
+        let older = [("a/x", 7), ("a/x", 11), ("a/y", 11)].map(|(key, revision)| event_of(key, revision, 1));
+        assert!(ring.prepend(older.into(), 5, 1));
+        assert_eq!((resume(&ring, "a", 5), resume(&ring, "a", 4)), (Some(vec![7, 11, 11, 12]), None));
+        assert_eq!(ring.cursor_after(11, None), cursor);
+    }
+
+    #[test]
     fn it_is_bounded_by_bytes_and_by_count() {
         let mut ring = Ring::default();
         (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10), 1));
         assert_eq!((ring.events.len(), ring.floor()), (MIN_EVENTS, 100));
-        assert_eq!(ring.read(100, 50).map(|events| events.len()), Some(1));
+        assert_eq!(ring.read(START + 100, 50, None).map(|(events, _)| events.len()), Some(1));
         ring.tighten(1);
         assert_eq!((ring.events.len(), ring.floor()), (10, 190));
         let mut ring = Ring::default();
         (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0), 1));
-        assert_eq!((ring.events.len(), ring.floor(), ring.end()), (MAX_EVENTS, 5, MAX_EVENTS as u64 + 5));
-        assert!(ring.read(4, 1).is_none());
+        assert_eq!((ring.events.len(), ring.floor(), ring.end()), (MAX_EVENTS, 5, START + MAX_EVENTS as u64 + 5));
+        assert!(ring.read(START + 4, 1, None).is_none());
         ring.push(event(u64::MAX, 0), 2 * OBJECTS);
         assert_eq!(ring.floor(), 5);
     }

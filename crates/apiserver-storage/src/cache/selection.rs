@@ -6,6 +6,7 @@ use api::table::Resource;
 use apiserver_model::http::query::Query;
 
 use super::Entry;
+use super::entry::index::Index;
 use super::watch_notifier::Topic;
 
 /// Of both selectors together, as text. Longer ones may take any time to apply.
@@ -133,6 +134,15 @@ impl Selection {
         self.demands(Source::Name).filter(|_| !self.namespace.is_empty()).map(|name| self.key_prefix() + name)
     }
 
+    /// Returns the key and value of a label that every selected object has.
+    pub(super) fn required_label(&self) -> Option<(&str, &str)> {
+        use api::selector::Operator::{DoubleEquals, Equals, In};
+        self.labels.requirements().iter().find_map(|it| match (&it.operator, &it.values[..]) {
+            (Equals | DoubleEquals | In, [value]) => Some((it.key.as_str(), value.as_str())),
+            _ => None,
+        })
+    }
+
     /// Something that all of its objects have.
     pub(super) fn topic(&self) -> Topic {
         if let Some(value) = self.only_key() {
@@ -142,6 +152,20 @@ impl Selection {
         let namespace = (!self.namespace.is_empty()).then_some((Source::Namespace, &self.namespace));
         let narrowest = fields.chain(namespace).min();
         narrowest.map(|(source, value)| Topic { source: Some(source), value: value.clone() }).unwrap_or_default()
+    }
+
+    /// Like [`Self::matches`], for a compressed object.
+    pub(super) fn matches_index(&self, key: &str, index: &Index) -> bool {
+        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        let read = |source| match source {
+            Source::Key => key,
+            Source::Name => name,
+            Source::Selectable(field) => index.field(field),
+            Source::Namespace => namespace,
+        };
+        (self.namespace.is_empty() || namespace == self.namespace)
+            && self.fields.iter().all(|field| (read(field.source) == field.value) != field.negated)
+            && (self.labels.is_everything() || self.labels.matches_by(|key| index.label(key)))
     }
 
     pub fn matches(&self, entry: &Entry) -> bool {

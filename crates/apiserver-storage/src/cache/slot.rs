@@ -1,6 +1,6 @@
-//! How the cache holds an object: Events compressed, and all other kinds ready to serve.
+//! How the cache holds an object: ready to serve, or compressed.
 //!
-//! A busy cluster has more Events than pods, and few of them are ever read.
+//! Events are always compressed, because few are ever read. Pods and their owners are compressed in large clusters.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -8,15 +8,18 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Weak};
 
 use apiserver_model::catalog::Kind;
-use apiserver_model::object::EventType;
 use packed::{Packed, Packer};
 use parking_lot::Mutex;
 
-use super::selection::Source;
+use super::entry::index::{Index, Indexer};
+use super::selection::{self, Source};
 use super::{Entry, Selection};
 
 /// Selectable fields beyond this number are compared only after decoding.
 const HASHED_FIELDS: usize = 12;
+/// Fewer pods stay uncompressed, so that listing them copies nothing.
+const PACK_PODS_FROM: usize = 16_384;
+const PACK_WORKLOADS_FROM: usize = 2048;
 
 /// One cached object. Slots are ordered by key.
 #[derive(Clone)]
@@ -28,34 +31,81 @@ pub(super) enum Slot {
 pub(super) struct PackedEntry {
     key: Box<str>,
     revision: u64,
-    stored: Packed,
-    field_hashes: [u8; HASHED_FIELDS],
+    body: Packed,
+    summary: Summary,
     /// Lets concurrent readers share one decoded copy.
     decoded: Mutex<Weak<Entry>>,
 }
 
-pub(super) fn is_packed(kind: &Kind) -> bool {
+/// The information that selectors have without unpacking the body.
+enum Summary {
+    /// For Events, whose index would be as large as their compressed body.
+    Hashes([u8; HASHED_FIELDS]),
+    Index(Box<Index>),
+}
+
+pub(super) fn is_events(kind: &Kind) -> bool {
     kind.is("", "events")
+}
+
+/// Returns the number of objects from which a kind is compressed. Kinds that most requests read never are.
+pub(super) fn pack_from(kind: &Kind) -> Option<usize> {
+    match (&*kind.row.group, &*kind.row.plural) {
+        _ if kind.custom.is_some() => None,
+        ("", "events") => Some(0),
+        ("", "pods") => Some(PACK_PODS_FROM),
+        ("", "endpoints") | ("apps", _) | ("batch", "jobs") => Some(PACK_WORKLOADS_FROM),
+        _ => None,
+    }
+}
+
+/// Returns whether a kind with this many objects is compressed.
+pub(super) fn is_packed(kind: &Kind, objects: usize) -> bool {
+    pack_from(kind).is_some_and(|least| objects >= least)
 }
 
 fn hash(field: &str) -> u8 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(field).to_le_bytes()[0]
 }
 
-impl Slot {
-    /// `entry` must have been decoded from `stored`.
-    pub fn new(kind: &Kind, entry: Arc<Entry>, stored: &[u8], packer: &mut Packer) -> Self {
-        let Some(stored) = is_packed(kind).then(|| packer.pack(b"", stored)).flatten() else {
-            return Self::Decoded(entry);
+/// Compresses the entries of one kind.
+#[derive(Default)]
+pub(super) struct SlotPacker {
+    bodies: Packer,
+    indexer: Indexer,
+}
+
+impl SlotPacker {
+    /// Returns `None` if the object is too small or too large.
+    pub fn pack(&mut self, kind: &Kind, entry: &Entry) -> Option<Slot> {
+        // Events with the same reason have most of their text in common.
+        let group = selection::source(&kind.row, "reason").map_or("", |reason| reason.read(entry));
+        let body = self.bodies.pack(group.as_bytes(), &entry.body)?;
+        let summary = if is_events(kind) {
+            Summary::Hashes(std::array::from_fn(|field| hash(Source::Selectable(field).read(entry))))
+        } else {
+            Summary::Index(Box::new(self.indexer.index(entry)))
         };
-        Self::Packed(Arc::new(PackedEntry {
-            key: entry.key.clone(),
-            revision: entry.revision,
-            stored,
-            field_hashes: std::array::from_fn(|field| hash(Source::Selectable(field).read(&entry))),
-            // A weak pointer to `entry` would keep its allocation.
-            decoded: Mutex::default(),
-        }))
+        let (key, revision) = (entry.key.clone(), entry.revision);
+        Some(Slot::Packed(Arc::new(PackedEntry { key, revision, body, summary, decoded: Mutex::default() })))
+    }
+}
+
+impl Slot {
+    /// Returns a selectable field, or `None` if that takes decoding.
+    pub fn field(&self, field: usize) -> Option<&str> {
+        match self {
+            Self::Decoded(entry) => Some(Source::Selectable(field).read(entry)),
+            Self::Packed(packed) => packed.index().map(|index| index.field(field)),
+        }
+    }
+
+    /// Returns whether a selection takes the object, or `None` if that takes decoding.
+    pub fn matches(&self, selection: &Selection) -> Option<bool> {
+        match self {
+            Self::Decoded(entry) => Some(selection.matches(entry)),
+            Self::Packed(packed) => packed.index().map(|index| selection.matches_index(&packed.key, index)),
+        }
     }
 
     pub fn key(&self) -> &str {
@@ -92,13 +142,31 @@ impl Slot {
 }
 
 impl PackedEntry {
+    fn index(&self) -> Option<&Index> {
+        match &self.summary {
+            Summary::Hashes(_) => None,
+            Summary::Index(index) => Some(index),
+        }
+    }
+
     fn decode(&self, kind: &Kind) -> Arc<Entry> {
-        let decoded = Entry::decode(kind, EventType::Added, &self.key, &self.stored.unpack(), self.revision);
-        Arc::new(decoded.expect("these bytes were decoded before they were packed").0)
+        let body = self.body.unpack().into();
+        Arc::new(match self.index() {
+            Some(index) => index.entry(&self.key, self.revision, body),
+            None => Entry::from_body(kind, &self.key, self.revision, body),
+        })
+    }
+
+    /// Frees the allocation that the weak pointer keeps after the last reader has finished.
+    pub fn release(&self) {
+        let mut decoded = self.decoded.lock();
+        if decoded.strong_count() == 0 {
+            *decoded = Weak::new();
+        }
     }
 }
 
-/// Rules out most packed objects that a field selector does not match, without decoding them.
+/// Rules out most Events that a field selector does not match, without decoding them.
 pub(super) struct FieldFilter(Vec<(usize, u8)>);
 
 impl FieldFilter {
@@ -108,10 +176,9 @@ impl FieldFilter {
     }
 
     pub fn may_match(&self, slot: &Slot) -> bool {
-        match slot {
-            Slot::Decoded(_) => true,
-            Slot::Packed(packed) => self.0.iter().all(|&(field, hash)| packed.field_hashes[field] == hash),
-        }
+        let Slot::Packed(packed) = slot else { return true };
+        let Summary::Hashes(hashes) = &packed.summary else { return true };
+        self.0.iter().all(|&(field, hash)| hashes[field] == hash)
     }
 }
 

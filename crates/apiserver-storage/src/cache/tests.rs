@@ -277,3 +277,24 @@ fn the_ring_grows_with_pods_but_more_slowly_with_events() {
     assert!(kept[0] > 8192);
     assert_eq!(kept[1], 8192);
 }
+
+#[test]
+fn older_changes_of_events_are_compressed_and_replayed_unchanged() {
+    let shown = |it: &Arc<Event>| {
+        (it.revision, it.frame.clone(), it.entry.fields.clone(), it.previous.as_ref().map(|old| old.body.clone()))
+    };
+    let next = |watcher: &mut Watcher| watcher.next().now_or_never().transpose().expect("not lost").flatten();
+    let (cache, mut sent, mut originals) = (events(), Vec::new(), Vec::new());
+    let [mut prompt, mut late] = [(); 2].map(|()| watch(&cache, Start::Now, "", ""));
+    for (revision, n) in (1..).zip(0..600) {
+        let value = [Some("x"), Some("y"), None][n % 3].map(|about| event(about, n % 7 * 150));
+        cache.apply(vec![RawChange { key: format!("a/{}", n / 3), revision, value }]);
+        let event = next(&mut prompt).expect("a change").remove(0);
+        sent.push(shown(&event));
+        originals.push(Arc::downgrade(&event));
+    }
+    assert_eq!(originals.iter().position(|event| event.strong_count() > 0), Some(600 - 256));
+    assert!(Vec::from_iter(std::iter::from_fn(|| next(&mut late)).flatten().map(|it| shown(&it))) == sent);
+    let past = cache.list_at(&selection(&cache, "a", "involvedObject.name=y"), None, 0, 5).expect("the ring has it");
+    assert_eq!(Vec::from_iter(past.items.iter().map(|entry| entry.revision)), [5]);
+}

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use super::ring::ValueHash;
 use super::watch_notifier::Subscription;
-use super::{Cache, Entry, Event, Selection, pages};
+use super::{Cache, Entry, Event, Items, Selection, pages};
 
 /// Events handed out at once.
 const BATCH: usize = 256;
@@ -29,6 +30,8 @@ pub struct Watcher {
     cache: Arc<Cache>,
     /// Events before this one have been handed out, or were of no concern.
     cursor: u64,
+    /// A value that every selected object has.
+    value: Option<ValueHash>,
     epoch: u64,
     /// Events up to here are skipped: the client has seen them.
     after: u64,
@@ -44,24 +47,37 @@ impl Watcher {
         start: Start,
         selection: &Selection,
     ) -> Result<(Self, Vec<Arc<Entry>>, u64), WatchLost> {
+        Self::open_packed(cache, start, selection).map(|(watcher, initial, at)| (watcher, initial.into_vec(), at))
+    }
+
+    /// Like [`Self::open`], without unpacking a large initial state.
+    pub fn open_packed(
+        cache: &Arc<Cache>,
+        start: Start,
+        selection: &Selection,
+    ) -> Result<(Self, Items, u64), WatchLost> {
+        let topic = selection.topic();
+        let value = ValueHash::of_topic(&topic);
         let state = cache.state.read();
         let (cursor, after) = match start {
             Start::Now => (state.ring.end(), 0),
             Start::After(revision) => {
                 let lost = WatchLost { asked: revision, oldest: state.ring.floor() };
-                (state.ring.cursor_after(revision).ok_or(lost)?, revision)
+                (state.ring.cursor_after(revision, value).ok_or(lost)?, revision)
             }
         };
         let (epoch, revision) = (state.epoch, state.revision);
-        let subscription = cache.notifier.lock().subscribe(selection.topic());
+        // A conversion webhook can change labels.
+        let label = selection.required_label().filter(|_| cache.kind.converter.is_none());
+        let subscription = cache.notifier.lock().subscribe(&topic, label);
         if cursor < state.ring.end() {
             subscription.notify(cursor);
         }
         let (initial, seen) = match start {
             Start::Now => (pages::read(&cache.kind, state, selection, None, 0, revision).items, revision),
-            Start::After(_) => (Vec::new(), 0),
+            Start::After(_) => (Items::default(), 0),
         };
-        Ok((Self { cache: cache.clone(), cursor, epoch, after, seen, subscription }, initial, revision))
+        Ok((Self { cache: cache.clone(), cursor, value, epoch, after, seen, subscription }, initial, revision))
     }
 
     /// Waits for events; never returns an empty batch. `None`: there will be no more.
@@ -95,12 +111,13 @@ impl Watcher {
         let Some(news) = self.subscription.take() else { return Ok(Vec::new()) };
         // A subscription may be notified for what was read along with something earlier.
         self.cursor = self.cursor.max(news);
-        let batch = state.ring.read(self.cursor, BATCH).ok_or(lost)?;
-        self.cursor += batch.len() as u64;
+        let (batch, next) = state.ring.read(self.cursor, BATCH, self.value).ok_or(lost)?;
+        self.cursor = next;
         if self.cursor < state.ring.end() {
             self.subscription.notify(self.cursor);
         }
-        Ok(batch)
+        drop(state);
+        Ok(batch.into_iter().map(|record| record.into_event(&self.cache.kind)).collect())
     }
 }
 

@@ -25,6 +25,10 @@ struct Current {
 }
 
 impl Leases {
+    pub async fn forget(&self) {
+        *self.0.lock().await = None;
+    }
+
     pub async fn get(&self, client: &Client, ttl: Duration) -> Result<i64, Error> {
         let mut current = self.0.lock().await;
         if let Some(lease) =

@@ -8,8 +8,13 @@ mod connection;
 mod encryption;
 mod history;
 mod lease;
+pub mod lease_location;
+pub(crate) mod memory;
+mod overrides;
+pub(crate) mod past;
 mod quota_pressure;
 mod retry;
+mod separate;
 mod tunneled;
 mod undecryptable;
 mod unix_socket;
@@ -25,7 +30,7 @@ use apiserver_model::catalog::Catalog;
 use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
 use etcd_client::{
-    Client, Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
+    Client, Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse, WatchOptions,
 };
 use traces::Span;
 
@@ -37,6 +42,7 @@ use self::upstream_format::UpstreamDecoder;
 pub use self::compact::run as run_compactor;
 pub use self::encryption::SecretVerifier;
 pub use self::history::{HistoryStore, SegmentWrite};
+pub use self::overrides::Overrides;
 pub use self::watch::{Change, Changes, WatchEnd};
 
 /// Larger than any page of `PAGE` objects of the largest size etcd takes in one request (1.5 MiB) that occurs in practice.
@@ -169,6 +175,7 @@ pub struct Store {
     encryption: Arc<Encryption>,
     undecryptable: Arc<Undecryptable>,
     pressure: Arc<quota_pressure::QuotaPressure>,
+    healthy: Arc<tokio::sync::watch::Sender<bool>>,
 }
 
 impl Store {
@@ -200,6 +207,7 @@ impl Store {
             encryption,
             undecryptable: Arc::default(),
             pressure: Arc::default(),
+            healthy: Arc::new(tokio::sync::watch::Sender::new(true)),
         })
     }
 
@@ -318,8 +326,8 @@ impl Store {
 
     /// One page of the keys in `[start, prefix's end)`, at a revision (0: now).
     pub async fn page(&self, prefix: &str, start: &str, revision: u64, limit: i64) -> Result<Page, Error> {
-        let options =
-            GetOptions::new().with_range(prefix_end(prefix)).with_limit(limit).with_revision(signed(revision));
+        let end = lease_location::range_end(&self.prefix, prefix);
+        let options = GetOptions::new().with_range(end).with_limit(limit).with_revision(signed(revision));
         let mut answer = persist(read_error, |_| self.range(start, Some(options.clone()))).await?;
         let seen = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
         let (more, count) = (answer.more(), unsigned(answer.count()));
@@ -348,7 +356,7 @@ impl Store {
     }
 
     pub async fn delete(&self, key: &str, at: u64) -> Result<Written, Error> {
-        self.swap_plain(Swap { key, over: at.into(), value: None, lease: 0 }).await
+        self.write(key, at.into(), None, None, None).await
     }
 
     pub async fn put(
@@ -358,12 +366,27 @@ impl Store {
         value: &[u8],
         ttl: Option<Duration>,
     ) -> Result<Written, Error> {
+        self.write(key, over, None, Some(value), ttl).await
+    }
+
+    /// Writes a key, or deletes it if `value` is `None`. `fence` is one more key with the revision that it must have.
+    pub(crate) async fn write(
+        &self,
+        key: &str,
+        over: Precondition<'_>,
+        fence: Option<(&str, u64)>,
+        value: Option<&[u8]>,
+        ttl: Option<Duration>,
+    ) -> Result<Written, Error> {
         let lease = match ttl {
             Some(ttl) => self.leases.get(&self.client.load_full(), ttl).await?,
             None => 0,
         };
-        let sealed = self.encryption.seal(key, value).await?;
-        self.swap_plain(Swap { key, over, value: Some(sealed.as_deref().unwrap_or(value)), lease }).await
+        let sealed = match value {
+            Some(value) => self.encryption.seal(key, value).await?,
+            None => None,
+        };
+        self.swap_plain(Swap { key, over, fence, value: sealed.as_deref().or(value), lease }).await
     }
 
     /// Writes a key that is not an object, and that expires unless it is announced again within `ttl`.
@@ -418,14 +441,28 @@ impl Store {
 
     /// Everything under the prefix from `revision` on.
     pub async fn watch(&self, revision: u64) -> Result<Changes, Error> {
-        let mut maintenance = self.client.load().maintenance_client();
-        let status = tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok().and_then(Result::ok);
-        let tells_progress = status.is_some_and(|status| watch::tells_progress(status.version()));
-        Changes::open(&self.client.load_full(), &format!("{}/", self.prefix), signed(revision), tells_progress).await
+        let tells_progress = self.probe_progress().await;
+        let options = WatchOptions::new().with_start_revision(signed(revision)).with_progress_notify();
+        let mut changes = Changes::open(self, &format!("{}/", self.prefix), options, false).await?;
+        changes.record_probe(tells_progress);
+        Ok(changes)
     }
 
-    /// Has a watch that is at `reached` go on to the store's revision, though nothing may have happened under the prefix.
+    /// Returns whether the store sends progress notifications only after the events before them, if it answers.
+    async fn tells_progress(&self) -> Option<bool> {
+        let mut maintenance = self.client.load().maintenance_client();
+        Some(watch::tells_progress(maintenance.status().await.ok()?.version()))
+    }
+
+    async fn probe_progress(&self) -> Option<bool> {
+        tokio::time::timeout(PROBE_TIMEOUT, Box::pin(self.tells_progress())).await.ok()?
+    }
+
+    /// Advances a watch from `reached` to the store's revision, even if nothing changed under the prefix.
     pub async fn request_progress(&self, changes: &mut Changes, reached: u64) -> Result<(), WatchEnd> {
+        if changes.next_probe.is_some_and(|at| at <= tokio::time::Instant::now()) {
+            changes.record_probe(self.probe_progress().await);
+        }
         if changes.tells_progress {
             return changes.request_progress().await;
         }
@@ -457,6 +494,7 @@ impl Store {
 struct Swap<'a> {
     key: &'a str,
     over: Precondition<'a>,
+    fence: Option<(&'a str, u64)>,
     /// None deletes.
     value: Option<&'a [u8]>,
     lease: i64,
@@ -468,7 +506,7 @@ impl Swap<'_> {
             Some(value) => TxnOp::put(self.key, value, Some(PutOptions::new().with_lease(self.lease))),
             None => TxnOp::delete(self.key, None),
         };
-        let unchanged = std::iter::once((self.key, self.over.at)).chain(self.over.beside);
+        let unchanged = std::iter::once((self.key, self.over.at)).chain(self.over.beside).chain(self.fence);
         Txn::new()
             .when(Vec::from_iter(unchanged.map(|(key, at)| Compare::mod_revision(key, CompareOp::Equal, signed(at)))))
             .and_then([op])
@@ -532,7 +570,7 @@ mod tests {
     #[test]
     fn a_write_that_was_not_heard_of_is_known_by_what_it_has_left() {
         let there = |value: &str| Some(Stored { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
-        let put = Swap { key: "k", over: 5.into(), value: Some(b"new"), lease: 0 };
+        let put = Swap { key: "k", over: 5.into(), fence: None, value: Some(b"new"), lease: 0 };
         assert!(matches!(put.settle(there("new"), 9), Ok(Written::At(7))));
         assert!(matches!(put.settle(there("other"), 9), Err(Error::Unheard)));
         assert!(matches!(put.settle(None, 9), Err(Error::Unheard)));

@@ -1,11 +1,16 @@
-//! The one watch over everything the API server stores.
+//! The watch over everything that the API server keeps in one store.
 //!
 //! One stream for all kinds, not one per kind: its order is the store's order, so a single revision says how far the
 //! whole cache has come, and an idle kind needs no traffic of its own to be known fresh.
 
-use etcd_client::{Client, EventType, WatchOptions, WatchStream};
+use std::time::Duration;
 
-use super::{Error, MAX_MESSAGE, Stored, unsigned};
+use etcd_client::{EventType, WatchOptions, WatchStream};
+use tokio::time::Instant;
+
+use super::{Error, MAX_MESSAGE, Store, Stored, lease_location, unsigned};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One key's change.
 #[derive(Debug)]
@@ -42,8 +47,12 @@ pub enum WatchEnd {
 }
 
 pub struct Changes {
-    stream: WatchStream,
+    pub(super) stream: WatchStream,
     pub(super) tells_progress: bool,
+    /// When to ask for the store's version again, while it is unknown.
+    pub(super) next_probe: Option<Instant>,
+    /// A key that holds no object. Its changes count only as progress.
+    guard_key: String,
 }
 
 /// Older versions of etcd may say that a watch has come to a revision before they have sent the events up to it (KEP-2340).
@@ -54,15 +63,20 @@ pub(super) fn tells_progress(version: &str) -> bool {
 
 impl Changes {
     pub(super) async fn open(
-        client: &Client,
+        store: &Store,
         prefix: &str,
-        revision: i64,
+        options: WatchOptions,
         tells_progress: bool,
     ) -> Result<Self, Error> {
-        let options = WatchOptions::new().with_prefix().with_start_revision(revision).with_progress_notify();
-        let mut watcher = client.watch_client().max_decoding_message_size(MAX_MESSAGE);
-        let stream = watcher.watch(prefix, Some(options)).await.map_err(Error::Watch)?;
-        Ok(Self { stream, tells_progress })
+        let mut watcher = store.client.load().watch_client().max_decoding_message_size(MAX_MESSAGE);
+        let stream = watcher.watch(prefix, Some(options.with_prefix())).await.map_err(Error::Watch)?;
+        Ok(Self { stream, tells_progress, next_probe: None, guard_key: lease_location::guard_key(&store.prefix) })
+    }
+
+    /// A probe can time out while nodes reconnect. It is repeated, because each progress marker delays the feed.
+    pub(super) fn record_probe(&mut self, tells_progress: Option<bool>) {
+        self.tells_progress = tells_progress.unwrap_or(false);
+        self.next_probe = tells_progress.is_none().then(|| Instant::now() + PROBE_INTERVAL);
     }
 
     /// The next changes, in order; none with a revision means that the stream has come that far.
@@ -82,9 +96,10 @@ impl Changes {
             if message.created() || (message.events().is_empty() && !self.tells_progress) {
                 continue;
             }
-            let changes: Vec<_> = message.events().iter().filter_map(change).collect();
+            let mut changes: Vec<_> = message.events().iter().filter_map(change).collect();
             let header = message.header().map_or(0, |h| unsigned(h.revision()));
             let reached = changes.last().map_or(header, Change::revision);
+            changes.retain(|change| change.key() != self.guard_key);
             return Ok((changes, reached));
         }
     }

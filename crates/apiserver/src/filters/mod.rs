@@ -138,15 +138,17 @@ impl Chain {
         caller: Arc<Caller>,
         certificate: Certified<'_>,
     ) -> Response<Sent> {
-        Box::pin(self.serve_with(incoming, caller, ClientCertificate { certified: certificate, host: None })).await
+        let certificate = ClientCertificate { certified: certificate, host: None };
+        Box::pin(self.serve_with(incoming, caller, certificate, Instant::now())).await
     }
 
-    /// Like [`Self::serve`], and rejects the certificates of removed hosts.
+    /// Like [`Self::serve`], and rejects the certificates of removed hosts. Latency counts from `received`.
     pub(crate) async fn serve_with(
         &self,
         incoming: http::Request<Incoming>,
         caller: Arc<Caller>,
         certificate: ClientCertificate<'_>,
+        received: Instant,
     ) -> Response<Sent> {
         let started = Instant::now();
         let query = Query::parse(incoming.uri().query().unwrap_or_default());
@@ -154,7 +156,7 @@ impl Chain {
         let info = history::resolve_namespace_path(info);
         let audit_id = audit_id(&incoming);
         let mut request = Request::new(incoming, caller, info, query, audit_id);
-        let mut trace = Trace { received: started, span: None };
+        let mut trace = Trace { received, span: None };
         let mut result = self.with_timeout(&mut request, certificate, &mut trace).await;
         request.audit(|trail| trail.answered(&mut result));
         // Anybody can have a long refusal, and must not keep others out by not reading it.
@@ -182,7 +184,7 @@ impl Chain {
         // What is done is answered, whatever becomes of its event.
         receipt.wait().await;
         let response = traced(response, trace.span(&self.api, &request));
-        self.counted(request, response, started)
+        self.counted(request, response, received)
     }
 
     fn series(&self, request: &Request) -> Series {
@@ -294,7 +296,7 @@ impl Chain {
                 request.accept.encoding = Encoding::Yaml;
             }
             if request.info.path == "/metrics" {
-                api.metrics.store_size(Box::pin(api.store.size()).await);
+                api.metrics.store_sizes(&Box::pin(api.separate_stores.sizes(&api.store)).await);
             }
             return routes::handle(api, request);
         }
@@ -391,8 +393,9 @@ impl Chain {
     }
 
     /// How many objects a list may have to go through.
-    fn listed(&self, Request { info, query, .. }: &Request) -> usize {
-        if info.verb != "list" || !info.name.is_empty() {
+    fn listed(&self, Request { info, query, user, .. }: &Request) -> usize {
+        let is_indexed = user.node_name().is_some() && uses_node_index(info);
+        if info.verb != "list" || !info.name.is_empty() || is_indexed {
             return 0;
         }
         let catalog = self.api.catalog();
@@ -403,6 +406,12 @@ impl Chain {
         let limit = query.get("limit").and_then(|limit| limit.parse().ok()).filter(|limit| is_paged && *limit > 0);
         all.min(limit.unwrap_or(all))
     }
+}
+
+/// Returns whether a list reads only one node's pods. The cache chooses its index by the first `spec.nodeName` term.
+fn uses_node_index(info: &RequestInfo) -> bool {
+    let first = info.fields.iter().find(|(field, _)| field == "spec.nodeName");
+    info.group.is_empty() && info.resource == "pods" && first.is_some_and(|(_, node)| !node.is_empty())
 }
 
 /// What is behind a proxy may be silent for as long as its client waits: a long poll, or a profile.
@@ -440,5 +449,15 @@ mod tests {
         let time =
             |path: &str| time_to_begin(&RequestInfo::parse(&http::Method::GET, path, &Query::default()), STARTING);
         assert_eq!(["/api/v1/nodes/n/proxy/x", "/api/v1/nodes/proxy"].map(time), [Duration::MAX, STARTING]);
+    }
+
+    #[test]
+    fn a_list_that_scans_all_pods_is_not_priced_as_one_nodes() {
+        let is_indexed = |selector: &str| {
+            let query = Query::parse(&format!("fieldSelector={}", selector.replace('=', "%3D")));
+            uses_node_index(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &query))
+        };
+        let selectors = ["spec.nodeName=n", "spec.nodeName!=n", "spec.nodeName=,spec.nodeName=n"];
+        assert_eq!(selectors.map(is_indexed), [true, false, false]);
     }
 }

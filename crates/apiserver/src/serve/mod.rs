@@ -1,12 +1,18 @@
 //! Accepting connections: TLS with a client certificate when there is one, HTTP/1.1 or HTTP/2 by ALPN, draining.
 
 mod batch;
+mod coarse_timer;
+mod heartbeats;
+mod hpack;
+mod pacing;
 mod revocable;
+mod signal;
+mod streams;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use apiserver_auth::authn::{Certified, expired, x509};
 use apiserver_model::http::{reply, stall};
@@ -15,6 +21,7 @@ use apiserver_request::connections::{Caller, Callers};
 use daemon::CancellationToken;
 use daemon::trust::Shown;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -28,7 +35,12 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::task::TaskTracker;
 
 use self::batch::Batched;
+use self::coarse_timer::CoarseTimer;
+use self::heartbeats::Heartbeats;
+use self::pacing::Pacer;
 use self::revocable::Revocable;
+use self::signal::Signal;
+use self::streams::Streams;
 use crate::filters::{Chain, ClientCertificate};
 use crate::preauth::{self, PreAuth, Socket};
 use crate::revocation::HostCertificate;
@@ -51,6 +63,14 @@ const MAX_HEADERS: u32 = 1 << 20;
 const MAX_HEADER_LINES: usize = 1024;
 /// After a failed accept (out of descriptors, mostly).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Connections accepted before handshakes get a turn. Others wait in the backlog, where their timeout has not started.
+const ACCEPT_BATCH: u64 = 16;
+
+/// The queues in which nodes' requests wait before the filter chain.
+struct Queues {
+    reads: Pacer,
+    heartbeats: Heartbeats,
+}
 
 pub async fn run(
     listener: TcpListener,
@@ -75,11 +95,15 @@ async fn accept(
     grace_period: Duration,
 ) {
     let acceptor = TlsAcceptor::from(tls);
+    let queues = Arc::new(Queues { reads: Pacer::new(), heartbeats: Heartbeats::default() });
     let open = TaskTracker::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
     let keeps_listening = chain.api.options.shutdown_send_retry_after;
     let mut drained = std::pin::pin!(drain(&stop, &open, grace_period));
-    loop {
+    for attempt in 1_u64.. {
+        if attempt.is_multiple_of(ACCEPT_BATCH) {
+            tokio::task::yield_now().await;
+        }
         preauth::give_way();
         let (stream, peer) = tokio::select! {
             () = stop.cancelled(), if !keeps_listening => break,
@@ -101,17 +125,24 @@ async fn accept(
         let is_late = keeps_listening && stop.is_cancelled();
         let closing = if is_late { CancellationToken::new() } else { stop.child_token() };
         let (acceptor, chain, counted) = (acceptor.clone(), chain.clone(), (!is_late).then(|| open.token()));
-        let (host, asker) = (chain.clone(), caller.clone());
+        let (host, asker, queues) = (chain.clone(), caller.clone(), queues.clone());
         let whole = Box::pin(async move {
             let _held = (place, counted);
             let served = async {
-                if let Some(stream) = handshake(&chain.porch, &acceptor, stream, peer).await {
-                    stall::bounded(connection(stream, caller.clone(), chain.clone(), closing, is_late)).await;
+                // Boxed, so that the connection's task does not reserve memory for the setup as long as it lives.
+                let setup = Box::pin(async {
+                    let stream = handshake(&chain.porch, &acceptor, stream, peer).await?;
+                    connection(stream, caller.clone(), chain.clone(), queues, closing, is_late).await
+                });
+                let connection = setup.await;
+                if let Some(connection) = connection {
+                    stall::bounded(connection).await;
                 }
             };
+            let dismissible = caller.clone();
             tokio::select! {
                 () = served => {}
-                () = caller.dismissed() => {}
+                () = Signal::new(async move { dismissible.dismissed().await }) => {}
             }
         });
         tokio::spawn(async move { host.porch.receive(whole, || asker.has_asked()).await });
@@ -161,9 +192,10 @@ impl Peer {
         Self { user, host, shown, as_proxy }
     }
 
-    fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
+    async fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
         let may_ask = chain.api.config.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
-        expired::node(&*chain.api, self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?)
+        let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.shown.expired_at()?);
+        Box::pin(expired::confirmed_node(&*chain.api, user, expired_at)).await
     }
 
     /// A connection may outlive the certificate it was opened with, and the authority that signed it.
@@ -202,30 +234,34 @@ fn early_response(
     Some(head.body(reply::at_once(body.into())).expect("the headers are constant"))
 }
 
-/// Once `closing` is cancelled, the client is told to ask elsewhere; what it has asked already is answered.
+/// Returns the future that serves a connection. When `closing` is cancelled, it finishes open requests and closes.
 async fn connection(
     mut stream: TlsStream<Socket>,
     caller: Arc<Caller>,
     chain: Arc<Chain>,
+    queues: Arc<Queues>,
     closing: CancellationToken,
     is_late: bool,
-) {
+) -> Option<BoxFuture<'static, ()>> {
     if chain.api.config.tls.disable_http2_serving
         && closing.run_until_cancelled(is_http1(&mut stream)).await != Some(true)
     {
-        return;
+        return None;
     }
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
-    let revoked = peer.host.clone().map(|host| chain.api.revocations.clone().until_revoked(host).boxed());
-    let mut builder = Builder::new(stall::Executor(chain.porch.inside.clone()));
+    let revoked = peer.host.clone().map(|host| Signal::new(chain.api.revocations.clone().until_revoked(host)));
+    let streams = Streams::new(chain.porch.inside.clone());
+    let mut builder = Builder::new(streams.clone());
     let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (chain, peer, caller) = (chain.clone(), peer.clone(), caller.clone());
+        let (chain, peer, caller, queues) = (chain.clone(), peer.clone(), caller.clone(), queues.clone());
         caller.note_request();
-        if is_late || request.version() == http::Version::HTTP_2 && rand::random_bool(chain.api.config.goaway_chance) {
+        let is_http2 = request.version() == http::Version::HTTP_2;
+        if is_late || is_http2 && rand::random_bool(chain.api.config.goaway_chance) {
             by_chance.cancel();
         }
-        async move {
+        // Boxed, so that a watch does not keep the memory of its request.
+        Box::pin(async move {
             preauth::let_in().await;
             if let Some(refusal) = daemon::framing::refusal(&request) {
                 return Ok(refusal.map(reply::at_once));
@@ -238,26 +274,36 @@ async fn connection(
             }
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
-            let named = named.or_else(|| peer.expired_node(&chain, request.uri().path()));
+            let named = if named.is_some() { named } else { peer.expired_node(&chain, request.uri().path()).await };
             let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
             // Anybody can show a certificate that has run out; only one that is believed raises an alarm.
             if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
                 chain.api.metrics.access.certificate(left);
             }
             let host = peer.host.as_ref().filter(|_| matches!(certified, Certified::User(_)));
+            let received = Instant::now();
+            // Only verified certificates wait here, so unauthenticated clients cannot lengthen the queues.
+            if host.is_some() && pacing::applies_to(request.method(), request.uri()) {
+                queues.reads.wait(&chain.api.caches).await;
+            } else if host.is_some() && heartbeats::is_renewal(request.method(), request.uri()) {
+                queues.heartbeats.wait().await;
+            }
             let certificate = ClientCertificate { certified, host };
-            let mut response = Box::pin(chain.serve_with(request, caller.clone(), certificate)).await;
+            let mut response = Box::pin(chain.serve_with(request, caller.clone(), certificate, received)).await;
             browser_headers.add(response.headers_mut(), origin);
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
                 Box::pin(chain.porch.before_refusing(caller.address)).await;
             }
+            if is_http2 {
+                hpack::exclude_unique_values(response.headers_mut(), jiff::Timestamp::now());
+            }
             Ok::<_, Infallible>(response)
-        }
+        })
     });
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_headers(MAX_HEADER_LINES);
     builder
         .http2()
-        .timer(TokioTimer::new())
+        .timer(CoarseTimer)
         .max_concurrent_streams(max_streams)
         .max_header_list_size(MAX_HEADERS)
         .max_pending_accept_reset_streams(MAX_GIVEN_UP)
@@ -266,14 +312,15 @@ async fn connection(
     let stream = Revocable::new(Batched::new(stream), revoked);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut connection = Box::pin(connection.into_owned());
-    let mut closing = Box::pin(closing.cancelled_owned()).fuse();
+    let mut closing = Signal::new(closing.cancelled_owned()).fuse();
     let served = std::future::poll_fn(move |cx| {
         if closing.poll_unpin(cx).is_ready() {
             connection.as_mut().graceful_shutdown();
         }
         connection.poll_unpin(cx)
     });
-    if let Err(error) = batch::flushing(Box::pin(served)).await {
-        tracing::debug!(%error, "client connection closed with an error");
-    }
+    let served = batch::flushing(Box::pin(served)).map(|result| {
+        result.unwrap_or_else(|error| tracing::debug!(%error, "client connection closed with an error"));
+    });
+    Some(streams.drive(served.boxed()))
 }

@@ -7,17 +7,19 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, MaybeDone, maybe_done};
+use futures::future::{MaybeDone, maybe_done};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::signal::Signal;
 
 pub struct Revocable<S> {
     stream: S,
-    revoked: Option<MaybeDone<BoxFuture<'static, ()>>>,
+    revoked: Option<MaybeDone<Signal>>,
 }
 
 impl<S: Unpin> Revocable<S> {
     /// Reads and writes fail once `revoked` has completed.
-    pub fn new(stream: S, revoked: Option<BoxFuture<'static, ()>>) -> Self {
+    pub fn new(stream: S, revoked: Option<Signal>) -> Self {
         Self { stream, revoked: revoked.map(maybe_done) }
     }
 

@@ -69,9 +69,18 @@ impl Metrics {
 
     /// A store that does not say has no series.
     pub fn store_size(&self, bytes: Option<i64>) {
-        match bytes {
-            Some(bytes) => _ = self.store_size.of(["etcd-0".into()]).set(bytes),
-            None => self.store_size.clear(),
+        self.store_sizes(&[bytes]);
+    }
+
+    /// Records the sizes of all stores, starting with the main one.
+    pub(crate) fn store_sizes(&self, sizes: &[Option<i64>]) {
+        if sizes.contains(&None) {
+            self.store_size.clear();
+        }
+        for (index, bytes) in sizes.iter().enumerate() {
+            if let Some(bytes) = bytes {
+                self.store_size.of([format!("etcd-{index}").into()]).set(*bytes);
+            }
         }
     }
 

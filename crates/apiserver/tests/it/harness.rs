@@ -90,15 +90,13 @@ pub fn port() -> u16 {
     panic!("loopback has no free port");
 }
 
-fn store(dir: &Path) -> (Process, String) {
+pub fn store(dir: &Path) -> (Process, String) {
     let client = format!("http://127.0.0.1:{}", port());
     let ours = std::env::var("COXSWAIN_TEST_STORE").ok();
     let mut command = Command::new(ours.as_deref().unwrap_or("etcd"));
-    if ours.is_none() {
-        let peer = format!("http://127.0.0.1:{}", port());
-        command.args([format!("--listen-peer-urls={peer}"), format!("--initial-advertise-peer-urls={peer}")]);
-        command.arg(format!("--initial-cluster=default={peer}"));
-    }
+    let peer = format!("http://127.0.0.1:{}", port());
+    command.args([format!("--listen-peer-urls={peer}"), format!("--initial-advertise-peer-urls={peer}")]);
+    command.arg(format!("--initial-cluster=default={peer}"));
     let log = fs::File::create(dir.join("store.log")).expect("a log file");
     let child = command
         .arg(format!("--data-dir={}", dir.join("store").display()))

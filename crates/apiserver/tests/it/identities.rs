@@ -9,7 +9,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::harness::{Client, Harness, config_map, until};
+use crate::harness::{self, Client, Harness, config_map, until};
 use crate::outsider::{Outsider, file};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -284,6 +284,25 @@ async fn a_node_whose_certificate_has_expired_is_known_for_one_thing() {
     let heard = lease(Timestamp::now()).to_string().into();
     admin.send(http::Method::PATCH, &format!("{leases}/n"), "application/merge-patch+json", heard).await;
     becomes("it has been heard of since", 401).await;
+}
+
+#[tokio::test]
+async fn an_expired_certificate_is_refused_while_the_lease_store_is_unreachable() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (store, url) = harness::store(dir.path());
+    let separate = format!("--etcd-servers-overrides=coordination.k8s.io/leases#{url}");
+    let h = Harness::with_flags(&["--allow-expired-node-renewal", &separate]).await;
+    let then = Timestamp::now() - SignedDuration::from_mins(2);
+    let leaf = pki::Leaf::client("system:node:n", Some("system:nodes"));
+    let node = h.authority.issue_for(&leaf, SignedDuration::from_mins(1), then).expect("a leaf");
+    let (admin, leases) = (h.admin(), "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases");
+    let lease = json!({"metadata": {"name": "n"}, "spec": {"renewTime": format!("{then:.6}")}});
+    until("it has a lease", async || admin.post(leases, &lease).await.0 == 201).await;
+    admin.post("/api/v1/nodes", &json!({"metadata": {"name": "n"}})).await;
+    let code = async || h.certified(&node).get("/apis/certificates.k8s.io/v1/certificatesigningrequests").await.0;
+    until("it is authenticated", async || code().await == 403).await;
+    drop(store);
+    assert_eq!(code().await, 401);
 }
 
 #[tokio::test]

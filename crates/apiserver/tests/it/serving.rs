@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daemon::tls_policy::Policy;
-use http_body_util::Empty;
+use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::harness::{Harness, until};
+use crate::harness::{Harness, config_map, until};
 use crate::outsider::file;
 
 async fn connect(h: &Harness, ca: &Path, name: &'static str, newest: &str) -> Option<TlsStream<TcpStream>> {
@@ -69,6 +69,49 @@ async fn certificates_are_made_and_chosen_by_name() {
     ] {
         assert_eq!(connect(&h, &dir.join(ca), name, newest).await.is_some(), is_trusted, "{name} by {ca}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_watches_of_a_node_share_one_http2_connection() {
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    let h = Harness::start().await;
+    let pair = h.identity("system:node:n", Some("system:masters"));
+    let pem = file(&h.dir, "node.pem", &(pair.cert_pem + &pair.key_pem));
+    let identity = daemon::tls::ReloadingCert::load(Path::new(&pem), Path::new(&pem)).expect("a key pair");
+    let mut config = daemon::tls::client_config(&h.dir.path().join("ca.crt"), Some(identity)).expect("a configuration");
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let tcp = TcpStream::connect(("127.0.0.1", h.port())).await.expect("it listens");
+    let tls = tokio_rustls::TlsConnector::from(Arc::new(config)).connect("127.0.0.1".try_into().expect("a name"), tcp);
+    let io = TokioIo::new(tls.await.expect("TLS"));
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.expect("HTTP/2");
+    let connection = tokio::spawn(connection);
+    let request = || http::Request::get(format!("{}{MAPS}?watch=1", h.url)).body(Empty::<&[u8]>::new());
+    let opening = (0..80).map(|_| sender.send_request(request().expect("a request")));
+    let mut watches = futures::future::try_join_all(opening).await.expect("responses");
+    let admin = h.admin();
+    for (name, remaining) in [("first", 40), ("second", 0)] {
+        admin.post(MAPS, &config_map(name, serde_json::json!({}))).await;
+        for watch in &mut watches {
+            let mut line = Vec::new();
+            until("an event arrives", async || {
+                let frame = watch.body_mut().frame().await.expect("the watch is open").expect("a frame");
+                line.extend(frame.into_data().expect("data"));
+                line.ends_with(b"\n")
+            })
+            .await;
+            let event: serde_json::Value = serde_json::from_slice(&line).expect("one event");
+            assert_eq!(event["object"]["metadata"]["name"], name);
+        }
+        watches.truncate(remaining);
+        until("cancelled watches are released", async || {
+            let metrics = admin.get("/metrics").await.1;
+            let mut gauges = metrics.as_str().unwrap_or_default().lines().filter(|it| it.contains("longrunning"));
+            gauges.any(|line| line.contains("configmaps") && line.ends_with(&format!(" {remaining}")))
+        })
+        .await;
+    }
+    connection.abort();
 }
 
 #[tokio::test]

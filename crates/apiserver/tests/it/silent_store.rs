@@ -9,30 +9,43 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::harness::{config_map, until};
+use crate::separate_stores::etcd;
 use crate::unheard::behind;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// A watch that is to tell of an object with this name says nothing any more, until it is heard again.
 const MARK: &str = "unheard-of";
 
-/// Drops the data of each stream of HTTP/2 that has told of the mark, if it has told anything before: an answer has not.
-async fn relay(server: TcpStream, store: String, is_heard: Arc<AtomicBool>) -> std::io::Result<()> {
-    const DATA: u8 = 0;
+/// Relays an HTTP/2 connection. `keep` gets the header and payload of each frame from the store, and may edit the payload.
+async fn filter_frames(
+    server: TcpStream,
+    store: String,
+    mut keep: impl FnMut([u8; 9], &mut [u8]) -> bool,
+) -> std::io::Result<()> {
     let ((mut asked, mut server), (mut answered, mut store)) =
         (server.into_split(), TcpStream::connect(store).await?.into_split());
     tokio::spawn(async move { tokio::io::copy(&mut asked, &mut store).await });
-    let (mut talking, mut silenced, mut head) = (HashSet::new(), HashSet::new(), [0; 9]);
+    let mut head = [0; 9];
     loop {
         answered.read_exact(&mut head).await?;
-        let [a, b, c, kind, _, stream @ ..] = head;
-        let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
         answered.read_exact(&mut payload).await?;
-        let tells = kind == DATA && !talking.insert(stream) && String::from_utf8_lossy(&payload).contains(MARK);
-        silenced.extend((tells && !is_heard.load(Ordering::SeqCst)).then_some(stream));
-        if kind != DATA || !silenced.contains(&stream) {
+        if keep(head, &mut payload) {
             server.write_all(&[&head[..], &payload].concat()).await?;
         }
     }
+}
+
+/// Silences each watch that mentions the mark. Unlike a single response, a watch has sent data before.
+async fn relay(server: TcpStream, store: String, is_heard: Arc<AtomicBool>) -> std::io::Result<()> {
+    const DATA: u8 = 0;
+    let (mut talking, mut silenced) = (HashSet::new(), HashSet::new());
+    filter_frames(server, store, |[_, _, _, kind, _, stream @ ..], payload| {
+        let tells = kind == DATA && !talking.insert(stream) && String::from_utf8_lossy(payload).contains(MARK);
+        silenced.extend((tells && !is_heard.load(Ordering::SeqCst)).then_some(stream));
+        kind != DATA || !silenced.contains(&stream)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -70,4 +83,39 @@ async fn metrics_do_not_wait_for_a_secret_that_has_gone_unheard() {
     let secret = json!({"metadata": {"name": MARK}});
     assert_eq!(h.admin().post("/api/v1/namespaces/default/secrets", &secret).await.0, 201);
     assert_eq!(h.admin().get("/metrics").await.0, 200);
+}
+
+/// Drops the responses that name the store's version until `is_heard`. They then name one that reports watch progress.
+async fn hide_version(server: TcpStream, store: String, is_heard: Arc<AtomicBool>) -> std::io::Result<()> {
+    let version = etcd(&format!("http://{store}")).await.status().await.expect("a status").version().to_owned();
+    filter_frames(server, store, |_, payload| {
+        let Some(at) = payload.windows(version.len()).position(|bytes| bytes == version.as_bytes()) else {
+            return true;
+        };
+        payload[at] = b'4';
+        is_heard.load(Ordering::SeqCst)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn progress_markers_stop_once_the_version_of_the_store_is_known() {
+    let is_heard = Arc::new(AtomicBool::new(false));
+    let switch = is_heard.clone();
+    let h = behind(move |server, store| hide_version(server, store, switch.clone())).await;
+    let mut store = etcd(&h.store_url).await;
+    let mut writes_marker = async || {
+        store.put("outside the prefix", "", None).await.expect("written");
+        h.api.caches.fresh().await.expect("a consistent read");
+        store.delete("/registry/progress", None).await.expect("deleted").deleted() > 0
+    };
+    until("a marker is written", async || writes_marker().await).await;
+    is_heard.store(true, Ordering::SeqCst);
+    // Another write can make a single marker unnecessary.
+    let mut unmarked = 0;
+    until("no markers are written", async || {
+        unmarked = if writes_marker().await { 0 } else { unmarked + 1 };
+        unmarked == 5
+    })
+    .await;
 }

@@ -42,7 +42,7 @@ fn pure_crates_depend_on_nothing_that_does_io() {
         let output = Command::new(env!("CARGO")).args(args).current_dir(root()).output().expect("cargo runs");
         assert!(output.status.success(), "{krate}: {}", String::from_utf8_lossy(&output.stderr));
         let tree = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(tree.lines().count() > 1, "{krate} depends on something:\n{tree}");
+        assert_eq!(tree.split(' ').next(), krate.split('@').next(), "not the tree of {krate}:\n{tree}");
         for name in tree.lines().filter_map(|line| line.split(' ').next()) {
             assert!(!IMPURE.contains(&name), "{krate} is pure, but depends on {name}");
         }

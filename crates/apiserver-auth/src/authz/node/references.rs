@@ -1,0 +1,92 @@
+//! Finds the objects that pods and volumes refer to.
+
+use serde_json::Value;
+
+pub const MIRROR: &str = "kubernetes.io/config.mirror";
+pub const PVCS: &str = "persistentvolumeclaims";
+const RESOURCES: [(&str, char); 5] =
+    [("serviceaccounts", 'a'), ("secrets", 's'), ("configmaps", 'c'), (PVCS, 'v'), ("resourceclaims", 'r')];
+
+/// The objects in a pod's namespace that it refers to. Each is a resource's letter and a name, separated by slashes.
+pub struct References(Box<str>);
+
+impl References {
+    /// A mirror pod has no references, because a kubelet can create one.
+    pub fn of(pod: &Value) -> Self {
+        let mut all = Vec::new();
+        if pod["metadata"]["annotations"][MIRROR].is_null() {
+            // No object has a slash in its name.
+            visit(pod, |resource, name| {
+                let name = name.as_str().filter(|name| !name.is_empty() && !name.contains('/'));
+                all.extend(letter(resource).zip(name).map(|(letter, name)| format!("{letter}{name}")));
+            });
+        }
+        all.sort_unstable();
+        all.dedup();
+        Self(all.join("/").into())
+    }
+
+    pub fn names(&self, resource: &str) -> impl Iterator<Item = &str> {
+        let letter = letter(resource);
+        self.0.split('/').filter_map(move |reference| reference.strip_prefix(letter?))
+    }
+}
+
+fn letter(resource: &str) -> Option<char> {
+    RESOURCES.into_iter().find(|(name, _)| *name == resource).map(|(_, letter)| letter)
+}
+
+/// Calls `add` with the resource and the value of every field that can name an object.
+fn visit(pod: &Value, mut add: impl FnMut(&str, &Value)) {
+    let (spec, status) = (&pod["spec"], &pod["status"]);
+    add("serviceaccounts", &spec["serviceAccountName"]);
+    list(spec, "imagePullSecrets").for_each(|secret| add("secrets", &secret["name"]));
+    for container in ["containers", "initContainers", "ephemeralContainers"].into_iter().flat_map(|it| list(spec, it)) {
+        for source in list(container, "envFrom") {
+            add("secrets", &source["secretRef"]["name"]);
+            add("configmaps", &source["configMapRef"]["name"]);
+        }
+        for variable in list(container, "env") {
+            add("secrets", &variable["valueFrom"]["secretKeyRef"]["name"]);
+            add("configmaps", &variable["valueFrom"]["configMapKeyRef"]["name"]);
+        }
+    }
+    for volume in list(spec, "volumes") {
+        add("configmaps", &volume["configMap"]["name"]);
+        add(PVCS, &volume["persistentVolumeClaim"]["claimName"]);
+        if !volume["ephemeral"].is_null() {
+            add(PVCS, &format!("{}-{}", text(&pod["metadata"], "name"), text(volume, "name")).into());
+        }
+        for source in list(&volume["projected"], "sources") {
+            add("secrets", &source["secret"]["name"]);
+            add("configmaps", &source["configMap"]["name"]);
+        }
+        volume_secrets(volume, "").filter(|(namespace, _)| namespace.is_empty()).for_each(|(_, it)| add("secrets", it));
+    }
+    let claims = list(spec, "resourceClaims").chain(list(status, "resourceClaimStatuses"));
+    for claim in claims.chain([&status["extendedResourceClaimStatus"]]) {
+        add("resourceclaims", &claim["resourceClaimName"]);
+    }
+}
+
+/// Returns the namespaces and names of the Secrets in a pod's volume or a PV's spec. Unset names are null.
+pub fn volume_secrets<'a>(volume: &'a Value, default_namespace: &'a str) -> impl Iterator<Item = (&'a str, &'a Value)> {
+    // Nodes must not read the Secrets of a CSI controller.
+    const FIELDS: [&str; 4] = ["secretRef", "nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
+    volume.as_object().into_iter().flatten().flat_map(move |(_, source)| {
+        let references = FIELDS.map(|field| {
+            let namespace = source[field]["namespace"].as_str().filter(|namespace| !namespace.is_empty());
+            (namespace.unwrap_or(default_namespace), &source[field]["name"])
+        });
+        let namespace = source["secretNamespace"].as_str().unwrap_or(default_namespace);
+        references.into_iter().chain([(namespace, &source["secretName"])])
+    })
+}
+
+fn list<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    value[field].as_array().into_iter().flatten()
+}
+
+pub fn text<'a>(value: &'a Value, field: &str) -> &'a str {
+    value[field].as_str().unwrap_or_default()
+}

@@ -1,0 +1,168 @@
+//! Lets a status write copy the spec, and the record of who owns it, as bytes instead of decoding them.
+//!
+//! The write path runs as usual on an abridged object. The omitted bytes are put back after encoding.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use api::ApiError;
+use apiserver_model::catalog::Kind;
+use apiserver_request::request::Writer;
+use apiserver_storage::cache::Entry;
+use apiserver_storage::objects::Current;
+use serde_json::Value;
+use skim::{Fields, Skim};
+
+use super::deps::WriteDeps;
+
+/// Omits the large fields of a pod spec, which neither validation nor built-in admission of a status may read.
+const POD_SPEC: Fields = Fields::Except(&[
+    ("affinity", Fields::None),
+    ("containers", CONTAINER),
+    ("initContainers", CONTAINER),
+    ("securityContext", Fields::None),
+    ("tolerations", Fields::None),
+    ("topologySpreadConstraints", Fields::None),
+    ("volumes", Fields::None),
+]);
+const CONTAINER: Fields = Fields::Only(&[
+    ("name", Fields::All),
+    ("resources", Fields::All),
+    ("restartPolicy", Fields::All),
+    ("restartPolicyRules", Fields::All),
+]);
+/// A request of this size cannot reach the limit of [`registry::strategy::check_size`], with or without its spec.
+const MAX_BODY_BYTES: usize = 200_000;
+
+/// A cached object, and where its omitted parts are.
+pub(crate) struct Abridged {
+    entry: Arc<Entry>,
+    parts: Parts,
+    value: Value,
+}
+
+impl Abridged {
+    /// Abridges the object of a status request. Returns `None` if the write needs the whole object.
+    pub async fn of(deps: &WriteDeps<'_>, kind: &Kind, writer: &Writer<'_>) -> Result<Option<Self>, ApiError> {
+        let request = writer.request.filter(|request| request.info.subresource == "status" && !writer.dry_run);
+        let Some((request, spec)) = request.zip(needed_spec(kind)) else { return Ok(None) };
+        if deps.admission.has_status_rules(kind, writer).await? {
+            return Ok(None);
+        }
+        let entry = deps.objects.cached(&request.info.namespace, &request.info.name);
+        Ok(entry.and_then(|entry| Self::new(entry, spec)))
+    }
+
+    fn new(entry: Arc<Entry>, needed: Fields) -> Option<Self> {
+        let (parts, mut spec) = (Parts::of(&entry.body)?, Vec::new());
+        skim::prune(&mut Skim::new(&entry.body[parts.spec.clone()]), needed, &mut spec).ok()?;
+        // A status write never changes these sets, so a set of one numbered field can stand for each.
+        let sets: Vec<String> = (0..parts.owned.len()).map(|number| format!(r#"{{"f:{number}":{{}}}}"#)).collect();
+        let json = parts.replace(&entry.body, sets.iter().map(String::as_bytes), &spec)?;
+        let value = serde_json::from_str(std::str::from_utf8(&json).ok()?).ok()?;
+        Some(Self { entry, parts, value })
+    }
+
+    /// Returns the spec of the abridged object.
+    pub fn decoded_spec(&self) -> &Value {
+        &self.value["spec"]
+    }
+
+    /// Takes the abridged object, for one attempt to write.
+    pub fn take_current(&mut self) -> Current {
+        let value = self.value.take();
+        self.current(value)
+    }
+
+    /// Decodes the whole object.
+    pub fn whole(&self) -> Current {
+        self.current(self.entry.value())
+    }
+
+    fn current(&self, value: Value) -> Current {
+        Current { value, revision: self.entry.revision, live: false, renewed: self.entry.renewed }
+    }
+
+    fn spec(&self) -> &[u8] {
+        &self.entry.body[self.parts.spec.clone()]
+    }
+
+    /// Returns a JSON request with a null spec, if its spec has exactly the stored bytes.
+    pub fn without_spec(&self, body: &[u8]) -> Option<Vec<u8>> {
+        let spec = Parts::of(body)?.spec;
+        (body.len() <= MAX_BODY_BYTES && body[spec.clone()] == *self.spec())
+            .then(|| [&body[..spec.start], b"null".as_slice(), &body[spec.end..]].concat())
+    }
+
+    /// Puts the omitted parts into the updated object. Returns `None` if the update merged their field managers.
+    pub fn restore(&self, json: &[u8]) -> Option<Vec<u8>> {
+        let parts = Parts::of(json)?;
+        let original = |set: &Range<usize>| {
+            let number = std::str::from_utf8(&json[set.clone()]).ok()?.strip_prefix("{\"f:")?.strip_suffix("\":{}}")?;
+            Some(&self.entry.body[self.parts.owned.get(number.parse::<usize>().ok()?)?.clone()])
+        };
+        let sets: Vec<&[u8]> = parts.owned.iter().map(original).collect::<Option<_>>()?;
+        parts.replace(json, sets.into_iter(), self.spec())
+    }
+}
+
+/// Returns the fields of the spec that a status write reads, for the kinds that can be abridged.
+fn needed_spec(kind: &Kind) -> Option<Fields> {
+    match (&*kind.row.group, &*kind.row.plural) {
+        _ if !kind.strategy.is_status_apart() => None,
+        ("", "pods") => Some(POD_SPEC),
+        ("apps", "deployments" | "replicasets") => Some(Fields::Only(&[])),
+        _ => None,
+    }
+}
+
+/// Positions in an encoded object.
+struct Parts {
+    /// Each `f:spec` in `managedFields`.
+    owned: Vec<Range<usize>>,
+    spec: Range<usize>,
+}
+
+impl Parts {
+    /// Returns `None` unless the object has exactly one spec.
+    fn of(json: &[u8]) -> Option<Self> {
+        let (mut owned, mut specs) = (Vec::new(), Vec::new());
+        let position = |part: &[u8]| {
+            let start = part.as_ptr().addr() - json.as_ptr().addr();
+            start..start + part.len()
+        };
+        let mut manager = |entry: &mut Skim<'_>| {
+            field(entry, b"fieldsV1", |set| {
+                field(set, b"f:spec", |set| set.skip().map(|set| owned.push(position(set))))
+            })
+        };
+        let scanned = <Skim>::new(json).members(|value, name| match name {
+            b"metadata" => field(value, b"managedFields", |list| list.items(&mut manager)),
+            b"spec" => value.skip().map(|spec| specs.push(position(spec))),
+            _ => value.skip().map(drop),
+        });
+        let spec = specs.pop().filter(|_| scanned.is_ok() && specs.is_empty())?;
+        Some(Self { owned, spec })
+    }
+
+    /// Copies the object with other parts. Returns `None` if its spec comes before its field sets.
+    fn replace<'a>(&self, json: &'a [u8], sets: impl Iterator<Item = &'a [u8]>, spec: &'a [u8]) -> Option<Vec<u8>> {
+        let (mut pieces, mut copied) = (Vec::new(), 0);
+        for (range, part) in self.owned.iter().zip(sets).chain([(&self.spec, spec)]) {
+            pieces.push(json.get(copied..range.start)?);
+            pieces.push(part);
+            copied = range.end;
+        }
+        pieces.push(&json[copied..]);
+        Some(pieces.concat())
+    }
+}
+
+/// Reads one field of the next object, and skips the others.
+fn field<'a>(
+    json: &mut Skim<'a>,
+    wanted: &[u8],
+    mut read: impl FnMut(&mut Skim<'a>) -> Result<(), skim::Error>,
+) -> Result<(), skim::Error> {
+    json.members(|value, name| if name == wanted { read(value) } else { value.skip().map(drop) })
+}

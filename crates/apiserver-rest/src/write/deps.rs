@@ -1,0 +1,218 @@
+//! The dependencies of the verbs that write: one resource's store, and an admission chain.
+
+use api::{ApiError, meta};
+use apiserver_admission::chain::{self, AdmissionContext};
+use apiserver_admission::dynamic::type_checking;
+use apiserver_admission::operation::Operation;
+use apiserver_admission::plugin;
+use apiserver_admission::resource_quota::evaluator::Charge;
+use apiserver_model::authz::Attributes;
+use apiserver_model::catalog::Kind;
+use apiserver_model::options::Deletion;
+use apiserver_request::request::{Request, Writer};
+use apiserver_storage::keyed_mutex::KeyedMutex;
+use apiserver_storage::objects::Objects;
+use futures::future::BoxFuture;
+use registry::{Changed, Draft};
+use serde_json::Value;
+
+use super::WriteContext;
+use super::allocation::Allocated;
+
+/// Everything that create, update, patch and delete need for one resource.
+pub(crate) struct WriteDeps<'a> {
+    pub objects: Objects<'a>,
+    pub admission: Box<dyn AdmissionChain + 'a>,
+    /// Serializes conflicting writers of one object.
+    pub locks: &'a KeyedMutex,
+    /// Whether the GenericWorkload feature gate is enabled.
+    pub generic_workload: bool,
+    /// Set only for Services, whose allocator also writes IPAddresses and Endpoints.
+    pub services: Option<&'a dyn WriteContext>,
+}
+
+impl<'a> WriteDeps<'a> {
+    /// Selects the parts of a server that the resource of `kind` uses, in any of its versions.
+    pub fn of(api: &'a dyn WriteContext, kind: &Kind) -> Self {
+        Self {
+            objects: Objects::of(api, kind),
+            admission: Box::new(ConfiguredChain(api)),
+            locks: api.write_locks(),
+            generic_workload: api.generic_workload(),
+            services: kind.is("", "services").then_some(api),
+        }
+    }
+
+    /// Allocates the ClusterIPs and NodePorts of a Service. The result must be passed to [`Self::settle`].
+    pub async fn allocate(&self, write: Write<'_>, new: &mut Draft) -> Result<Option<Allocated>, ApiError> {
+        let Some(api) = self.services else { return Ok(None) };
+        let service = new.edit(Changed::Spec);
+        Box::pin(api.services().allocate(api, write.kind, write.old, service, write.writer.dry_run)).await.map(Some)
+    }
+
+    /// Releases the allocations that the Service does not use, depending on whether it was written.
+    pub async fn settle(&self, allocated: Option<Allocated>, service: &Value, written: Result<bool, &ApiError>) {
+        if let Some((api, allocated)) = self.services.zip(allocated) {
+            Box::pin(allocated.settle(api, service, written)).await;
+        }
+    }
+
+    /// Releases the allocations of a deleted Service.
+    pub async fn release(&self, kind: &Kind, service: &Value, dry_run: bool) {
+        if let Some(api) = self.services {
+            Box::pin(api.services().release(api, kind, service, dry_run)).await;
+        }
+    }
+
+    /// Drops the fields whose feature gates are off.
+    pub fn drop_gated(&self, write: Write<'_>, new: &mut Draft) {
+        if registry::kinds::pod_group::has_membership(new) {
+            super::drop_gated(self.generic_workload, write.kind, new.edit(Changed::Anything), write.old);
+        }
+    }
+}
+
+/// A create or an update, as admission sees it.
+#[derive(Clone, Copy)]
+pub(crate) struct Write<'a> {
+    pub kind: &'a Kind,
+    pub writer: &'a Writer<'a>,
+    pub subresource: &'a str,
+    /// The stored object, or `None` for a create.
+    pub old: Option<&'a Value>,
+    /// Whether the objects are abridged. Webhooks and policies that were added since then must not see them.
+    pub is_abridged: bool,
+}
+
+impl Write<'_> {
+    fn operation(self) -> Operation {
+        if self.old.is_some() { Operation::Update } else { Operation::Create }
+    }
+}
+
+pub(crate) type Verdict<'a, T = ()> = BoxFuture<'a, Result<T, ApiError>>;
+
+/// The decisions of a write that depend on other objects or on the server's configuration.
+pub(crate) trait AdmissionChain: Send + Sync {
+    /// Checks that a PUT or an apply may create its object.
+    fn authorize_create(&self, request: &Request) -> Result<(), ApiError>;
+
+    /// Returns whether a webhook or policy has a rule for this status write.
+    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> Verdict<'a, bool>;
+
+    /// Runs mutating admission.
+    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a>;
+
+    /// Records type-checking warnings in the status of a ValidatingAdmissionPolicy.
+    fn type_check(&self, kind: &Kind, new: &mut Draft);
+
+    /// Runs validating admission.
+    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a>;
+
+    /// Charges the write to the quotas of its namespace.
+    fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge>;
+
+    /// Releases the charge of a write that did not happen.
+    fn refund(&self, charge: Charge) -> BoxFuture<'_, ()>;
+
+    /// Returns the store key and revision of the namespace that accepts a new object, if the create depends on one.
+    ///
+    /// With `fresh`, it first waits for the caches to catch up with the store.
+    fn open_namespace<'a>(
+        &'a self,
+        write: Write<'a>,
+        new: &'a Value,
+        fresh: bool,
+    ) -> Verdict<'a, Option<(String, u64)>>;
+
+    /// Admits a deletion.
+    fn delete<'a>(
+        &'a self,
+        kind: &'a Kind,
+        writer: &'a Writer<'a>,
+        old: &'a Value,
+        options: &'a Deletion,
+    ) -> Verdict<'a>;
+}
+
+/// The plugins, policies, webhooks and quotas that are configured in a cluster.
+pub(crate) struct ConfiguredChain<'a>(pub &'a dyn AdmissionContext);
+
+impl ConfiguredChain<'_> {
+    fn attributes<'a>(&'a self, write: Write<'a>) -> plugin::Attributes<'a> {
+        chain::attributes(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old)
+    }
+}
+
+impl AdmissionChain for ConfiguredChain<'_> {
+    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> Verdict<'a, bool> {
+        chain::has_dynamic_rules(self.0, chain::attributes(self.0, kind, writer, Operation::Update, "status", None))
+    }
+
+    fn authorize_create(&self, request: &Request) -> Result<(), ApiError> {
+        let attributes = Attributes { verb: "create".to_owned(), ..Attributes::from(&request.info) };
+        self.0.authorizer().authorize(&request.user, &attributes)
+    }
+
+    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a> {
+        Box::pin(async move {
+            let Write { kind, writer, subresource, old, is_abridged } = write;
+            // The chain reports its edits when it returns.
+            let tree = new.edit(Changed::Nothing);
+            let changed = if is_abridged {
+                chain::mutate_built_in(self.0, self.attributes(write), tree).await?
+            } else {
+                chain::mutate_tracked(self.0, kind, writer, write.operation(), subresource, old, tree).await?
+            };
+            new.edit(changed);
+            Ok(())
+        })
+    }
+
+    fn type_check(&self, kind: &Kind, new: &mut Draft) {
+        if kind.is("admissionregistration.k8s.io", "validatingadmissionpolicies") {
+            type_checking::settle(&self.0.catalog(), kind, new.edit(Changed::Anything));
+        }
+    }
+
+    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a> {
+        if write.is_abridged {
+            return chain::validate_built_in(self.0, self.attributes(write), new);
+        }
+        chain::validate(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old, new)
+    }
+
+    fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge> {
+        chain::charge(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old, new)
+    }
+
+    fn refund(&self, charge: Charge) -> BoxFuture<'_, ()> {
+        Box::pin(charge.give_back(self.0))
+    }
+
+    fn open_namespace<'a>(
+        &'a self,
+        write: Write<'a>,
+        new: &'a Value,
+        fresh: bool,
+    ) -> Verdict<'a, Option<(String, u64)>> {
+        Box::pin(async move {
+            if fresh {
+                self.0.caches().fresh().await?;
+            }
+            let revision = chain::open_namespace(self.0, write.kind, write.writer, new).await?;
+            let namespaces = || self.0.caches().resource(&self.0.cached("namespaces").kind);
+            Ok(revision.map(|revision| (namespaces().key("", meta::namespace(new)), revision)))
+        })
+    }
+
+    fn delete<'a>(
+        &'a self,
+        kind: &'a Kind,
+        writer: &'a Writer<'a>,
+        old: &'a Value,
+        options: &'a Deletion,
+    ) -> Verdict<'a> {
+        chain::delete(self.0, kind, writer, old, options)
+    }
+}

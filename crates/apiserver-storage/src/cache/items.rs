@@ -1,0 +1,78 @@
+//! The objects of a list. In a long one, compressed objects are unpacked one at a time, while they are sent.
+
+use std::sync::Arc;
+
+use apiserver_model::blocking;
+use apiserver_model::catalog::Kind;
+
+use super::Entry;
+use super::slot::{self, Slot};
+
+/// Up to this many objects are unpacked at once, which saves encoders that make two passes a second unpacking.
+pub(super) const MAX_UNPACKED: usize = 500;
+/// Decoding more Events than this would delay the other requests of a runtime thread.
+pub(super) const DECODED_INLINE: usize = 100;
+
+/// An iterator over listed objects. Later changes of the cache do not affect it.
+#[derive(Clone, Default)]
+pub struct Items {
+    slots: std::vec::IntoIter<Slot>,
+    /// Set if any of them is compressed.
+    packed_kind: Option<Arc<Kind>>,
+}
+
+impl Items {
+    pub(super) fn new(kind: &Arc<Kind>, slots: Vec<Slot>) -> Self {
+        let packed = slots.iter().filter(|slot| matches!(slot, Slot::Packed(_))).count();
+        let items = Self { slots: slots.into_iter(), packed_kind: (packed > 0).then(|| kind.clone()) };
+        if (1..=MAX_UNPACKED).contains(&packed) { items.into_vec().into() } else { items }
+    }
+
+    /// Returns whether each pass over the objects has to unpack them.
+    pub fn is_packed(&self) -> bool {
+        self.packed_kind.is_some()
+    }
+
+    /// Returns the sum of `measure` over the remaining objects, without consuming them.
+    pub fn total(&self, measure: impl Fn(&Entry) -> usize) -> usize {
+        let sizes = self.slots.as_slice().iter().map(|slot| match slot {
+            Slot::Decoded(entry) => measure(entry),
+            Slot::Packed(_) => measure(&self.unpack(slot)),
+        });
+        sizes.sum()
+    }
+
+    /// Unpacks all objects.
+    pub fn into_vec(self) -> Vec<Arc<Entry>> {
+        let inline = |kind: &Kind| if slot::is_events(kind) { DECODED_INLINE } else { MAX_UNPACKED };
+        let is_slow = self.packed_kind.as_ref().is_some_and(|kind| self.len() > inline(kind));
+        if is_slow { blocking::apart(|| self.collect()) } else { self.collect() }
+    }
+
+    fn unpack(&self, slot: &Slot) -> Arc<Entry> {
+        slot.entry(self.packed_kind.as_ref().expect("set for compressed objects"))
+    }
+}
+
+impl From<Vec<Arc<Entry>>> for Items {
+    fn from(entries: Vec<Arc<Entry>>) -> Self {
+        Self { slots: Vec::from_iter(entries.into_iter().map(Slot::Decoded)).into_iter(), packed_kind: None }
+    }
+}
+
+impl Iterator for Items {
+    type Item = Arc<Entry>;
+
+    fn next(&mut self) -> Option<Arc<Entry>> {
+        Some(match self.slots.next()? {
+            Slot::Decoded(entry) => entry,
+            packed @ Slot::Packed(_) => self.unpack(&packed),
+        })
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.slots.size_hint()
+    }
+}
+
+impl ExactSizeIterator for Items {}

@@ -1,0 +1,52 @@
+//! When a feed gives up a store watch, and when it tries again.
+
+use std::time::Duration;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const PATIENCE_MIN: Duration = Duration::from_secs(3);
+const PATIENCE_MAX: Duration = Duration::from_secs(120);
+
+/// The idle timeout of a watch while the caches are stalled. etcd resends a backlog as one message to each new watch,
+/// so the timeout doubles when a watch restarts from the same revision.
+#[derive(Default)]
+pub(super) struct Patience {
+    revision: u64,
+    time: Duration,
+}
+
+impl Patience {
+    pub fn of_watch_from(&mut self, revision: u64) -> Duration {
+        let earlier =
+            if std::mem::replace(&mut self.revision, revision) == revision { self.time } else { Duration::ZERO };
+        self.time = (earlier * 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        self.time
+    }
+}
+
+/// An exponential delay between attempts.
+#[derive(Default)]
+pub(super) struct Backoff(Duration);
+
+impl Backoff {
+    pub fn reset(&mut self) {
+        self.0 = Duration::ZERO;
+    }
+
+    pub async fn wait(&mut self) {
+        self.0 = (self.0 * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        tokio::time::sleep(self.0).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_that_got_nowhere_is_followed_by_a_more_patient_one() {
+        let mut patience = Patience::default();
+        let seconds = [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| patience.of_watch_from(revision).as_secs());
+        assert_eq!(seconds, [3, 6, 12, 3, 6, 12, 24, 48, 96, 120, 120]);
+    }
+}

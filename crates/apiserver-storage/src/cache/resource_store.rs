@@ -1,0 +1,352 @@
+//! The storage of one resource: its backend, its watch cache and its readiness.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use api::ApiError;
+use apiserver_model::catalog::Kind;
+use parking_lot::Mutex;
+
+use super::custom_resources::CustomCaches;
+use super::feed::{FRESH_TIMEOUT, Feed, Phase};
+use super::namespace_fence::NamespaceFence;
+use super::replay::Replay;
+use super::{Cache, Entry, RawChange, WatchLost};
+use crate::store::memory::MemoryStore;
+use crate::store::{Error, Page, Precondition, Store, Stored, Written, lease_location};
+
+/// Resources of which any write may revoke a permission or a token, and those of which only a deletion may.
+pub(super) const DECISIVE: [&str; 7] =
+    ["roles", "clusterroles", "rolebindings", "clusterrolebindings", "serviceaccounts", "secrets", "persistentvolumes"];
+pub(super) const DECISIVE_WHEN_GONE: [&str; 4] = ["pods", "minions", "volumeattachments", "resourceslices"];
+
+/// A create in a separate store starts over whenever any namespace is emptied meanwhile.
+const MAX_CREATE_ATTEMPTS: usize = 10;
+
+/// The feed that a resource belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    Core,
+    Leases,
+    Events,
+}
+
+#[derive(Clone)]
+pub(super) enum Backend {
+    Etcd(Arc<Store>),
+    Memory(Arc<Mutex<MemoryStore>>),
+}
+
+pub(super) enum CacheSource {
+    Builtin(Arc<Cache>),
+    /// The cache is replaced when the CRD changes.
+    Custom(Arc<CustomCaches>),
+}
+
+/// Reads and writes the encoded objects of one resource, in whichever store holds them.
+///
+/// Get one from [`Caches::resource`](super::Caches::resource). In unit tests,
+/// [`StaticListers`](crate::listers::StaticListers) provides one that is kept in memory.
+pub struct ResourceStore {
+    path: String,
+    prefix: String,
+    is_namespaced: bool,
+    class: Class,
+    backend: Backend,
+    cache: CacheSource,
+    feed: Arc<Feed>,
+    /// Set if the backend is not the main store.
+    namespaces: Option<NamespaceFence>,
+    /// The key of the Lease location marker.
+    fence_key: Option<String>,
+    replay: Replay,
+    is_cache_paused: AtomicBool,
+}
+
+impl ResourceStore {
+    pub(super) fn new(kind: &Kind, class: Class, backend: Backend, cache: CacheSource, feed: Arc<Feed>) -> Self {
+        let root = if let Backend::Etcd(store) = &backend { store.prefix() } else { "/registry" };
+        Self {
+            path: kind.storage_path.clone(),
+            prefix: [root, "/", &kind.storage_path, "/"].concat(),
+            fence_key: (class == Class::Leases).then(|| lease_location::key(root)),
+            is_namespaced: kind.row.namespaced(),
+            class,
+            backend,
+            cache,
+            feed,
+            namespaces: None,
+            replay: Replay::default(),
+            is_cache_paused: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn with_namespaces(self, namespaces: Option<NamespaceFence>) -> Self {
+        Self { namespaces, ..self }
+    }
+
+    /// Returns the start of all store keys of this resource, including the trailing slash.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Returns the store key of an object. A cluster-scoped resource ignores `namespace`.
+    pub fn key(&self, namespace: &str, name: &str) -> String {
+        if self.is_namespaced { [self.prefix(), namespace, "/", name].concat() } else { [self.prefix(), name].concat() }
+    }
+
+    /// Returns the feed whose revisions are this resource's resourceVersions.
+    pub fn feed(&self) -> &Arc<Feed> {
+        &self.feed
+    }
+
+    /// Returns whether the resource is in the same store as the core objects.
+    pub fn is_in_main_store(&self) -> bool {
+        self.class == Class::Core || self.feed.is_relayed()
+    }
+
+    /// Returns the watch cache, or `None` if the resource is not stored. Call [`Self::ready`] before you list it.
+    pub fn cache(&self) -> Option<Arc<Cache>> {
+        match &self.cache {
+            CacheSource::Builtin(cache) => Some(cache.clone()),
+            CacheSource::Custom(all) => all.get(&self.path),
+        }
+    }
+
+    /// Returns an object from the cache. `None` does not prove that the store lacks it.
+    pub fn cached(&self, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+        let cache = self.cache().filter(|_| self.phase() == Phase::Following)?;
+        if self.is_namespaced { cache.get(&[namespace, "/", name].concat()) } else { cache.get(name) }
+    }
+
+    /// The server accepts no request before the core feed has loaded, so core resources count as following.
+    fn phase(&self) -> Phase {
+        if self.class == Class::Core { Phase::Following } else { self.feed.phase() }
+    }
+
+    /// Fails with 429 while the cache loads, and with 503 if the store cannot serve the resource.
+    pub fn check_ready(&self) -> Result<(), ApiError> {
+        self.check_healthy()?;
+        match self.phase() {
+            Phase::Following => Ok(()),
+            Phase::Loading => Err(ApiError::too_many_requests("storage is (re)initializing", 1)),
+            Phase::Refused(reason) => Err(unavailable(reason)),
+        }
+    }
+
+    /// Like [`Self::check_ready`], but first waits up to three seconds for a load to finish.
+    pub async fn ready(&self) -> Result<(), ApiError> {
+        if self.phase() == Phase::Loading && self.check_healthy().is_ok() {
+            let _ = Box::pin(tokio::time::timeout(FRESH_TIMEOUT, self.feed.settled())).await;
+        }
+        self.check_ready()
+    }
+
+    /// Waits until the cache has loaded. Fails if the configured store turns out not to hold the resource.
+    pub async fn started(&self) -> Result<(), &'static str> {
+        if let Phase::Refused(reason) = self.feed.settled().await { Err(reason) } else { Ok(()) }
+    }
+
+    /// Returns the separate Events store. Requests do not wait for it while it is down, because they would use up the
+    /// flow control seats that their clients need for other resources.
+    fn optional_store(&self) -> Option<&Store> {
+        match &self.backend {
+            Backend::Etcd(store) if self.class == Class::Events && !self.is_in_main_store() => Some(store),
+            _ => None,
+        }
+    }
+
+    fn check_healthy(&self) -> Result<(), ApiError> {
+        if self.optional_store().is_none_or(Store::is_healthy) {
+            Ok(())
+        } else {
+            Err(unavailable("the Events store is unavailable"))
+        }
+    }
+
+    /// Waits until the backend may be used. Returns the key and the revision that must stay unchanged meanwhile.
+    async fn fence(&self) -> Result<Option<(&str, u64)>, ApiError> {
+        let Some(key) = &self.fence_key else { return self.check_healthy().map(|()| None) };
+        self.ready().await?;
+        Ok(Some((key, self.feed.fence())))
+    }
+
+    /// Reads an object from the backend.
+    pub async fn get(&self, key: &str) -> Result<Option<Stored>, ApiError> {
+        let store = match &self.backend {
+            Backend::Etcd(store) => store,
+            Backend::Memory(memory) => return Ok(memory.lock().get(key)),
+        };
+        let fence = self.fence().await?;
+        let (stored, _) = store.get(key).await?;
+        check_fence(store, fence).await.map(|()| stored)
+    }
+
+    /// Reads up to `limit` keys under `prefix`, from `start` on. Returns `None` if `revision` has been compacted.
+    pub async fn page(&self, prefix: &str, start: &str, revision: u64, limit: u16) -> Result<Option<Page>, ApiError> {
+        let store = match &self.backend {
+            Backend::Etcd(store) => store,
+            Backend::Memory(memory) => {
+                let page = memory.lock().page(prefix, start, limit.into());
+                return Ok(Some(page).filter(|page| revision == 0 || revision == page.revision));
+            }
+        };
+        let fence = self.fence().await?;
+        let page = unless_compacted(store.page(prefix, start, revision, limit.into()).await)?;
+        check_fence(store, fence).await.map(|()| page)
+    }
+
+    /// Returns whether the backend can still list the resource at a past revision.
+    pub async fn has_revision(&self, revision: u64) -> Result<bool, ApiError> {
+        match &self.backend {
+            // The Leases were in another store then.
+            Backend::Etcd(_) if revision < self.feed.fence() => Ok(false),
+            Backend::Etcd(store) => Ok(unless_compacted(store.check_revision(revision).await)?.is_some()),
+            Backend::Memory(memory) => Ok(revision == memory.lock().revision()),
+        }
+    }
+
+    /// Writes an object if `over` holds. `over.beside` must name the namespace of a new object. Events can be written
+    /// while their cache loads.
+    pub async fn put(
+        &self,
+        key: &str,
+        over: Precondition<'_>,
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<Written, ApiError> {
+        let Some((fence, namespace)) = self.namespaces.as_ref().zip(over.beside) else {
+            return self.swap(key, over, Some(value), ttl).await;
+        };
+        for _ in 0..MAX_CREATE_ATTEMPTS {
+            let Some(condition) = fence.condition(namespace).await? else { return Ok(Written::Clash(None)) };
+            let written = self.swap(key, Precondition { beside: Some(condition), ..over }, Some(value), ttl).await?;
+            if !matches!(written, Written::Clash(None)) {
+                return Ok(written);
+            }
+            Box::pin(fence.refresh()).await?;
+        }
+        Err(ApiError::too_many_requests("too many namespaces are being deleted, please try again later", 1))
+    }
+
+    /// Deletes an object if it has the revision `at`.
+    pub async fn delete(&self, key: &str, at: u64) -> Result<Written, ApiError> {
+        self.swap(key, at.into(), None, None).await
+    }
+
+    /// Must precede a consistent list. If the namespace is terminating, no object can enter it afterwards.
+    pub async fn prepare_list(&self, namespace: &str) -> Result<(), ApiError> {
+        match &self.namespaces {
+            Some(fence) if !namespace.is_empty() => Box::pin(fence.close(namespace)).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn swap(
+        &self,
+        key: &str,
+        over: Precondition<'_>,
+        value: Option<&[u8]>,
+        ttl: Option<Duration>,
+    ) -> Result<Written, ApiError> {
+        let store = match &self.backend {
+            Backend::Etcd(store) => store,
+            Backend::Memory(memory) => return Ok(self.swap_in_memory(&mut memory.lock(), key, over, value)),
+        };
+        let fence = self.fence().await?;
+        let written = tokio::select! {
+            biased;
+            written = store.write(key, over, fence, value, ttl) => written?,
+            () = store.wait_unhealthy(), if self.optional_store().is_some() => return Err(Error::Timeout.into()),
+        };
+        match &written {
+            Written::At(revision) => self.note_write(*revision, value.is_none()),
+            Written::Clash(Some(current)) if current.revision != over.at => {}
+            Written::Clash(_) => check_fence(store, fence).await?,
+        }
+        Ok(written)
+    }
+
+    /// Records a write of this server, so that later requests wait for it.
+    pub(super) fn note_write(&self, revision: u64, is_deletion: bool) {
+        if let Some(cache) = self.cache() {
+            cache.written.fetch_max(revision, Ordering::AcqRel);
+        }
+        if DECISIVE.contains(&&*self.path) || is_deletion && DECISIVE_WHEN_GONE.contains(&&*self.path) {
+            self.feed.decisive.fetch_max(revision, Ordering::AcqRel);
+        }
+    }
+
+    /// Prepares the cache for a watch that resumes after `revision`. The inner error makes the client relist.
+    pub async fn prepare_watch(&self, revision: u64) -> Result<Result<(), WatchLost>, ApiError> {
+        // The revision may be from the store that held the resource before. Such a watch would stay silent.
+        if self.class != Class::Core && revision > self.feed.revision() {
+            let latest = self.feed.latest().await?;
+            if revision > latest {
+                return Ok(Err(WatchLost { asked: revision, oldest: latest }));
+            }
+        }
+        // Watchers of a custom resource must relist after its CRD changes. Events may change stores unrecorded.
+        if let (Backend::Etcd(store), CacheSource::Builtin(cache)) = (&self.backend, &self.cache)
+            && self.class != Class::Events
+        {
+            self.replay.extend(cache, store, &self.prefix, revision, self.feed.fence()).await;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Keeps later writes to an in-memory backend out of the cache, to test code against a stale cache.
+    pub fn pause_cache(&self) {
+        self.is_cache_paused.store(true, Ordering::Release);
+    }
+
+    /// Stores an object in an in-memory backend, replacing any other.
+    pub(crate) fn seed(&self, key: &str, value: &[u8]) {
+        if let Backend::Memory(memory) = &self.backend {
+            let mut memory = memory.lock();
+            let at = memory.get(key).map_or(0, |stored| stored.revision);
+            self.swap_in_memory(&mut memory, key, at.into(), Some(value));
+        }
+    }
+
+    fn swap_in_memory(
+        &self,
+        memory: &mut MemoryStore,
+        key: &str,
+        over: Precondition<'_>,
+        value: Option<&[u8]>,
+    ) -> Written {
+        let written = memory.swap(key, over, value);
+        if let Written::At(revision) = written {
+            let cache = self.cache().filter(|_| !self.is_cache_paused.load(Ordering::Acquire));
+            if let Some((cache, key)) = cache.zip(key.strip_prefix(&self.prefix)) {
+                cache.apply(vec![RawChange { key: key.to_owned(), revision, value: value.map(<[u8]>::to_vec) }]);
+            }
+            self.feed.advance(revision);
+        }
+        written
+    }
+}
+
+/// Fails if the Leases have been moved. A response that the store gave before may then have lacked them.
+async fn check_fence(store: &Store, fence: Option<(&str, u64)>) -> Result<(), ApiError> {
+    let Some((key, expected)) = fence else { return Ok(()) };
+    let (marker, _) = Box::pin(store.get(key)).await?;
+    if marker.map_or(0, |marker| marker.revision) == expected {
+        Ok(())
+    } else {
+        Err(unavailable(lease_location::MOVED))
+    }
+}
+
+fn unavailable(reason: &'static str) -> ApiError {
+    ApiError::service_unavailable(reason).with_retry_after(1)
+}
+
+fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Compacted) => Ok(None),
+        result => result.map(Some),
+    }
+}

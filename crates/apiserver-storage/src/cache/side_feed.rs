@@ -1,0 +1,211 @@
+//! Keeps the cache of Leases or Events current, on a task of its own.
+
+use std::convert::Infallible;
+use std::error::Error as _;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+
+use super::feed::{Feed, Phase};
+use super::loader::Loader;
+use super::reconnect::{Backoff, Patience};
+use super::relay::Relay;
+use super::resource_store::Class;
+use super::{Cache, Observer, RawChange};
+use crate::store::lease_location::{self, Location};
+use crate::store::{Change, Changes, Error, Store, WatchEnd};
+
+/// How often a separate store's revision is awaited. That detects a stalled watch, and keeps an idle feed ahead of
+/// compaction.
+const FRESH_CHECK: Duration = Duration::from_secs(10);
+
+pub(super) struct SideFeed {
+    pub class: Class,
+    pub cache: Arc<Cache>,
+    pub feed: Arc<Feed>,
+    pub store: Store,
+    /// Unused if the store is a separate one.
+    pub relay: Relay,
+    prefix: String,
+    /// The key of the Lease location marker.
+    marker: Option<String>,
+}
+
+impl SideFeed {
+    pub fn new(class: Class, cache: Arc<Cache>, feed: Feed, store: &Store) -> Self {
+        Self {
+            prefix: format!("{}/{}/", store.prefix(), cache.kind.storage_path),
+            marker: (class == Class::Leases).then(|| lease_location::key(store.prefix())),
+            class,
+            cache,
+            feed: Arc::new(feed),
+            store: store.for_feed(),
+            relay: Relay::default(),
+        }
+    }
+
+    pub fn owns(&self, key: &str) -> bool {
+        key.starts_with(&self.prefix) || self.marker.as_deref() == Some(key)
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(&self, main: &Store, core: &Feed, observer: &OnceLock<Observer>) -> Infallible {
+        let (mut backoff, mut patience) = (Backoff::default(), Patience::default());
+        let resource = &self.cache.kind.storage_path;
+        let mut needs_relist = false;
+        loop {
+            let result = if self.feed.phase() != Phase::Following {
+                needs_relist = false;
+                Box::pin(self.load(main, core)).await.map_err(WatchEnd::Failed)
+            } else if needs_relist {
+                match self.store.revision().await {
+                    Ok(_) => {
+                        tracing::info!(resource, "reconnected to the etcd override; relisting");
+                        self.feed.set_phase(Phase::Loading);
+                        continue;
+                    }
+                    Err(error) => Err(WatchEnd::Failed(error)),
+                }
+            } else {
+                // The watch of a separate store is never resumed. The store may have been emptied or restored
+                // meanwhile, and its revision does not show that once it has passed the old one.
+                needs_relist = !self.feed.is_relayed();
+                tokio::select! {
+                    Err(end) = Box::pin(self.follow(observer, &mut backoff, &mut patience)) => Err(end),
+                    never = self.check_freshness(), if !self.feed.is_relayed() => match never {},
+                }
+            };
+            match result {
+                Ok(()) if self.feed.phase() == Phase::Following => continue,
+                Ok(()) | Err(WatchEnd::Closed) => {}
+                Err(WatchEnd::Behind) => {
+                    tracing::warn!(resource, "watch cache cannot resume; relisting");
+                    self.feed.set_phase(Phase::Loading);
+                }
+                Err(WatchEnd::Silent) => tracing::warn!(resource, "etcd watch is stalled; opening a new watch"),
+                Err(WatchEnd::Failed(error)) => {
+                    let cause = error.source().map(ToString::to_string);
+                    tracing::warn!(resource, %error, cause, "failed to update the watch cache from etcd; retrying");
+                }
+            }
+            backoff.wait().await;
+        }
+    }
+
+    async fn check_freshness(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(FRESH_CHECK).await;
+            if self.store.is_healthy() {
+                drop(self.feed.fresh().await);
+            }
+        }
+    }
+
+    async fn load(&self, main: &Store, core: &Feed) -> Result<(), Error> {
+        if self.feed.is_relayed() {
+            self.relay.attach().await;
+        } else {
+            self.store.forget_ttl_lease().await;
+        }
+        // The list includes all earlier writes, and a store that was reset would not reach their revisions.
+        self.cache.written.store(0, Ordering::Release);
+        let (loader, fence, revision) = if self.class == Class::Leases {
+            match lease_location::verify(main, Some(&self.store).filter(|_| !self.feed.is_relayed())).await? {
+                Location::Verified { fence, revision } => (Loader::new(&self.store), fence, revision),
+                Location::Refused(reason) => {
+                    self.refuse(reason);
+                    return Ok(());
+                }
+            }
+        } else {
+            (Loader::low_priority(&self.store, core), 0, 0)
+        };
+        let (contents, revision) = loader.read(&self.cache.kind, revision).await?;
+        self.cache.install(contents, revision);
+        self.feed.restart_at(revision, fence);
+        Ok(())
+    }
+
+    fn refuse(&self, reason: &'static str) {
+        if self.feed.phase() != Phase::Refused(reason) {
+            tracing::error!(reason, "cannot serve Leases");
+            self.feed.set_phase(Phase::Refused(reason));
+        }
+        self.cache.expire_watches();
+    }
+
+    /// Starts the watch of a separate store after a load.
+    async fn open_watch(&self) -> Result<Changes, WatchEnd> {
+        if self.store.revision().await.map_err(WatchEnd::Failed)? < self.feed.revision() {
+            // The store was emptied or restored.
+            return Err(WatchEnd::Behind);
+        }
+        self.store.watch(self.feed.revision() + 1).await.map_err(WatchEnd::Failed)
+    }
+
+    async fn follow(
+        &self,
+        observer: &OnceLock<Observer>,
+        backoff: &mut Backoff,
+        patience: &mut Patience,
+    ) -> Result<Infallible, WatchEnd> {
+        let Self { feed, store, .. } = self;
+        let mut watch = if feed.is_relayed() { None } else { Some(self.open_watch().await?) };
+        let mut stalled = pin!(feed.stay_stalled(patience.of_watch_from(feed.revision())));
+        let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
+        loop {
+            tokio::select! {
+                next = self.next(watch.as_mut()) => {
+                    let (batch, reached) = next?;
+                    self.apply(batch, observer.get()).await?;
+                    feed.advance(reached);
+                    backoff.reset();
+                }
+                () = feed.progress_wanted.notified(), if !feed.is_relayed() => {
+                    if let Some(watch) = &mut watch {
+                        store.request_progress(watch, feed.revision()).await?;
+                    }
+                }
+                () = &mut stalled, if !feed.is_relayed() => return Err(WatchEnd::Silent),
+                Some(key) = decryptable.next() => {
+                    if key.strip_prefix(&self.prefix).is_some_and(|name| self.cache.is_unreadable(name)) {
+                        // The relist records the keys that still fail.
+                        store.forget_undecryptable(|_| true);
+                        return Err(WatchEnd::Behind);
+                    }
+                    store.forget_undecryptable(|other| other == key);
+                }
+            }
+        }
+    }
+
+    async fn next(&self, watch: Option<&mut Changes>) -> Result<(Vec<Change>, u64), WatchEnd> {
+        match watch {
+            Some(watch) => watch.next().await,
+            None => self.relay.next().await,
+        }
+    }
+
+    /// Fails only with [`WatchEnd::Behind`], because a relay cannot repeat a batch.
+    async fn apply(&self, mut batch: Vec<Change>, observer: Option<&Observer>) -> Result<(), WatchEnd> {
+        let applied = self.feed.revision();
+        batch.retain(|change| change.revision() > applied && self.owns(change.key()));
+        // A move deletes the Leases after it has changed the marker. Watchers must not see that.
+        if batch.iter().any(|change| self.marker.as_deref() == Some(change.key())) {
+            return Err(WatchEnd::Behind);
+        }
+        if !batch.is_empty() {
+            self.store.open_changes(&mut batch).await.map_err(|_| WatchEnd::Behind)?;
+            let relative = |change: Change| RawChange {
+                key: change.key()[self.prefix.len()..].to_owned(),
+                revision: change.revision(),
+                value: if let Change::Put(stored) = change { Some(stored.value) } else { None },
+            };
+            self.cache.apply_observed(batch.into_iter().map(relative).collect(), observer);
+        }
+        Ok(())
+    }
+}

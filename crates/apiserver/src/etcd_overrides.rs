@@ -1,0 +1,157 @@
+//! Implements `--etcd-servers-overrides`: the flag, and the clients, health checks and metrics of the separate stores.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use apiserver_model::egress::Dialer;
+use apiserver_storage::store::{self, Overrides, Store};
+use clap::{Arg, ArgAction};
+use daemon::health::Health;
+
+const FLAG: &str = "etcd-servers-overrides";
+
+type Flags = BTreeMap<String, String>;
+
+pub fn arg() -> Arg {
+    Arg::new(FLAG)
+        .long(FLAG)
+        .value_name("OVERRIDES")
+        .action(ArgAction::Append)
+        .help(
+            "Comma-separated list of group/resource#url;url that keeps /events or coordination.k8s.io/leases in \
+             another etcd cluster",
+        )
+        .value_parser(|text: &str| parse(text, "http").map(|_| text.to_owned()))
+}
+
+/// Earlier versions start with any text after `/events#`, so an invalid entry for Events is only a warning. Its
+/// servers of the form `host:port` get `scheme`.
+fn parse(text: &str, scheme: &str) -> Result<Overrides, String> {
+    let url = |server: &str| match server.rsplit_once(':') {
+        Some((host, port)) if !host.contains('/') && port.parse::<u16>().is_ok() => format!("{scheme}://{server}"),
+        _ => server.to_owned(),
+    };
+    let with_schemes = |entry: &str| match entry.strip_prefix("/events#") {
+        Some(servers) => format!("/events#{}", Vec::from_iter(servers.split(';').map(url)).join(";")),
+        None => entry.to_owned(),
+    };
+    let is_used = |entry: &String| match entry.parse::<Overrides>() {
+        Err(error) if entry.starts_with("/events#") => {
+            warn_ignored(&error);
+            false
+        }
+        _ => true,
+    };
+    Vec::from_iter(text.split(',').map(with_schemes).filter(is_used)).join(",").parse()
+}
+
+fn warn_ignored(error: &str) {
+    daemon::telemetry::warn_once(format!("ignoring --{FLAG} for Events, which stay in --etcd-servers: {error}"));
+}
+
+/// The stores other than the main one.
+#[derive(Default)]
+pub struct SeparateStores {
+    /// Each distinct store with its servers. That of the Events comes first.
+    all: Vec<(Vec<String>, Store)>,
+    events: Option<usize>,
+    leases: Option<usize>,
+}
+
+impl SeparateStores {
+    /// Creates the clients, without contacting the stores. `flags` is `Config::flags`.
+    pub async fn connect(flags: &Flags, config: &store::Config, main: &Store, dialer: Dialer) -> anyhow::Result<Self> {
+        let text = flags.get(FLAG).and_then(|text| text.strip_prefix('[')?.strip_suffix(']'));
+        let scheme = if flags.get("etcd-cafile").is_some_and(|file| !file.is_empty()) { "https" } else { "http" };
+        let overrides = parse(text.unwrap_or_default(), scheme).map_err(anyhow::Error::msg)?;
+        let is_separate = |servers: &Vec<String>| !overlap(servers, &config.servers);
+        let mut stores = Self::default();
+        if let Some(servers) = overrides.events.filter(is_separate) {
+            let added = stores.add(store::Config { servers, ..config.clone() }, flags, main, dialer.clone()).await;
+            stores.events = added.inspect_err(|error| warn_ignored(&format!("{error:#}"))).ok();
+        }
+        if let Some(servers) = overrides.leases.filter(is_separate) {
+            let added = stores.add(store::Config { servers, ..config.clone() }, flags, main, dialer).await;
+            stores.leases = Some(added.context("failed to set up the Lease store of --etcd-servers-overrides")?);
+        }
+        Ok(stores)
+    }
+
+    async fn add(
+        &mut self,
+        mut config: store::Config,
+        flags: &Flags,
+        main: &Store,
+        dialer: Dialer,
+    ) -> anyhow::Result<usize> {
+        if let Some(known) = self.all.iter().position(|(servers, _)| overlap(servers, &config.servers)) {
+            return Ok(known);
+        }
+        let uses_tls =
+            config.servers.iter().any(|server| server.starts_with("https://") || server.starts_with("unixs://"));
+        // The main store's configuration lacks these files if it uses no TLS itself.
+        let file = |flag: &str| flags.get(flag).filter(|path| uses_tls && !path.is_empty()).map(PathBuf::from);
+        (config.ca, config.identity) = (file("etcd-cafile"), file("etcd-certfile").zip(file("etcd-keyfile")));
+        ensure!(!uses_tls || config.ca.is_some(), "--etcd-cafile is required for https:// etcd servers");
+        let store = Box::pin(main.connect_separate(&config, dialer)).await?;
+        self.all.push((config.servers, store));
+        Ok(self.all.len() - 1)
+    }
+
+    pub fn events(&self) -> Option<Store> {
+        self.events.map(|index| self.all[index].1.clone())
+    }
+
+    pub fn leases(&self) -> Option<Store> {
+        self.leases.map(|index| self.all[index].1.clone())
+    }
+
+    /// Returns each distinct store with its servers.
+    pub fn all(&self) -> &[(Vec<String>, Store)] {
+        &self.all
+    }
+
+    /// Adds upstream's readiness check for the Lease store. A store that holds only Events fails no check.
+    pub fn register(&self, health: &Health) {
+        if let Some((index, store)) = self.leases.zip(self.leases()) {
+            health.ready(&format!("etcd-override-readiness-{index}"), move || {
+                if store.is_healthy() { Ok(()) } else { Err("the Lease store is unavailable".to_owned()) }
+            });
+        }
+    }
+
+    /// Returns the database size of the main store and then of the others, for those that respond.
+    pub async fn sizes(&self, main: &Store) -> Vec<Option<i64>> {
+        async fn size(store: &Store) -> Option<i64> {
+            if store.is_healthy() { store.size().await } else { None }
+        }
+        let mut sizes = vec![size(main)];
+        sizes.extend(self.all.iter().map(|(_, store)| size(store)));
+        futures::future::join_all(sizes).await
+    }
+}
+
+/// Lists with a common member name the same cluster.
+fn overlap(some: &[String], others: &[String]) -> bool {
+    some.iter().any(|server| others.contains(server))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_invalid_entry_for_events_is_ignored() {
+        let parsed =
+            parse("/events#ftp://a,coordination.k8s.io/leases#http://b", "http").expect("earlier versions start");
+        assert_eq!((parsed.events, parsed.leases), (None, Some(vec!["http://b".to_owned()])));
+        assert!(parse("coordination.k8s.io/leases#a:2379", "http").is_err());
+    }
+
+    #[test]
+    fn a_server_for_events_needs_no_scheme() {
+        let servers = parse("/events#a:2379;https://b:1;[::1]:2", "https").expect("valid").events;
+        assert_eq!(servers.expect("used"), ["https://a:2379", "https://b:1", "https://[::1]:2"]);
+    }
+}
