@@ -3,6 +3,9 @@
 //! This crate is pure. kube-podnet enforces the resulting [`plan::Plan`], and `coxswain why` explains it.
 
 pub mod dns;
+pub mod handover;
 pub mod plan;
 pub mod pods;
 pub mod rule;
+pub mod scope;
+pub mod watches;

@@ -12,7 +12,7 @@ use super::pods::{self, Member, Pods};
 use super::rule::{self, Rule};
 
 /// Rules and selectors of one namespace in one direction. The kernel's time is quadratic in them, and all namespaces share a table.
-const MAX_WEIGHT: usize = 2_000;
+pub(crate) const MAX_WEIGHT: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
@@ -66,7 +66,7 @@ pub fn plan(node_name: &str, policies: &[Arc<NetworkPolicy>], pods: &Pods<'_>, s
 
 type Spec<'a> = (&'a ObjectMeta, &'a NetworkPolicySpec);
 
-fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool {
+pub(crate) fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool {
     match (spec.policy_types.as_deref().unwrap_or_default(), direction) {
         // As the API server defaults it.
         ([], Direction::Ingress) => true,
@@ -116,7 +116,7 @@ fn filter(
     filter
 }
 
-fn weight(spec: &NetworkPolicySpec, direction: Direction) -> usize {
+pub(crate) fn weight(spec: &NetworkPolicySpec, direction: Direction) -> usize {
     let of_rule = |peers: &Option<Vec<NetworkPolicyPeer>>, ports: &Option<Vec<NetworkPolicyPort>>| {
         // Each port is a rule to the kernel.
         ports.as_ref().map_or(0, Vec::len).max(1)
@@ -146,6 +146,6 @@ fn egress(spec: &NetworkPolicySpec, namespace: &str, pods: &Pods<'_>, servers: &
     rules.chain(spec.egress.iter().flatten().filter_map(|listed| dns::egress(listed, namespace, servers))).collect()
 }
 
-fn key(metadata: &ObjectMeta) -> String {
+pub(crate) fn key(metadata: &ObjectMeta) -> String {
     format!("{}/{}", pods::namespace(metadata), pods::name(metadata))
 }

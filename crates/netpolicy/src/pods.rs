@@ -68,7 +68,7 @@ impl Member<'_> {
     }
 }
 
-/// Keeps what is read here and no more, as every node holds every pod of the cluster.
+/// Removes the fields that plans do not read, because a node may hold every pod of the cluster.
 pub fn trim(pod: &mut Pod) {
     trim_metadata(&mut pod.metadata);
     pod.spec = pod.spec.take().map(|spec| {
@@ -104,16 +104,24 @@ pub fn name(metadata: &ObjectMeta) -> &str {
     metadata.name.as_deref().unwrap_or_default()
 }
 
-/// A pod on the host's network shows its node's addresses, and one that has finished those it has given back.
-fn addresses(pod: &Pod) -> impl Iterator<Item = IpAddr> {
+pub(crate) fn node(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+}
+
+/// Returns false for a `hostNetwork` pod, which shows its node's addresses, and for a finished one, which has released its own.
+pub(crate) fn uses_pod_network(pod: &Pod) -> bool {
     let on_host = pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true));
     let finished = |status: &PodStatus| matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-    let status = pod.status.iter().filter(move |status| !on_host && !finished(status));
+    !on_host && !pod.status.as_ref().is_some_and(finished)
+}
+
+pub(crate) fn addresses(pod: &Pod) -> impl Iterator<Item = IpAddr> {
+    let status = pod.status.iter().filter(move |_| uses_pod_network(pod));
     status.flat_map(|status| status.pod_ips.iter().flatten()).filter_map(|ip| ip.ip.parse().ok())
 }
 
 /// Returns the condition that says that the pod has no sandbox, as after a reboot. Its addresses are then stale.
-fn missing_sandbox(pod: &Pod) -> Option<&PodCondition> {
+pub(crate) fn missing_sandbox(pod: &Pod) -> Option<&PodCondition> {
     let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
     conditions.find(|condition| condition.type_ == "PodReadyToStartContainers" && condition.status == "False")
 }

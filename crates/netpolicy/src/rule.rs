@@ -110,7 +110,7 @@ fn named(member: &Member<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Pr
 }
 
 /// Exceptions are cut out here and not dropped in the kernel, as another peer or policy may allow them.
-fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
+pub(crate) fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
     let parse = |text: &String| text.parse::<IpNet>().ok().map(|network| network.trunc());
     let holes = block.except.iter().flatten().map(parse).collect::<Option<Vec<_>>>()?;
     Some(without(parse(&block.cidr)?, &holes))
@@ -118,7 +118,7 @@ fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
 
 /// Halves a network until each part is in a hole or has none: 10.0.0.0/24 without 10.0.0.64/26 is 10.0.0.0/26 and
 /// 10.0.0.128/25.
-fn without(network: IpNet, holes: &[IpNet]) -> Vec<IpNet> {
+pub(crate) fn without(network: IpNet, holes: &[IpNet]) -> Vec<IpNet> {
     if holes.iter().any(|hole| hole.contains(&network)) {
         return Vec::new();
     }

@@ -22,6 +22,8 @@ fn main() -> anyhow::Result<()> {
         }
         let config = Config::load(flags)?;
         let token = daemon::shutdown::token()?;
-        podnet::run::run_with_mode(config, mode, token).await
+        let outcome = podnet::run::run_with_mode(config, mode, token).await;
+        client::recorder::flush().await;
+        outcome
     })
 }

@@ -54,7 +54,7 @@ pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> O
     Some(Plan { pod_cidrs, addresses: own_ips, routes })
 }
 
-fn pod_cidrs(node: &Node) -> Vec<IpNet> {
+pub(crate) fn pod_cidrs(node: &Node) -> Vec<IpNet> {
     let Some(spec) = &node.spec else { return Vec::new() };
     let listed = spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr);
     let mut cidrs: Vec<IpNet> = Vec::new();

@@ -88,17 +88,25 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
     let warning = |reason| Warning::new(&recorder, &config.node_name, reason);
     // Separate tasks, so that a long sync does not delay a new pod's filters. Dropping the set stops them.
     let mut guards = tokio::task::JoinSet::new();
-    if let Some(policies) = &policies {
+    let isolated = policies.is_some().then(Arc::<AtomicBool>::default);
+    if let Some((policies, isolated)) = policies.as_ref().zip(isolated.clone()) {
+        let wake = wake.clone();
+        let on_safe = move || {
+            if !isolated.swap(true, Ordering::Relaxed) {
+                wake.notify_one();
+            }
+        };
         network.require_gate();
         let gate = Gate::closed(&config.cni_state_dir);
-        guards.spawn(Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed")));
+        guards.spawn(Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed"), on_safe));
         guards.spawn(precedence::run(config.cni_conf_dir.clone(), warning("CNIConfigConflict")));
     } else if let Err(error) = remove_guards(&config).await {
         tracing::warn!(error = format!("{error:#}"), "failed to clean up after NetworkPolicy enforcement");
     }
     let (api, foreign_routes) = (Api::all(as_node), warning("PodCIDRNotRouted"));
     let Config { node_name, cluster_cidrs, .. } = config;
-    let network = Loop { node_name, cluster_cidrs, foreign_routes, network, nodes, api, wake, metrics, synced };
+    let network =
+        Loop { node_name, cluster_cidrs, foreign_routes, network, nodes, api, wake, metrics, synced, isolated };
     daemon::notify::ready();
     tokio::select! {
         () = token.cancelled() => {}
@@ -180,6 +188,8 @@ struct Loop {
     wake: Arc<Notify>,
     metrics: Metrics,
     synced: Arc<AtomicBool>,
+    /// Whether this process has applied policies and port filters yet. `None` with `--network-policy=false`.
+    isolated: Option<Arc<AtomicBool>>,
 }
 
 impl Loop {
@@ -218,15 +228,35 @@ impl Loop {
         let describe = || format!("pod CIDRs {foreign:?} are outside --cluster-cidr and are not routed");
         self.foreign_routes.set((!foreign.is_empty()).then(describe));
         self.metrics.routes.set(i64::try_from(plan.routes.len()).unwrap_or(i64::MAX));
-        self.network.sync(&plan).await?;
+        if let Err(error) = self.network.sync(&plan).await {
+            // A broken route must not keep other nodes relying on isolation that was turned off.
+            if let Some(node) = self.own_node().filter(|node| status::reports_isolation(node))
+                && let Err(error) = self.report(&node).await
+            {
+                tracing::warn!(%error, "failed to report that pod isolation is disabled; will retry");
+            }
+            return Err(error);
+        }
         self.metrics.sync_duration.observe(started.elapsed().as_secs_f64());
         if !self.synced.swap(true, Ordering::Relaxed) {
             tracing::info!(pod_cidrs = ?plan.pod_cidrs, routes = plan.routes.len(), "the pod network is set up");
         }
-        if let Some(node) = self.nodes.get(&Key::new("", &self.node_name)) {
-            status::report(&self.api, &node).await?;
+        if let Some(node) = self.own_node() {
+            self.report(&node).await?;
         }
         Ok(())
+    }
+
+    fn own_node(&self) -> Option<Arc<Node>> {
+        self.nodes.get(&Key::new("", &self.node_name))
+    }
+
+    /// Updates the Node's condition. A restart or a later failure does not withdraw a report of isolation, because the
+    /// filters stay attached and the gate refuses new pods.
+    async fn report(&self, node: &Node) -> Result<(), kube::Error> {
+        let isolates =
+            self.isolated.as_ref().is_some_and(|it| it.load(Ordering::Relaxed) || status::reports_isolation(node));
+        status::report_with_isolation(&self.api, node, isolates).await
     }
 
     /// Returns when there is something to do.

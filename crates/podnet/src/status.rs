@@ -1,6 +1,9 @@
 //! The node's condition `NetworkUnavailable`: set to False once its pods can be reached.
+//!
+//! Its reason tells other nodes whether this one blocks reused pod addresses. Older releases replace any reason but
+//! their own, so a rollback withdraws the report.
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
@@ -8,22 +11,38 @@ use serde_json::{Value, json};
 const CONDITION: &str = "NetworkUnavailable";
 const REASON: &str = "RouteCreated";
 const MESSAGE: &str = "kube-podnet created routes";
+const ISOLATION_REASON: &str = "PodIsolationEnabled";
 
-/// The patch that says so, or None when the node says so already.
+fn condition(node: &Node) -> Option<&NodeCondition> {
+    node.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == CONDITION)
+}
+
+fn reports(node: &Node, reason: &str) -> bool {
+    condition(node).is_some_and(|condition| condition.status == "False" && condition.reason.as_deref() == Some(reason))
+}
+
+/// Returns whether the node reports that it blocks an address that the API shows for several of its pods.
+pub(crate) fn reports_isolation(node: &Node) -> bool {
+    reports(node, ISOLATION_REASON)
+}
+
+/// Returns the status patch for a node without pod isolation, or `None` if its condition is up to date.
 pub fn patch(node: &Node, now: jiff::Timestamp) -> Option<Value> {
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let present = conditions.into_iter().flatten().find(|condition| condition.type_ == CONDITION);
-    if present.is_some_and(|condition| condition.status == "False" && condition.reason.as_deref() == Some(REASON)) {
+    patch_with_reason(node, REASON, now)
+}
+
+fn patch_with_reason(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<Value> {
+    if reports(node, reason) {
         return None;
     }
-    let transition = match present {
+    let transition = match condition(node) {
         Some(condition) if condition.status == "False" => json!(condition.last_transition_time),
         _ => json!(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now)),
     };
     Some(json!({"status": {"conditions": [{
         "type": CONDITION,
         "status": "False",
-        "reason": REASON,
+        "reason": reason,
         "message": MESSAGE,
         "lastHeartbeatTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(now),
         "lastTransitionTime": transition,
@@ -31,7 +50,13 @@ pub fn patch(node: &Node, now: jiff::Timestamp) -> Option<Value> {
 }
 
 pub async fn report(nodes: &Api<Node>, node: &Node) -> Result<(), kube::Error> {
-    let Some(patch) = patch(node, jiff::Timestamp::now()) else { return Ok(()) };
+    report_with_isolation(nodes, node, false).await
+}
+
+/// Updates the condition if it differs.
+pub(crate) async fn report_with_isolation(nodes: &Api<Node>, node: &Node, isolates: bool) -> Result<(), kube::Error> {
+    let reason = if isolates { ISOLATION_REASON } else { REASON };
+    let Some(patch) = patch_with_reason(node, reason, jiff::Timestamp::now()) else { return Ok(()) };
     let name = node.metadata.name.as_deref().unwrap_or_default();
     nodes.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
 }

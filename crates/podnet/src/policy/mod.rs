@@ -7,8 +7,11 @@
 pub(crate) mod marks;
 pub mod render;
 pub mod run;
+mod subjects;
 pub mod table;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod watch_tests;
 
 pub use netpolicy::{dns, plan, pods, rule};

@@ -1,29 +1,27 @@
-//! Watches the NetworkPolicies and, only while there are any, the pods and namespaces; keeps the table as they want it.
+//! Watches the NetworkPolicies and, only while there are any, the objects that they refer to; keeps the table up to date.
 //!
 //! The table is left alone until all of them are listed, so what was enforced before a restart stays so meanwhile.
+//! The wait for peers is limited by [`Handover`].
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, Informer};
+use client::Informer;
 use daemon::health::Health;
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::runtime::watcher;
-use kube::{Api, Client, Resource};
-use serde::de::DeserializeOwned;
+use kube::Client;
+use netpolicy::handover::Handover;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
-use super::dns;
 use super::marks::Marks;
-use super::plan::{Direction, Filter, Plan, plan};
-use super::pods::{self, Pods};
+use super::plan::{Direction, Filter, Plan};
+use super::pods;
 use super::render::render_with_nodes;
+use super::subjects::{Subjects, Watcher};
 use super::table::{self, Table};
 use crate::config::Config;
 use crate::metrics::PolicyMetrics;
@@ -41,7 +39,8 @@ pub struct Enforcer {
     watcher: Watcher,
     policies: Informer<NetworkPolicy>,
     subjects: Option<Subjects>,
-    /// The senders that VXLAN is accepted from.
+    handover: Handover,
+    /// The senders that VXLAN is accepted from, and the owners of pod CIDRs.
     nodes: Option<Informer<Node>>,
     table: Table,
     marks: Marks,
@@ -49,20 +48,6 @@ pub struct Enforcer {
     applied: watch::Sender<Option<Plan>>,
     metrics: PolicyMetrics,
     enforced: watch::Sender<bool>,
-}
-
-/// Watched until this is dropped.
-struct Subjects {
-    pods: Informer<Pod>,
-    namespaces: Informer<Namespace>,
-    dns: Informer<EndpointSlice>,
-    _stop: DropGuard,
-}
-
-struct Watcher {
-    client: Client,
-    wake: Arc<Notify>,
-    token: CancellationToken,
 }
 
 impl Enforcer {
@@ -87,7 +72,7 @@ impl Enforcer {
         );
         let watcher = Watcher { client: client.clone(), wake: Arc::default(), token: token.clone() };
         let trim = |policy: &mut NetworkPolicy| pods::trim_metadata(&mut policy.metadata);
-        let policies = watcher.watch(trim, |old, new| old.spec == new.spec, token);
+        let policies = watcher.watch_all(trim, |old, new| old.spec == new.spec);
         let metrics = health.metrics().register(PolicyMetrics::register);
         let (node_name, bridge_name) = (config.node_name.clone(), config.bridge_name.clone());
         Some(Self {
@@ -96,6 +81,7 @@ impl Enforcer {
             watcher,
             policies,
             subjects: None,
+            handover: Handover::default(),
             nodes: None,
             table,
             marks: Marks::default(),
@@ -161,7 +147,13 @@ impl Enforcer {
             if self.watcher.token.is_cancelled() {
                 return;
             }
-            let result = self.sync().await;
+            let started = Instant::now();
+            let Some(plan) = self.plan() else {
+                tokio::time::sleep(COALESCE).await;
+                self.plan_outdated().await;
+                continue;
+            };
+            let result = self.sync(plan, started).await;
             self.enforced.send_replace(result.is_ok());
             if let Err(error) = result {
                 // The cause may be a flush, so the next attempt writes both tables.
@@ -177,9 +169,7 @@ impl Enforcer {
         }
     }
 
-    async fn sync(&mut self) -> anyhow::Result<()> {
-        let started = Instant::now();
-        let plan = self.plan();
+    async fn sync(&mut self, plan: Plan, started: Instant) -> anyhow::Result<()> {
         let nodes = self.nodes.as_ref().map(|nodes| node_addresses(&nodes.list()));
         if self.table.sync(render_with_nodes(&plan, &self.bridge_name, nodes.as_ref())).await? {
             self.metrics.writes.inc();
@@ -207,22 +197,33 @@ impl Enforcer {
             self.subjects = None;
             return;
         }
-        let subjects = self.subjects.get_or_insert_with(|| self.watcher.subjects());
-        tokio::join!(subjects.pods.synced(), subjects.namespaces.synced(), subjects.dns.synced());
+        self.subjects.get_or_insert_with(|| Subjects::start(&self.node_name, &self.watcher)).synced().await;
     }
 
-    fn plan(&self) -> Plan {
-        let Some(subjects) = &self.subjects else { return Plan::new() };
-        let (pods, namespaces) = (subjects.pods.list(), subjects.namespaces.list());
-        let servers = Vec::from_iter(subjects.dns.list().iter().map(|slice| dns::stand_in(slice)));
-        plan(&self.node_name, &self.policies.list(), &Pods::new(&pods, &namespaces), &Pods::new(&servers, &namespaces))
+    /// Returns the plan to enforce, or `None` to keep the table of the last process.
+    fn plan(&mut self) -> Option<Plan> {
+        let nodes = self.nodes.as_ref().map(Informer::list).unwrap_or_default();
+        match &mut self.subjects {
+            Some(subjects) => subjects.plan(&self.policies.list(), &nodes, &mut self.handover),
+            None => Some(self.handover.unrestricted()),
+        }
+    }
+
+    /// Waits for a change, or for the end of the grace period for unlisted peers.
+    async fn plan_outdated(&self) {
+        let changed = self.watcher.wake.notified();
+        if let (Some(subjects), Some(deadline)) = (&self.subjects, self.handover.deadline()) {
+            let _ = tokio::time::timeout_at(subjects.started + deadline, changed).await;
+        } else {
+            changed.await;
+        }
     }
 
     /// Returns when there is something to do.
     async fn woken(&mut self, checks: &mut tokio::time::Interval) {
         loop {
             tokio::select! {
-                () = self.watcher.wake.notified() => return,
+                () = self.plan_outdated() => return,
                 _ = checks.tick() => {}
             }
             match self.is_intact().await {
@@ -259,34 +260,5 @@ pub(crate) async fn restrict_vxlan_only(
             tracing::error!(error = format!("{error:#}"), "failed to restrict VXLAN to nodes; will retry");
         }
         let _ = tokio::time::timeout(CHECK_PERIOD, wake.notified()).await;
-    }
-}
-
-impl Watcher {
-    fn subjects(&self) -> Subjects {
-        let token = self.token.child_token();
-        let pods = self.watch(pods::trim, |old, new| pods::relevant(old) == pods::relevant(new), &token);
-        let trim = |namespace: &mut Namespace| pods::trim_metadata(&mut namespace.metadata);
-        let namespaces = self.watch(trim, |old, new| old.metadata.labels == new.metadata.labels, &token);
-        let (slices, wake) = (Api::namespaced(self.client.clone(), dns::NAMESPACE), self.wake.clone());
-        let dns = Informer::builder(slices, watcher::Config::default().labels(dns::SLICES));
-        let dns = dns.on_change(move |_| wake.notify_one()).start(token.clone());
-        Subjects { pods, namespaces, dns, _stop: token.drop_guard() }
-    }
-
-    /// Wakes the loop for every change but an update that leaves an object the `same` to us.
-    fn watch<K>(&self, trim: fn(&mut K), same: fn(&K, &K) -> bool, token: &CancellationToken) -> Informer<K>
-    where
-        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
-    {
-        let wake = self.wake.clone();
-        Informer::builder(Api::all(self.client.clone()), watcher::Config::default())
-            .trim(trim)
-            .on_change(move |change| {
-                if !matches!(change, Change::Updated { old, new } if same(old, new)) {
-                    wake.notify_one();
-                }
-            })
-            .start(token.clone())
     }
 }

@@ -22,12 +22,12 @@ const FINISHED: &str = "10.0.1.9";
 const PLANE: &str = "192.168.0.1";
 const HOST: &str = "192.168.0.2";
 
-fn object<K: DeserializeOwned>(value: Value) -> Arc<K> {
+pub(super) fn object<K: DeserializeOwned>(value: Value) -> Arc<K> {
     Arc::new(serde_json::from_value(value).expect("an object"))
 }
 
 /// Its label `app` is its name up to a dash; it calls `port` "main".
-fn pod(namespace: &str, name: &str, node: &str, ips: &[&str], port: u16) -> Value {
+pub(super) fn pod(namespace: &str, name: &str, node: &str, ips: &[&str], port: u16) -> Value {
     json!({
         "metadata": {"namespace": namespace, "name": name, "labels": {"app": name.split('-').next()}},
         "spec": {"nodeName": node, "containers": [{"name": "c", "ports": [{"name": "main", "containerPort": port}]}]},
@@ -35,7 +35,7 @@ fn pod(namespace: &str, name: &str, node: &str, ips: &[&str], port: u16) -> Valu
     })
 }
 
-fn with(mut pod: Value, part: &str, field: &str, value: Value) -> Value {
+pub(super) fn with(mut pod: Value, part: &str, field: &str, value: Value) -> Value {
     pod[part][field] = value;
     pod
 }

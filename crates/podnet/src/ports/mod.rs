@@ -69,13 +69,22 @@ impl Ports {
     }
 
     /// Keeps the filters up to date, and the gate open while they are and a plan is `enforced`.
-    /// Returns when the enforcer stops.
-    pub async fn run(mut self, mut enforced: watch::Receiver<Option<Plan>>, mut gate: Gate, mut warning: Warning) {
+    /// Calls `on_safe` after each such sync. Returns when the enforcer stops.
+    pub async fn run(
+        mut self,
+        mut enforced: watch::Receiver<Option<Plan>>,
+        mut gate: Gate,
+        mut warning: Warning,
+        on_safe: impl Fn(),
+    ) {
         let mut results = DirWatch::new(Path::new(results::DIRECTORY));
         loop {
             let plan = enforced.borrow_and_update().clone();
             let result = self.sync(plan.as_ref()).await;
             let is_safe = plan.is_some() && result.is_ok();
+            if is_safe {
+                on_safe();
+            }
             let result = result.and(gate.set_open(is_safe));
             // After opening the gate, so that this covers every sandbox that it refused.
             let result = result.and(self.pin_bridge_mac().await);

@@ -126,15 +126,122 @@ fn a_reused_address_does_not_inherit_rules() {
         closed(&web, &successor, CACHE);
         closed(&successor, &web, WEB);
         assert!(log().contains("shop/successor"), "{}", log());
-        // The previous owner is younger, and keeps the address in its status because it gets no new sandbox.
+        // The API shows both owners, and other nodes may watch only the previous one.
         let mut pods = node.api.lists.lock()["pods"].take();
         pods[1] = pods[2].clone();
         pods[1]["metadata"]["name"] = "successor".into();
+        node.api.lists.lock()["pods"] = pods.clone();
+        node.start(&[]);
+        closed(&successor, &node.outside, OTHER_NODE);
+        closed(&node.outside, &successor, CACHE);
+        // The previous owner is younger, and keeps the address in its status because it gets no new sandbox.
         pods[2]["metadata"]["creationTimestamp"] = "2026-01-01T00:00:00Z".into();
         pods[2]["status"]["conditions"] = json!([{"type": "PodReadyToStartContainers", "status": "False"}]);
         node.api.lists.lock()["pods"] = pods;
         node.start(&[]);
         open(&web, &successor, CACHE);
+    });
+}
+
+fn network_conditions(reason: &str) -> Value {
+    json!([{"type": "NetworkUnavailable", "status": "False", "reason": reason}])
+}
+
+#[test]
+fn a_reused_address_is_denied_once_its_node_stops_blocking_it() {
+    in_namespace(async || {
+        let mut node = Node::new();
+        let mut lists = node.api.lists.lock().take();
+        for n in [0, 2] {
+            lists["pods"][n]["spec"]["nodeName"] = "node-2".into();
+            lists["pods"][n]["status"]["podIPs"] = json!([{"ip": "10.244.1.2"}]);
+        }
+        lists["pods"][2]["metadata"] =
+            json!({"namespace": "other", "name": "successor", "creationTimestamp": "2026-01-01T00:00:00Z"});
+        lists["networkpolicies"][0]["spec"]["ingress"] = json!([{"from": [{"podSelector": {}}]}]);
+        lists["nodes"][1]["spec"] = json!({"podCIDRs": ["10.244.1.0/24"]});
+        lists["nodes"][1]["status"]["conditions"] = network_conditions("PodIsolationEnabled");
+        let mut other = lists["nodes"][1].clone();
+        *node.api.lists.lock() = lists;
+        node.outside.command("ip address add 10.244.1.2/32 dev eth0");
+        node.start(&[]);
+        let db = pod("db", 3);
+        let is_open = || delivers(&bind(&node.outside, "10.244.1.2", 0), &bind(&db, DB[0], 0));
+        eventually("blocking is left to the peer's node", is_open);
+        other["status"]["conditions"] = network_conditions("RouteCreated");
+        other["metadata"]["resourceVersion"] = "2".into();
+        eventually("Nodes are watched", || node.api.announce("nodes", &other));
+        eventually("the address is denied", || !is_open());
+        // A new process applies its first rules after all lists, so this denial is not only temporary.
+        node.api.lists.lock()["nodes"][1] = other;
+        node.start(&[]);
+        assert!(!delivers(&bind(&node.outside, "10.244.1.2", 0), &bind(&db, DB[0], 0)));
+    });
+}
+
+#[test]
+fn a_node_reports_whether_it_blocks_reused_addresses() {
+    in_namespace(async || {
+        let mut node = Node::new();
+        let lists = node.api.lists.clone();
+        let reports = |reason: &str| {
+            eventually(reason, || lists.lock()["patch"]["status"]["conditions"][0]["reason"] == reason);
+        };
+        node.start(&[]);
+        reports("PodIsolationEnabled");
+        lists.lock()["failing"] = "networkpolicies".into();
+        node.spawn(&[]);
+        reports("RouteCreated");
+        lists.lock()["failing"] = Value::Null;
+        reports("PodIsolationEnabled");
+        node.kill();
+        lists.lock()["nodes"][0]["status"]["conditions"] = network_conditions("PodIsolationEnabled");
+        // The report is withdrawn even if the network cannot be set up.
+        node.spawn(&["--network-policy=false", "--cni-conf-dir=/var/lib/cni/kubeconfig/not-a-directory"]);
+        reports("RouteCreated");
+    });
+}
+
+#[test]
+fn a_peer_on_another_node_is_listed_and_allowed() {
+    in_namespace(async || {
+        let mut node = Node::new();
+        let mut lists = node.api.lists.lock().take();
+        lists["pods"][2]["spec"]["nodeName"] = "node-2".into();
+        lists["pods"][2]["status"]["podIPs"] = OTHER_NODE.map(|ip| json!({"ip": ip})).into();
+        lists["networkpolicies"][0]["spec"]["egress"] =
+            json!([{"to": [{"podSelector": {"matchLabels": {"app": "cache"}}}]}]);
+        *node.api.lists.lock() = lists;
+        node.start(&[]);
+        let (db, web) = (pod("db", 3), pod("web", 2));
+        open(&db, &node.outside, OTHER_NODE);
+        closed(&db, &web, WEB);
+    });
+}
+
+#[test]
+fn a_new_policy_isolates_even_if_its_peers_cannot_be_listed() {
+    in_namespace(async || {
+        let mut node = Node::new();
+        let mut lists = node.api.lists.lock().take();
+        let mut policy = lists["networkpolicies"][0].take();
+        policy["spec"]["ingress"] = json!([{"from": [{"podSelector": {}}]}]);
+        lists["networkpolicies"] = json!([]);
+        lists["nodes"][1]["spec"] = json!({"podCIDRs": ["10.244.1.0/24"]});
+        lists["failing"] = "/namespaces/shop/pods".into();
+        *node.api.lists.lock() = lists;
+        node.outside.command("ip address add 10.244.1.2/32 dev eth0");
+        node.start(&[]);
+        let (db, web) = (pod("db", 3), pod("web", 2));
+        let is_open = || delivers(&bind(&node.outside, "10.244.1.2", 0), &bind(&db, DB[0], 0));
+        eventually("a remote pod has access", is_open);
+        eventually("policies are watched", || node.api.announce("networkpolicies", &policy));
+        eventually("only the policy's own rules are left", || {
+            let table = command("nft list table inet coxswain-policy");
+            table.contains("shop/db") && !table.contains("unlisted-peers")
+        });
+        open(&web, &db, DB);
+        assert!(!is_open());
     });
 }
 

@@ -81,6 +81,8 @@ impl Node {
         self.kill();
         let mut daemon = Command::new(std::env::var("KUBE_PODNET").unwrap_or(env!("CARGO_BIN_EXE_kube-podnet").into()));
         daemon.args(["--kubeconfig=/var/lib/cni/kubeconfig", "--node-name=node-1", "--cni-conf-dir", CONF_DIR]);
+        // The port can still be in use just after the previous daemon was killed.
+        daemon.arg("--metrics-bind-address=");
         daemon.args(flags).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         self.daemon = Some(daemon.stderr(File::create(LOG).expect("a file")).spawn().expect("started"));
     }

@@ -1,0 +1,266 @@
+//! Chooses the plan to enforce while new peer watches sync.
+//!
+//! The latest plan always applies, so no change waits for an unrelated list. It lacks no peer that a selector allowed
+//! before, because the former watches still run. It can lack pods that had access by address: through an `ipBlock`, a
+//! rule without peers, or no isolation. Such a pod keeps its access only while it is unlisted, only on the ports of a
+//! rule that may select it, and for at most [`GRACE`].
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::plan::{Direction, Filter, Plan, Policy, Subject, key};
+use crate::pods;
+use crate::rule::{self, Ports, Protocol, Rule};
+use crate::scope::{self, Scope};
+use crate::watches::Decision;
+
+/// How long unlisted pods keep their access. Another period can start only after all peers have been listed.
+pub const GRACE: Duration = Duration::from_secs(2);
+/// How long the table of the last process stays while peers are listed. This is longer than [`GRACE`], because a new
+/// process knows no peer on another node and would deny them all.
+pub const STARTUP_GRACE: Duration = Duration::from_secs(30);
+/// The name of the rules for unlisted pods. Unlike a NetworkPolicy's, it has no slash.
+const UNLISTED: &str = "unlisted-peers";
+/// The port ranges of one pod and direction that are kept open for unlisted pods. Others are denied.
+const MAX_RANGES: usize = 64;
+
+/// A protocol with its first and last port, or `None` for all traffic.
+type Range = Option<(Protocol, u16, u16)>;
+/// The allowed peers of each range, ordered and without overlaps.
+type Access = BTreeMap<Range, Vec<IpNet>>;
+
+/// Starts with an incomplete decision, expires at its deadline, and is reset by a complete decision.
+#[derive(Clone, Copy, Debug, Default)]
+enum Grace {
+    #[default]
+    Unused,
+    Until(Duration),
+    Expired,
+}
+
+/// Carries access over from one plan to the next, for a limited time.
+#[derive(Debug, Default)]
+pub struct Handover {
+    /// The last enforced plan, and the policies that it was made from.
+    previous: Option<(Plan, Vec<Arc<NetworkPolicy>>)>,
+    grace: Grace,
+}
+
+impl Handover {
+    /// Returns the plan for a cluster without policies.
+    pub fn unrestricted(&mut self) -> Plan {
+        *self = Self { previous: Some(Default::default()), grace: Grace::Unused };
+        Plan::new()
+    }
+
+    /// Returns when the caller must plan again even if nothing changes, on the clock that it gives the planner.
+    pub fn deadline(&self) -> Option<Duration> {
+        if let Grace::Until(deadline) = self.grace { Some(deadline) } else { None }
+    }
+
+    /// Returns the plan to enforce, given the `latest` one, which was made from the other arguments.
+    ///
+    /// Returns `None` to keep the table of the last process, until a decision is complete or [`STARTUP_GRACE`] ends.
+    pub fn choose(
+        &mut self,
+        mut latest: Plan,
+        policies: &[Arc<NetworkPolicy>],
+        namespaces: &[Arc<Namespace>],
+        decision: &Decision,
+    ) -> Option<Plan> {
+        self.grace = match self.grace {
+            _ if decision.is_complete => Grace::Unused,
+            Grace::Unused => Grace::Until(decision.now + if self.previous.is_some() { GRACE } else { STARTUP_GRACE }),
+            Grace::Until(deadline) if decision.now < deadline => Grace::Until(deadline),
+            Grace::Until(_) => {
+                tracing::warn!("NetworkPolicy peers were not listed in time; unlisted pods are denied");
+                Grace::Expired
+            }
+            Grace::Expired => Grace::Expired,
+        };
+        if self.deadline().is_some() {
+            let (previous, previous_policies) = self.previous.as_ref()?;
+            let unlisted = LazyCell::new(|| unlisted_addresses(decision));
+            for (direction, filter) in &mut latest {
+                let undecided = map_rules(filter, *direction, policies, |rule, source| {
+                    source.undecided(rule, namespaces, &decision.synced)
+                });
+                let before = previous.get(direction).map(|filter| {
+                    (filter, map_rules(filter, *direction, previous_policies, |rule, source| source.by_address(rule)))
+                });
+                for pod in &mut filter.pods {
+                    let possible = access(pod, &undecided);
+                    let kept = match &before {
+                        None => possible,
+                        Some((filter, rules)) => {
+                            match filter.pods.iter().find(|old| old.name == pod.name && old.ips == pod.ips) {
+                                Some(old) if old.policies.is_empty() => possible,
+                                Some(old) => common_access(&possible, &access(old, rules)),
+                                None => continue,
+                            }
+                        }
+                    };
+                    let rules = kept.iter().filter_map(|(range, peers)| rule_for(*range, intersect(peers, &unlisted)));
+                    attach(rules.collect(), pod, &mut filter.policies);
+                }
+            }
+        }
+        self.previous = Some((latest.clone(), policies.to_vec()));
+        Some(latest)
+    }
+}
+
+/// The part of a NetworkPolicy that a [`Rule`] was made from.
+struct Source<'a> {
+    namespace: &'a str,
+    peers: &'a [NetworkPolicyPeer],
+    /// The ports of an egress rule, whose names are resolved in the peers.
+    peer_ports: &'a [NetworkPolicyPort],
+}
+
+impl<'a> Source<'a> {
+    fn of(policy: &'a NetworkPolicy, direction: Direction, index: usize) -> Option<Self> {
+        let spec = policy.spec.as_ref()?;
+        let (peers, ports) = match direction {
+            Direction::Ingress => (spec.ingress.as_ref()?.get(index)?.from.as_deref(), None),
+            Direction::Egress => spec.egress.as_ref()?.get(index).map(|it| (it.to.as_deref(), it.ports.as_deref()))?,
+        };
+        Some(Self {
+            namespace: pods::namespace(&policy.metadata),
+            peers: peers.unwrap_or_default(),
+            peer_ports: ports.unwrap_or_default(),
+        })
+    }
+
+    /// Returns the part of `rule` that depends on no selector.
+    fn by_address(&self, rule: &Rule) -> Option<Rule> {
+        let blocks = self.peers.iter().filter_map(|peer| rule::block(peer.ip_block.as_ref()?)).flatten();
+        let peers = (!self.peers.is_empty()).then(|| Vec::from_iter(blocks));
+        (!peers.as_ref().is_some_and(Vec::is_empty)).then(|| Rule { peers, ports: self.ports(rule) })
+    }
+
+    /// Returns the ports of `rule`, without the names that were resolved in known peers.
+    fn ports(&self, rule: &Rule) -> Option<Ports> {
+        if self.peer_ports.is_empty() { rule.ports.clone() } else { rule::ports(self.peer_ports, &[]) }
+    }
+
+    /// Returns the most that `rule` can allow to unlisted pods, or `None` if it waits for no list.
+    fn undecided(&self, rule: &Rule, namespaces: &[Arc<Namespace>], synced: &BTreeSet<Scope>) -> Option<Rule> {
+        let named = self.peer_ports.iter().filter(|port| matches!(port.port, Some(IntOrString::String(_))));
+        let protocols = Vec::from_iter(named.filter_map(|port| Protocol::parse(port.protocol.as_deref())));
+        let mut selectors = self.peers.iter().filter(|peer| peer.ip_block.is_none());
+        let mut widest = if selectors.any(|peer| !scope::is_listed(peer, self.namespace, namespaces, synced)) {
+            Rule { peers: None, ports: self.ports(rule) }
+        } else if !protocols.is_empty() && !synced.contains(&Scope::ALL) {
+            self.by_address(rule)?
+        } else {
+            return None;
+        };
+        if let Some(ports) = &mut widest.ports {
+            ports.numbered.extend(protocols.into_iter().map(|protocol| (protocol, 0..=u16::MAX)));
+        }
+        Some(widest)
+    }
+}
+
+/// Maps the rules of each policy in `filter`. Rules for unlisted pods stay as they are, and those for DNS are omitted.
+fn map_rules(
+    filter: &Filter,
+    direction: Direction,
+    policies: &[Arc<NetworkPolicy>],
+    map: impl Fn(&Rule, Source<'_>) -> Option<Rule>,
+) -> Vec<Vec<Rule>> {
+    let by_name = BTreeMap::from_iter(policies.iter().map(|policy| (key(&policy.metadata), policy)));
+    let mapped = filter.policies.iter().map(|policy| {
+        if policy.name == UNLISTED {
+            return policy.rules.clone();
+        }
+        let source = |index| Source::of(by_name.get(&policy.name)?, direction, index);
+        policy.rules.iter().enumerate().filter_map(|(index, rule)| map(rule, source(index)?)).collect()
+    });
+    mapped.collect()
+}
+
+/// Returns what the policies of `pod` allow, given the `rules` of each policy.
+fn access(pod: &Subject, rules: &[Vec<Rule>]) -> Access {
+    union(pod.policies.iter().flat_map(|index| &rules[*index]).flat_map(|rule| {
+        let peers = rule.peers.clone().unwrap_or_else(|| everywhere().into());
+        ranges(rule, &pod.ips).into_iter().take(MAX_RANGES).map(move |range| (range, peers.clone()))
+    }))
+}
+
+fn ranges(rule: &Rule, own: &[IpAddr]) -> Vec<Range> {
+    let Some(ports) = &rule.ports else { return vec![None] };
+    let numbered = ports.numbered.iter().map(|(protocol, range)| Some((*protocol, *range.start(), *range.end())));
+    let named = ports.named.iter().filter(|(ip, ..)| own.contains(ip));
+    numbered.chain(named.map(|(_, protocol, port)| Some((*protocol, *port, *port)))).collect()
+}
+
+fn union(grants: impl Iterator<Item = (Range, Vec<IpNet>)>) -> Access {
+    let mut all = BTreeMap::<Range, BTreeSet<IpNet>>::new();
+    for (range, peers) in grants {
+        if all.len() < MAX_RANGES || all.contains_key(&range) {
+            all.entry(range).or_default().extend(peers);
+        }
+    }
+    all.into_iter().map(|(range, peers)| (range, IpNet::aggregate(&Vec::from_iter(peers)))).collect()
+}
+
+fn common_access(a: &Access, b: &Access) -> Access {
+    let pairs = a.iter().flat_map(|a| b.iter().map(move |b| (a, b)));
+    union(pairs.filter_map(|(a, b)| Some((common_range(*a.0, *b.0)?, intersect(a.1, b.1)))))
+}
+
+fn common_range(a: Range, b: Range) -> Option<Range> {
+    let (Some(a), Some(b)) = (a, b) else { return Some(a.or(b)) };
+    let (first, last) = (a.1.max(b.1), a.2.min(b.2));
+    (a.0 == b.0 && first <= last).then_some(Some((a.0, first, last)))
+}
+
+/// Both lists must be ordered and without overlaps.
+fn intersect(a: &[IpNet], b: &[IpNet]) -> Vec<IpNet> {
+    let is_in = |network: &IpNet, list: &[IpNet]| {
+        let after = list.partition_point(|other| other.network() <= network.network());
+        list[..after].last().is_some_and(|other| other.contains(network))
+    };
+    let common = a.iter().filter(|it| is_in(it, b)).chain(b.iter().filter(|it| is_in(it, a)));
+    IpNet::aggregate(&common.copied().collect())
+}
+
+fn everywhere() -> [IpNet; 2] {
+    [Ipv4Net::default().into(), Ipv6Net::default().into()]
+}
+
+/// Returns the addresses in other nodes' pod CIDRs that no known pod has.
+fn unlisted_addresses(decision: &Decision) -> Vec<IpNet> {
+    let known = Vec::from_iter(decision.pods.iter().flat_map(|pod| pods::addresses(pod)).map(IpNet::from));
+    let others = everywhere().map(|family| rule::without(family, &known)).concat();
+    intersect(&others, &IpNet::aggregate(&decision.remote_cidrs))
+}
+
+fn rule_for(range: Range, peers: Vec<IpNet>) -> Option<Rule> {
+    let ports =
+        range.map(|(protocol, first, last)| Ports { numbered: vec![(protocol, first..=last)], ..Ports::default() });
+    (!peers.is_empty()).then_some(Rule { peers: Some(peers), ports })
+}
+
+/// Gives `pod` a policy with these rules, which it shares with pods that have the same.
+fn attach(rules: Vec<Rule>, pod: &mut Subject, policies: &mut Vec<Policy>) {
+    if rules.is_empty() {
+        return;
+    }
+    let policy = Policy { name: UNLISTED.to_owned(), rules };
+    let index = policies.iter().position(|other| *other == policy).unwrap_or(policies.len());
+    if index == policies.len() {
+        policies.push(policy);
+    }
+    pod.policies.push(index);
+}

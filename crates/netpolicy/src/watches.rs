@@ -1,0 +1,171 @@
+//! Decides which pod watches a node runs, and from which pods its rules are computed.
+//!
+//! - Peers only add to what is allowed, so a watch that has not synced opens nothing.
+//! - A watch stops only after all wanted ones have synced, so no known peer is lost in between.
+//! - A peer's address may already belong to a pod that no policy selects. While the API shows both with a sandbox on one
+//!   node, that node blocks the address, if it reports so. In all other cases the peer is denied until the possible
+//!   owners are listed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+
+use crate::plan::{Plan, key};
+use crate::pods;
+use crate::scope::{self, Scope};
+
+/// One watch of all pods replaces more watches than this. Upstream's API server allows 100 streams per connection.
+pub const MAX_WATCHES: usize = 80;
+/// How long a watch of all pods is kept after it was last needed, because its list is expensive.
+pub const LINGER: Duration = Duration::from_secs(300);
+
+/// The pod CIDRs of each node, by name.
+pub type PodCidrs<'a> = BTreeMap<&'a str, Vec<IpNet>>;
+
+/// The result of [`Planner::plan`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Decision {
+    /// The watches to run besides that of the node's own pods: at most one more than [`MAX_WATCHES`].
+    pub watches: BTreeSet<Scope>,
+    /// The pods to compute the rules from.
+    pub pods: Vec<Arc<Pod>>,
+    /// Whether `pods` has every peer. If not, the rules may allow too little.
+    pub is_complete: bool,
+    pub(crate) now: Duration,
+    pub(crate) synced: BTreeSet<Scope>,
+    /// The pod CIDRs of the other nodes.
+    pub(crate) remote_cidrs: Vec<IpNet>,
+}
+
+/// Plans the watches of one node.
+#[derive(Debug)]
+pub struct Planner {
+    node_name: String,
+    blocking_nodes: BTreeSet<String>,
+    watches_all_until: Duration,
+}
+
+impl Planner {
+    /// Creates the planner of a node that has no watches yet.
+    pub fn new(node_name: &str) -> Self {
+        Self { node_name: node_name.to_owned(), blocking_nodes: BTreeSet::new(), watches_all_until: Duration::ZERO }
+    }
+
+    /// Sets the nodes that [block reused addresses](mark_contested). All pods of any other node with a peer are watched.
+    pub fn set_blocking_nodes(&mut self, names: BTreeSet<String>) {
+        self.blocking_nodes = names;
+    }
+
+    /// Decides from the node's `own` pods and those of its `synced` watches. `now` is any monotonic time.
+    pub fn plan(
+        &mut self,
+        policies: &[Arc<NetworkPolicy>],
+        namespaces: &[Arc<Namespace>],
+        cidrs: &PodCidrs<'_>,
+        own: &[Arc<Pod>],
+        synced: &BTreeMap<Scope, Vec<Arc<Pod>>>,
+        now: Duration,
+    ) -> Decision {
+        let mut known = Vec::from_iter(own.iter().filter(|pod| pods::node(pod) == self.node_name).cloned());
+        let peers = scope::of_peers(policies, &known, namespaces);
+        let is_synced = |scope: &Scope| synced.keys().any(|running| running.covers(scope));
+        let mut is_complete = peers.iter().all(is_synced);
+        let has_all = is_complete && peers.contains(&Scope::ALL);
+        let mut wanted = peers.clone();
+        for pod in newest(synced).into_values().filter(|pod| pods::node(pod) != self.node_name) {
+            if !has_all && peers.iter().any(|scope| scope.contains(pod)) {
+                let is_guarded = pods::missing_sandbox(pod).is_none() && self.blocking_nodes.contains(pods::node(pod));
+                let mut rivals = rivals(pod, cidrs, is_guarded);
+                rivals.retain(|scope| scope != &Scope::of_node(&self.node_name));
+                let blocks_reuse = |scope: &Scope| is_guarded && *scope == Scope::of_node(pods::node(pod));
+                let is_admitted = rivals.iter().all(|scope| is_synced(scope) || blocks_reuse(scope));
+                wanted.extend(rivals);
+                if !is_admitted {
+                    is_complete = false;
+                    continue;
+                }
+            }
+            known.push(pod.clone());
+        }
+        let others = cidrs.iter().filter(|(name, _)| **name != self.node_name);
+        let remote_cidrs = others.flat_map(|(_, cidrs)| cidrs).copied().collect();
+        let synced = BTreeSet::from_iter(synced.keys().cloned());
+        Decision {
+            watches: self.transition(wanted, synced.clone(), now),
+            pods: known,
+            is_complete,
+            now,
+            synced,
+            remote_cidrs,
+        }
+    }
+
+    fn transition(&mut self, wanted: BTreeSet<Scope>, synced: BTreeSet<Scope>, now: Duration) -> BTreeSet<Scope> {
+        let overlapping = |wanted: BTreeSet<Scope>| if wanted.is_subset(&synced) { wanted } else { &wanted | &synced };
+        let needs_all = wanted.contains(&Scope::ALL);
+        let watches = overlapping(wanted);
+        if needs_all || watches.len() > MAX_WATCHES {
+            self.watches_all_until = now + LINGER;
+        }
+        if now < self.watches_all_until { overlapping([Scope::ALL].into()) } else { watches }
+    }
+}
+
+/// Names all claimants of an address that the API shows for several of the node's `own` pods with a sandbox.
+///
+/// No sandbox has such a name, so the one with the address is blocked. Other nodes may watch only the former owner, and
+/// would give its access to the new one.
+pub fn mark_contested(plan: &mut Plan, own: &[Arc<Pod>]) {
+    for subject in plan.values_mut().flat_map(|filter| &mut filter.pods) {
+        let claimants = own.iter().filter(|pod| {
+            pods::missing_sandbox(pod).is_none() && pods::addresses(pod).any(|ip| subject.ips.contains(&ip))
+        });
+        let names = BTreeSet::from_iter(claimants.map(|pod| key(&pod.metadata)));
+        if names.len() > 1 {
+            subject.name = Vec::from_iter(names).join("/or/");
+        }
+    }
+}
+
+/// Returns the newest version of each pod, by namespace and name. Watches can overlap, and one can lag.
+fn newest(synced: &BTreeMap<Scope, Vec<Arc<Pod>>>) -> BTreeMap<(&str, &str), &Arc<Pod>> {
+    let version = |pod: &Pod| pod.metadata.resource_version.as_ref()?.parse::<u64>().ok();
+    let mut newest = BTreeMap::new();
+    for pod in synced.values().flatten() {
+        let kept = newest.entry((pods::namespace(&pod.metadata), pods::name(&pod.metadata))).or_insert(pod);
+        if version(pod) > version(kept) {
+            *kept = pod;
+        }
+    }
+    newest
+}
+
+/// Returns the scopes in which another pod may have taken an address of `pod`.
+///
+/// `is_guarded` means that the pod's node would block such a pod. That node is still watched while `pod` terminates,
+/// when reuse is likeliest, in case its report is out of date.
+fn rivals(pod: &Pod, cidrs: &PodCidrs<'_>, is_guarded: bool) -> Vec<Scope> {
+    let watches_node = !is_guarded || pod.metadata.deletion_timestamp.is_some();
+    let mut rivals = Vec::new();
+    for ip in pods::addresses(pod) {
+        let assigns = |cidrs: &[IpNet]| cidrs.iter().any(|cidr| cidr.contains(&ip));
+        match cidrs.get(pods::node(pod)) {
+            Some(own) if assigns(own) => rivals.extend(watches_node.then(|| Scope::of_node(pods::node(pod)))),
+            // Another CNI plugin assigned the address, and may reuse it on any node.
+            Some(_) => rivals.push(Scope::ALL),
+            // The caller does not watch Nodes.
+            None if cidrs.is_empty() => rivals.push(Scope::ALL),
+            // The Node was deleted. Its kubelet may still run, or another node may have its CIDR.
+            None => {
+                let successors = cidrs.iter().filter(|(_, cidrs)| assigns(cidrs)).map(|(name, _)| *name);
+                rivals.extend(successors.chain([pods::node(pod)]).map(Scope::of_node));
+            }
+        }
+    }
+    rivals
+}

@@ -1,0 +1,166 @@
+//! The watches that policies are resolved with: namespaces, DNS servers, this node's pods and their peers.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Change, Informer};
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::runtime::watcher::Config;
+use kube::{Api, Client, Resource};
+use netpolicy::handover::Handover;
+use netpolicy::scope::Scope;
+use netpolicy::watches::{Planner, mark_contested};
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::dns;
+use super::plan::{Plan, plan};
+use super::pods::{self, Pods};
+use crate::plan::pod_cidrs;
+use crate::status;
+
+/// How often an unfinished list of pods is logged.
+const SLOW_LIST: Duration = Duration::from_secs(10);
+
+/// Starts informers that trigger a sync.
+#[derive(Clone)]
+pub(super) struct Watcher {
+    pub client: Client,
+    pub wake: Arc<Notify>,
+    pub token: CancellationToken,
+}
+
+impl Watcher {
+    /// Watches all objects of a kind. An update that leaves an object the `same` triggers no sync.
+    pub fn watch_all<K>(&self, trim: fn(&mut K), same: fn(&K, &K) -> bool) -> Informer<K>
+    where
+        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+    {
+        self.watch(Api::all(self.client.clone()), Config::default(), trim, same)
+    }
+
+    fn watch<K>(&self, api: Api<K>, config: Config, trim: fn(&mut K), same: fn(&K, &K) -> bool) -> Informer<K>
+    where
+        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+    {
+        let wake = self.wake.clone();
+        Informer::builder(api, config)
+            .trim(trim)
+            .on_change(move |change| {
+                if !matches!(change, Change::Updated { old, new } if same(old, new)) {
+                    wake.notify_one();
+                }
+            })
+            .start(self.token.clone())
+    }
+
+    /// Returns a watcher whose informers stop when the guard is dropped.
+    fn child(&self) -> (Self, DropGuard) {
+        let token = self.token.child_token();
+        (Self { token: token.clone(), ..self.clone() }, token.drop_guard())
+    }
+
+    fn pods(&self, scope: &Scope) -> PodWatch {
+        tracing::debug!(?scope, "watching pods for NetworkPolicies");
+        let api = match scope.namespace() {
+            Some(namespace) => Api::namespaced(self.client.clone(), namespace),
+            None => Api::all(self.client.clone()),
+        };
+        let config = Config {
+            label_selector: scope.label_selector(),
+            field_selector: scope.field_selector(),
+            ..Config::default()
+        };
+        let (watcher, stop) = self.child();
+        let informer = watcher.watch(api, config, pods::trim, |old, new| pods::relevant(old) == pods::relevant(new));
+        let (listing, scope) = (informer.clone(), scope.clone());
+        // Handlers are not called at the end of a list.
+        tokio::spawn(async move {
+            while tokio::time::timeout(SLOW_LIST, listing.synced()).await.is_err() {
+                tracing::error!(?scope, "timed out listing pods for NetworkPolicies; check API server connectivity");
+            }
+            watcher.wake.notify_one();
+        });
+        PodWatch { informer, _stop: stop }
+    }
+}
+
+struct PodWatch {
+    informer: Informer<Pod>,
+    _stop: DropGuard,
+}
+
+/// Watches until it is dropped.
+pub(super) struct Subjects {
+    node_name: String,
+    watcher: Watcher,
+    namespaces: Informer<Namespace>,
+    dns: Informer<EndpointSlice>,
+    own: PodWatch,
+    peers: BTreeMap<Scope, PodWatch>,
+    planner: Planner,
+    /// The origin of the planner's clock.
+    pub started: Instant,
+    _stop: DropGuard,
+}
+
+impl Subjects {
+    pub fn start(node_name: &str, watcher: &Watcher) -> Self {
+        let (watcher, stop) = watcher.child();
+        let trim = |namespace: &mut Namespace| pods::trim_metadata(&mut namespace.metadata);
+        let slices = Api::namespaced(watcher.client.clone(), dns::NAMESPACE);
+        Self {
+            node_name: node_name.to_owned(),
+            namespaces: watcher.watch_all(trim, |old, new| old.metadata.labels == new.metadata.labels),
+            dns: watcher.watch(slices, Config::default().labels(dns::SLICES), |_| (), |_, _| false),
+            own: watcher.pods(&Scope::of_node(node_name)),
+            peers: BTreeMap::new(),
+            planner: Planner::new(node_name),
+            started: Instant::now(),
+            watcher,
+            _stop: stop,
+        }
+    }
+
+    /// Waits for everything but the peers.
+    pub async fn synced(&self) {
+        tokio::join!(self.own.informer.synced(), self.namespaces.synced(), self.dns.synced());
+    }
+
+    /// Starts and stops peer watches. Returns the plan that `handover` chooses.
+    pub fn plan(
+        &mut self,
+        policies: &[Arc<NetworkPolicy>],
+        nodes: &[Arc<Node>],
+        handover: &mut Handover,
+    ) -> Option<Plan> {
+        let (own, namespaces) = (self.own.informer.list(), self.namespaces.list());
+        let cidrs = nodes.iter().map(|node| (pods::name(&node.metadata), pod_cidrs(node))).collect();
+        let blocking = nodes.iter().filter(|node| status::reports_isolation(node));
+        self.planner.set_blocking_nodes(blocking.filter_map(|node| node.metadata.name.clone()).collect());
+        let synced = self.peers.iter().filter(|(_, watch)| watch.informer.is_synced());
+        let synced = synced.map(|(scope, watch)| (scope.clone(), watch.informer.list())).collect();
+        let decision = self.planner.plan(policies, &namespaces, &cidrs, &own, &synced, self.started.elapsed());
+        if self.peers.extract_if(.., |scope, _| !decision.watches.contains(scope)).count() > 0 {
+            // This plan may have a pod whose deletion a stopped watch had yet to deliver.
+            self.watcher.wake.notify_one();
+        }
+        if decision.watches.contains(&Scope::ALL) && !self.peers.contains_key(&Scope::ALL) {
+            tracing::info!("NetworkPolicies of this node's pods require watching all pods");
+        }
+        for scope in &decision.watches {
+            self.peers.entry(scope.clone()).or_insert_with_key(|scope| self.watcher.pods(scope));
+        }
+        let servers = Vec::from_iter(self.dns.list().iter().map(|slice| dns::stand_in(slice)));
+        let (pods, servers) = (Pods::new(&decision.pods, &namespaces), Pods::new(&servers, &namespaces));
+        let mut latest = plan(&self.node_name, policies, &pods, &servers);
+        mark_contested(&mut latest, &own);
+        handover.choose(latest, policies, &namespaces, &decision)
+    }
+}
