@@ -1,54 +1,25 @@
-//! `hollow`: nodes that register, say that they live, and tell of their pods what kubelets would, without a container.
+//! `hollow` simulates nodes and their pods without running containers.
 //!
-//! What it costs the API server is what real nodes cost: a Lease renewed by each, a status for each pod that starts, and a
-//! deletion for each that goes. Only the watches are fewer: one for all nodes.
+//! By default, all nodes share one client and one pod watch ([`nodes`], [`pods`]). Given a client CA, each node has its own
+//! connection and identity, and makes a kubelet's requests ([`kubelet`]).
 
+mod flags;
+mod kubelet;
 mod nodes;
 mod pod;
 mod pods;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
-use daemon::{CancellationToken, LogArgs};
+use daemon::CancellationToken;
+
+use crate::flags::Flags;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// Simulates many nodes in one process for scale tests, without running containers
-#[derive(Debug, Parser)]
-#[command(name = "hollow", version = daemon::build_info::version(), args_override_self = true)]
-pub struct Flags {
-    /// Path to a kubeconfig file with authorization information
-    #[arg(long)]
-    pub kubeconfig: PathBuf,
-    /// Number of nodes to simulate
-    #[arg(long, default_value_t = 100)]
-    pub nodes: usize,
-    /// Prefix of the node names
-    #[arg(long, default_value = "hollow")]
-    pub prefix: String,
-    /// CPU capacity of each node
-    #[arg(long, default_value = "4")]
-    pub cpu: String,
-    /// Memory capacity of each node
-    #[arg(long, default_value = "32Gi")]
-    pub memory: String,
-    /// Maximum number of pods per node
-    #[arg(long, default_value_t = 110)]
-    pub pods: usize,
-    /// Interval between Lease renewals of each node, in seconds
-    #[arg(long, default_value_t = 10)]
-    pub renew_seconds: u64,
-    /// How long a pod with restartPolicy Never or OnFailure runs before it succeeds, in milliseconds
-    #[arg(long, default_value_t = 1_000)]
-    pub run_milliseconds: u64,
-    #[command(flatten)]
-    pub log: LogArgs,
-}
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
@@ -58,7 +29,11 @@ fn main() -> ExitCode {
     let ended = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {
             let token = daemon::shutdown::token()?;
-            run(flags, token).await
+            if flags.kubelet.client_ca_cert_file.is_some() {
+                tokio::task::LocalSet::new().run_until(kubelet::run(flags, token)).await
+            } else {
+                run(flags, token).await
+            }
         })
     });
     match ended {

@@ -15,13 +15,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::Flags;
+use crate::flags::Flags;
 
 const AT_ONCE: usize = 64;
 const RENEW_TIMEOUT: Duration = Duration::from_secs(30);
 const LEASES: &str = "kube-node-lease";
-const ZONES: usize = 3;
-const CONDITIONS: [[&str; 3]; 4] = [
+pub const ZONES: usize = 3;
+pub const CONDITIONS: [[&str; 3]; 4] = [
     ["MemoryPressure", "False", "KubeletHasSufficientMemory"],
     ["DiskPressure", "False", "KubeletHasNoDiskPressure"],
     ["PIDPressure", "False", "KubeletHasSufficientPID"],
@@ -42,7 +42,7 @@ impl Nodes {
     }
 
     pub fn name(&self, index: usize) -> String {
-        format!("{}-{index}", self.flags.prefix)
+        format!("{}-{}", self.flags.prefix, self.flags.first_index as usize + index)
     }
 
     pub async fn register(&self) -> anyhow::Result<()> {
@@ -56,7 +56,7 @@ impl Nodes {
 
     async fn register_one(&self, index: usize) -> anyhow::Result<()> {
         let name = self.name(index);
-        let zone = format!("zone-{}", index % ZONES);
+        let zone = format!("zone-{}", (self.flags.first_index as usize + index) % ZONES);
         let labels =
             json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone, "kubernetes.io/os": "linux"});
         let nodes = Api::<Node>::all(self.client.clone());
