@@ -13,6 +13,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 enum Command {
     Versus(bench::versus::Flags),
     Scale(bench::scale::Flags),
+    Capacity(bench::scale::capacity::Flags),
+    Train(bench::train::Flags),
 }
 
 fn main() -> ExitCode {
@@ -27,5 +29,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Versus(flags) => runtime.block_on(bench::versus::run(flags)),
         Command::Scale(flags) => runtime.block_on(bench::scale::run(flags)),
+        Command::Capacity(flags) => runtime.block_on(bench::scale::capacity::run(flags)),
+        Command::Train(flags) => runtime.block_on(bench::train::run(flags)),
     }
 }

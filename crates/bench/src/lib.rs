@@ -1,6 +1,6 @@
 //! Benchmarks: kube-store and etcd under the same load, side by side; and, in [`api`], the API server, in [`scheduler`],
 //! the scheduler alone, and in [`plane`] a whole control plane with hollow nodes. [`versus`] compares the control plane
-//! with upstream's, and [`scale`] runs it at upstream's published limits.
+//! with upstream's, and [`scale`] runs it at upstream's published limits. [`train`] is the load for code layout.
 //!
 //! Invariants
 //! - Both sides get the same flags where they mean the same, the same disk, the same client
@@ -41,6 +41,7 @@ mod report;
 mod run;
 pub mod scale;
 pub mod scheduler;
+pub mod train;
 pub mod versus;
 mod workloads;
 

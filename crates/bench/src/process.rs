@@ -58,7 +58,8 @@ fn cpu(stat: &str) -> Option<Duration> {
     Some(TICK * ticks)
 }
 
-fn number(text: &str, name: &str) -> Option<u64> {
+/// Returns the number after `name` in a file such as `/proc/meminfo`.
+pub fn number(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -102,6 +103,17 @@ impl Process {
 
     pub fn usage(&self) -> Result<Usage> {
         Usage::of(self.child.id())
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Returns the resident memory that no file backs, which leaves out code and etcd's mapped database.
+    pub(crate) fn anonymous_bytes(&self) -> Result<u64> {
+        let path = format!("/proc/{}/status", self.id());
+        let status = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+        Ok(number(&status, "RssAnon:").context("/proc/PID/status has no RssAnon")? << 10)
     }
 
     /// Its peak of memory is what it has now.

@@ -23,6 +23,7 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
     address: SocketAddr,
+    token: Option<Arc<str>>,
 }
 
 /// A request as it goes out.
@@ -58,7 +59,12 @@ impl Connection {
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         // Its end is seen by those who ask.
         tokio::spawn(connection);
-        Ok(Connection { sender, address })
+        Ok(Connection { sender, address, token: None })
+    }
+
+    /// Sends a bearer token with every request.
+    pub(crate) fn with_token(self, token: &str) -> Connection {
+        Connection { token: Some(token.into()), ..self }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -67,12 +73,15 @@ impl Connection {
 
     /// The body of an answer that says yes, to be read.
     pub async fn begin(&self, ask: Ask) -> Result<Incoming> {
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(ask.method)
             .uri(format!("https://{}{}", self.address, ask.path))
             .header(header::ACCEPT, ask.accept)
             .header(header::CONTENT_TYPE, ask.content_type)
             .body(Full::new(ask.body))?;
+        if let Some(token) = &self.token {
+            request.headers_mut().insert(header::AUTHORIZATION, format!("Bearer {token}").try_into()?);
+        }
         let mut sender = self.sender.clone();
         sender.ready().await?;
         let answer = sender.send_request(request).await.with_context(|| ask.path.clone())?;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use rustls::ClientConfig;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -47,6 +49,26 @@ impl Client {
 
     pub async fn read(&self, request: Ask) -> Result<Value> {
         self.connection().await?.read(request).await
+    }
+
+    /// Returns the items of a list.
+    pub async fn list<T: DeserializeOwned>(&self, request: Ask) -> Result<Vec<T>> {
+        #[derive(Deserialize)]
+        struct List<T> {
+            items: Option<Vec<T>>,
+        }
+        let path = request.path.clone();
+        let text = self.connection().await?.text(request).await?;
+        let list: List<T> = serde_json::from_slice(text.as_bytes()).with_context(|| format!("invalid list {path}"))?;
+        Ok(list.items.unwrap_or_default())
+    }
+
+    /// Sends a few requests, one after another.
+    pub async fn send_each(&self, requests: Vec<Ask>) -> Result<()> {
+        for request in requests {
+            self.send(request).await?;
+        }
+        Ok(())
     }
 
     pub async fn metrics(&self) -> Result<String> {

@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use pki::{Authority, Leaf};
 use rustls::ClientConfig;
 
-use super::Daemon::{self, ApiServer, ControllerManager, Scheduler, Store};
-use super::{Distribution, PerDaemon};
+use super::Daemon::{self, ApiServer, ControllerManager, Scheduler, SecondStore, Store};
+use super::{Distribution, Options, PerDaemon};
 use crate::api::server::{self, Files};
 use crate::cluster::free_ports;
 
@@ -22,10 +22,14 @@ pub struct Launch {
 }
 
 /// Writes certificates and kubeconfigs into `dir`, in which the daemons run.
-pub fn prepare(distribution: &Distribution, dir: &Path, extra: &[(Daemon, &str)]) -> Result<Launch> {
-    let (files, now, ports) = (Files(dir), Timestamp::now(), free_ports(Daemon::ALL.len() + 1)?);
-    let addresses: PerDaemon<_> = Daemon::ALL.into_iter().zip(ports[1..].iter().copied()).collect();
+/// The `extra` flags of the store also apply to the second store.
+pub fn prepare(distribution: &Distribution, options: &Options, dir: &Path, extra: &[(Daemon, &str)]) -> Result<Launch> {
+    let daemons: Vec<_> = Daemon::ALL.into_iter().chain(options.second_store.then_some(SecondStore)).collect();
+    // The first two ports are the stores' peer ports.
+    let (files, now, ports) = (Files(dir), Timestamp::now(), free_ports(daemons.len() + 2)?);
+    let addresses: PerDaemon<_> = daemons.into_iter().zip(ports[2..].iter().copied()).collect();
     let ca = Authority::create("kubernetes", now)?;
+    files.write("ca.key", &ca.key_pem)?;
     let authority = Authority::load(&ca)?;
     let kubeconfig = |name: &str, leaf: Leaf| {
         let (identity, url) = (authority.issue(&leaf, now)?, format!("https://{}", addresses[&ApiServer]));
@@ -35,12 +39,21 @@ pub fn prepare(distribution: &Distribution, dir: &Path, extra: &[(Daemon, &str)]
     let admin = server::identified(&ca, &kubeconfig("admin", Leaf::client("admin", Some("system:masters")))?)?;
     let mut commands = PerDaemon::new();
     for (&daemon, &address) in &addresses {
-        let mut command = Command::new(std::path::absolute(&distribution.binaries[&daemon])?);
+        let program = if daemon == SecondStore { Store } else { daemon };
+        let mut command = Command::new(std::path::absolute(&distribution.binaries[&program])?);
         match daemon {
             Store => command = server::store(command, dir, address, ports[0]),
+            SecondStore => {
+                let dir = dir.join("second");
+                std::fs::create_dir(&dir)?;
+                command = server::store(command, &dir, address, ports[1]);
+            }
             ApiServer => {
                 command.args(server::flags(&files, &ca, &authority, address, addresses[&Store])?);
                 command.args(["--service-cluster-ip-range=10.96.0.0/12", "--enable-admission-plugins=NodeRestriction"]);
+                command.args(addresses.get(&SecondStore).map(|store| {
+                    format!("--etcd-servers-overrides=/events#http://{store},coordination.k8s.io/leases#http://{store}")
+                }));
             }
             ControllerManager | Scheduler => {
                 let name = daemon.name();
@@ -54,8 +67,9 @@ pub fn prepare(distribution: &Distribution, dir: &Path, extra: &[(Daemon, &str)]
         if daemon == ControllerManager {
             command.args(["--use-service-account-credentials=true", "--service-account-private-key-file=sa.key"]);
         }
-        command.current_dir(dir).args(&distribution.flags[&daemon]);
-        command.args(extra.iter().filter(|(target, _)| *target == daemon).map(|(_, flag)| flag));
+        command.current_dir(dir).args(&distribution.flags[&program]);
+        command.args(extra.iter().filter(|(target, _)| *target == program).map(|(_, flag)| flag));
+        command.args(options.daemon_flag.iter().filter(|(target, _)| *target == daemon).map(|(_, flag)| flag));
         commands.insert(daemon, command);
     }
     Ok(Launch { commands, addresses, admin })

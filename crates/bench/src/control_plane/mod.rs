@@ -1,17 +1,24 @@
 //! Runs the four control-plane daemons, ours or upstream's, on loopback with TLS, RBAC and leader election.
 
 mod client;
+mod counters;
 mod distribution;
+pub mod events;
 mod launch;
+mod memory_guard;
 pub mod metrics;
+mod nodes;
+mod options;
+mod perf;
+mod pod_shape;
 pub mod requests;
 pub mod watch;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,21 +26,26 @@ use anyhow::{Context, Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use rustls::ClientConfig;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::Daemon::{ApiServer, ControllerManager, Scheduler, Store};
+use self::Daemon::{ApiServer, ControllerManager, Scheduler, SecondStore, Store};
 pub use self::client::{Client, WRITERS};
+pub use self::counters::Counters;
 pub use self::distribution::Distribution;
+pub use self::nodes::NodeMode;
+pub use self::options::Options;
+pub use self::pod_shape::PodShape;
 use crate::api::connection::Ask;
 use crate::connection::Connection;
-use crate::disk::Disk;
 use crate::pb::etcdserverpb::StatusResponse;
 use crate::process::{Process, Usage};
 
 const POLL: Duration = Duration::from_millis(20);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 const STOP_TIMEOUT: Duration = Duration::from_secs(300);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(180);
+const DRAIN_POLL: Duration = Duration::from_secs(5);
 const MAX_FLAG_VALUE: u64 = 10_000_000;
 /// The capacity of a hollow node.
 pub const MAX_PODS_PER_NODE: usize = 110;
@@ -42,10 +54,12 @@ pub const HEARTBEAT_SECONDS: u64 = 10;
 pub const SECOND: Duration = Duration::from_secs(1);
 
 /// The daemons, in start order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Daemon {
     Store,
+    /// Holds Events and Leases, with --second-store
+    SecondStore,
     ApiServer,
     ControllerManager,
     Scheduler,
@@ -54,11 +68,13 @@ pub enum Daemon {
 pub type PerDaemon<T> = BTreeMap<Daemon, T>;
 
 impl Daemon {
+    /// The daemons that every control plane has.
     pub const ALL: [Daemon; 4] = [Store, ApiServer, ControllerManager, Scheduler];
 
     pub fn name(self) -> &'static str {
         match self {
             Store => "store",
+            SecondStore => "second-store",
             ApiServer => "kube-apiserver",
             ControllerManager => "kube-controller-manager",
             Scheduler => "kube-scheduler",
@@ -80,35 +96,6 @@ pub fn mib(bytes: u64) -> f64 {
     rounded(bytes as f64 / f64::from(1 << 20))
 }
 
-#[derive(Debug, clap::Args)]
-pub struct Directories {
-    /// Directory with Coxswain's control-plane binaries and `hollow`
-    #[arg(long, value_name = "DIR")]
-    pub bin: PathBuf,
-    /// Directory for temporary data; it should be on a real disk
-    #[arg(long, default_value = "/var/tmp")]
-    dir: PathBuf,
-    /// Keep the daemons' logs in this directory
-    #[arg(long, value_name = "DIR")]
-    logs: Option<PathBuf>,
-}
-
-impl Directories {
-    fn temporary(&self) -> Result<tempfile::TempDir> {
-        let created = tempfile::Builder::new().prefix("cluster-bench.").tempdir_in(std::path::absolute(&self.dir)?);
-        created.with_context(|| format!("--dir: cannot create a directory in {}", self.dir.display()))
-    }
-
-    /// Checks the directories and describes the machine.
-    pub fn examine(&self) -> Result<Value> {
-        ensure!(self.bin.join("hollow").is_file(), "--bin: {} does not contain hollow", self.bin.display());
-        let disk = Disk::probe(self.temporary()?.path())?;
-        let load = std::fs::read_to_string("/proc/loadavg")?.split(' ').next().and_then(|n| n.parse::<f64>().ok());
-        Ok(json!({"cpus": std::thread::available_parallelism()?, "load_average": load,
-            "fsync_ms": rounded(disk.sync.as_secs_f64() * 1e3), "disk_in_memory": disk.in_memory}))
-    }
-}
-
 /// A running control plane. Dropping it kills its processes and removes its data.
 pub struct ControlPlane {
     pub api: Client,
@@ -116,9 +103,11 @@ pub struct ControlPlane {
     pub start_time: Duration,
     addresses: PerDaemon<SocketAddr>,
     admin: Arc<ClientConfig>,
-    store_connection: RefCell<Option<Connection>>,
-    hollow_binary: PathBuf,
-    hollow: RefCell<Option<Process>>,
+    pub options: Options,
+    name: String,
+    store_connections: RefCell<PerDaemon<Connection>>,
+    counted: RefCell<counters::PerProcess>,
+    hollow: RefCell<Vec<nodes::Group>>,
     daemons: RefCell<PerDaemon<Process>>,
     logs: PathBuf,
     /// Declared last, so that it is removed after the processes have exited.
@@ -130,23 +119,26 @@ impl ControlPlane {
     /// `name` is the subdirectory of `--logs`.
     pub async fn start(
         distribution: &Distribution,
-        directories: &Directories,
+        options: &Options,
         name: &str,
         flags: &[(Daemon, &str)],
     ) -> Result<Self> {
-        let dir = directories.temporary()?;
-        let logs = directories.logs.as_deref().unwrap_or(dir.path()).join(name);
+        memory_guard::raise_oom_score();
+        let dir = options.temporary()?;
+        let logs = options.logs.as_deref().unwrap_or(dir.path()).join(name);
         std::fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
-        let launch = launch::prepare(distribution, dir.path(), flags)?;
+        let launch = launch::prepare(distribution, options, dir.path(), flags)?;
         let admin = Arc::new(launch.admin);
         let mut plane = Self {
             api: Client::new(launch.addresses[&ApiServer], admin.clone()),
             start_time: Duration::ZERO,
             addresses: launch.addresses,
             admin,
-            hollow_binary: directories.bin.join("hollow"),
+            options: options.clone(),
+            name: name.to_owned(),
+            counted: RefCell::default(),
             hollow: RefCell::default(),
-            store_connection: RefCell::default(),
+            store_connections: RefCell::default(),
             daemons: RefCell::default(),
             logs,
             dir,
@@ -155,7 +147,7 @@ impl ControlPlane {
         for (daemon, command) in launch.commands {
             let process = Process::start(command, &plane.log(daemon))?;
             plane.daemons.get_mut().insert(daemon, process);
-            if matches!(daemon, Store | ApiServer) {
+            if matches!(daemon, Store | SecondStore | ApiServer) {
                 let ready = plane.supervise(START_TIMEOUT, plane.wait_ready(daemon)).await;
                 ready.with_context(|| format!("{} did not become ready", daemon.name()))?;
             }
@@ -163,6 +155,11 @@ impl ControlPlane {
         let account = plane.api.until("/api/v1/namespaces/default/serviceaccounts", 1, |_| true);
         plane.supervise(START_TIMEOUT, account).await.context("the default ServiceAccount was not created")?;
         plane.start_time = started.elapsed();
+        if options.second_store {
+            // The controller manager has written its Lease by now. An empty store has revision 1.
+            let revision = plane.store_status(SecondStore).await?.header.map_or(0, |header| header.revision);
+            ensure!(revision > 1, "--second-store: this API server ignores --etcd-servers-overrides");
+        }
         Ok(plane)
     }
 
@@ -171,12 +168,20 @@ impl ControlPlane {
         Client::new(self.addresses[&daemon], self.admin.clone())
     }
 
-    /// Waits until the store or the API server serves requests.
-    async fn wait_ready(&self, daemon: Daemon) -> Result<()> {
+    /// Opens a connection that authenticates with a bearer token instead of a certificate.
+    pub async fn connect_with_token(&self, token: &str) -> Result<crate::api::connection::Connection> {
+        let mut tls = daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?;
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        let opening = crate::api::connection::Connection::open(self.addresses[&ApiServer], Arc::new(tls));
+        Ok(Box::pin(opening).await?.with_token(token))
+    }
+
+    /// Waits until a store or the API server serves requests.
+    pub async fn wait_ready(&self, daemon: Daemon) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT - SECOND;
         loop {
             let ready = match daemon {
-                Store => crate::cluster::serves(self.addresses[&Store], None).await,
+                Store | SecondStore => crate::cluster::serves(self.addresses[&daemon], None).await,
                 _ => self.api.send(Ask::get("/readyz")).await,
             };
             if ready.is_ok() || Instant::now() > deadline {
@@ -186,12 +191,12 @@ impl ControlPlane {
         }
     }
 
-    /// Runs `work`, and fails if it exceeds the limit or a process exits.
+    /// Runs `work`, and fails if it exceeds the limit, a process exits or memory runs low.
     pub async fn supervise<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
         let mut work = Box::pin(timeout(limit, work));
         loop {
             let result = timeout(SECOND, &mut work).await;
-            self.check_hollow()?;
+            self.check_hollow_and_memory()?;
             if let Some((daemon, error)) = self.exited() {
                 return Err(error.context(daemon.name()));
             }
@@ -209,15 +214,17 @@ impl ControlPlane {
             .find_map(|(daemon, process)| Some((*daemon, process.check_running().err()?)))
     }
 
-    pub fn check_hollow(&self) -> Result<()> {
-        self.hollow.borrow_mut().as_mut().map_or(Ok(()), Process::check_running).context("hollow")
+    /// Fails if hollow has exited, or if the machine is close to running out of memory.
+    pub fn check_hollow_and_memory(&self) -> Result<()> {
+        memory_guard::check()?;
+        self.hollow.borrow_mut().iter_mut().try_for_each(|group| group.process.check_running()).context("hollow")
     }
 
     /// Stops the daemons with SIGTERM, clients before their servers.
     pub async fn stop(self) -> Result<()> {
         self.stop_kubelets();
         // A server waits for its open connections.
-        drop((self.api, self.store_connection));
+        drop((self.api, self.store_connections));
         for (daemon, process) in self.daemons.into_inner().into_iter().rev() {
             let stopped = tokio::time::timeout(STOP_TIMEOUT, process.stop()).await;
             stopped.with_context(|| format!("{} did not exit after SIGTERM", daemon.name()))??;
@@ -230,24 +237,13 @@ impl ControlPlane {
         self.daemons.borrow_mut().get_mut(&daemon).context("the daemon was never started")?.restart()
     }
 
-    /// Starts hollow nodes named `node-N` and waits until they are ready and untainted.
-    pub async fn start_nodes(&self, count: usize, renew_seconds: u64) -> Result<()> {
-        let mut command = Command::new(&self.hollow_binary);
-        command.arg("--kubeconfig").arg(self.dir.path().join("admin.conf")).arg("--prefix=node");
-        command.args([format!("--nodes={count}"), format!("--renew-seconds={renew_seconds}")]);
-        self.hollow.replace(Some(Process::start(command, &self.logs.join("hollow.log"))?));
-        self.api.until("/api/v1/nodes", count, |node| node.has_condition("Ready") && node.spec.taints.is_empty()).await
-    }
-
-    /// Stops the hollow kubelets. Their Node objects remain.
-    pub fn stop_kubelets(&self) {
-        self.hollow.take();
-    }
-
     /// Creates namespaces named `bench-N` and waits until they accept pods.
-    pub async fn create_namespaces(&self, count: usize) -> Result<()> {
-        let create = |n| requests::post("/api/v1/namespaces", &json!({"metadata": {"name": format!("bench-{n}")}}));
-        self.api.send_all(count, &create).await?;
+    pub async fn create_namespaces(&self, numbers: Range<usize>) -> Result<()> {
+        let create = |n| {
+            let name = format!("bench-{}", numbers.start + n);
+            requests::post("/api/v1/namespaces", &json!({"metadata": {"name": name}}))
+        };
+        self.api.send_all(numbers.len(), &create).await?;
         let all = self.api.count("/api/v1/namespaces").await?;
         self.api.until("/api/v1/serviceaccounts?fieldSelector=metadata.name%3Ddefault", all, |_| true).await
     }
@@ -256,23 +252,65 @@ impl ControlPlane {
         self.daemons.borrow().iter().map(|(daemon, process)| Ok((*daemon, process.usage()?))).collect()
     }
 
-    /// Returns the CPU time of the hollow kubelets, or zero if they are not running.
-    pub fn hollow_cpu(&self) -> Result<Duration> {
-        self.hollow.borrow().as_ref().map_or(Ok(Duration::ZERO), |hollow| Ok(hollow.usage()?.cpu))
+    pub fn resident_mib(&self) -> Result<PerDaemon<f64>> {
+        Ok(self.usage()?.into_iter().map(|(daemon, usage)| (daemon, mib(usage.memory_bytes))).collect())
+    }
+
+    pub fn anonymous_mib(&self) -> Result<PerDaemon<f64>> {
+        self.daemons.borrow().iter().map(|(daemon, process)| Ok((*daemon, mib(process.anonymous_bytes()?)))).collect()
+    }
+
+    pub fn daemons(&self) -> impl Iterator<Item = Daemon> {
+        self.addresses.keys().copied()
     }
 
     pub fn log(&self, daemon: Daemon) -> PathBuf {
         self.logs.join(format!("{}.log", daemon.name()))
     }
 
-    pub async fn store_status(&self) -> Result<StatusResponse> {
-        let connection = match self.store_connection.take() {
-            Some(connection) => connection,
-            None => Box::pin(Connection::open(self.addresses[&Store], None)).await?,
+    async fn store_status(&self, store: Daemon) -> Result<StatusResponse> {
+        let kept = self.store_connections.borrow_mut().remove(&store);
+        let mut status = None;
+        if let Some(connection) = kept {
+            // The connection is broken if the store has restarted.
+            status = connection.status().await.ok().map(|status| (status, connection));
+        }
+        let (status, connection) = match status {
+            Some(found) => found,
+            None => {
+                let connection = Box::pin(Connection::open(self.addresses[&store], None)).await?;
+                (connection.status().await?, connection)
+            }
         };
-        let status = connection.status().await?;
-        self.store_connection.replace(Some(connection));
+        self.store_connections.borrow_mut().insert(store, connection);
         Ok(status)
+    }
+
+    pub async fn store_statuses(&self) -> Result<Vec<StatusResponse>> {
+        let stores = self.daemons().filter(|daemon| matches!(daemon, Store | SecondStore));
+        futures::future::try_join_all(stores.map(|store| self.store_status(store))).await
+    }
+
+    /// Returns the sum of the stores' revisions, which counts writes.
+    pub async fn revision(&self) -> Result<i64> {
+        let headers = self.store_statuses().await?.into_iter().map(|status| status.header);
+        headers.map(|header| Ok(header.context("the store's status has no header")?.revision)).sum()
+    }
+
+    /// Waits until little more than heartbeats is written, so that queued Events do not count towards later work.
+    pub async fn drain_writes(&self) -> Result<()> {
+        // The margin is for node status updates and leader election.
+        let limit = 1.1 * self.node_count() as f64 / HEARTBEAT_SECONDS as f64 + 5.0;
+        let started = Instant::now();
+        while started.elapsed() < DRAIN_TIMEOUT {
+            let (before, at) = (self.revision().await?, Instant::now());
+            sleep(DRAIN_POLL).await;
+            if (self.revision().await? - before) as f64 / at.elapsed().as_secs_f64() <= limit {
+                return Ok(());
+            }
+        }
+        eprintln!("warning: the daemons were still busy writing after {DRAIN_TIMEOUT:?}");
+        Ok(())
     }
 
     pub async fn store_quota_bytes(&self) -> Result<u64> {
@@ -280,13 +318,21 @@ impl ControlPlane {
         Ok(metrics::total(&text, "etcd_server_quota_backend_bytes").context("the store reports no quota")? as u64)
     }
 
-    /// Returns how many Events each daemon has dropped since it started. Upstream's daemons do not count them.
-    pub async fn dropped_events(&self) -> Result<PerDaemon<u64>> {
-        let mut dropped = PerDaemon::new();
+    /// Returns the nodes' counters, and the Events dropped and pods evicted by the daemons since their first start.
+    pub async fn counters(&self) -> Result<Counters> {
+        const METRICS: [(&str, &str); 2] = [
+            ("events_dropped", "coxswain_events_dropped_total"),
+            ("evicted_pods", "taint_eviction_controller_pod_deletions_total"),
+        ];
         for daemon in [ControllerManager, Scheduler] {
+            let pid = self.daemons.borrow()[&daemon].id();
             let text = self.client(daemon).metrics().await.context(daemon.name())?;
-            dropped.extend(metrics::total(&text, "coxswain_events_dropped_total").map(|count| (daemon, count as u64)));
+            let read =
+                |(name, metric)| Some((format!("{}/{name}", daemon.name()), metrics::total(&text, metric)? as u64));
+            self.counted.borrow_mut().0.insert(pid, Counters(METRICS.into_iter().filter_map(read).collect()));
         }
-        Ok(dropped)
+        let mut total = self.node_counters().await?;
+        total.merge(&self.counted.borrow().total());
+        Ok(total)
     }
 }

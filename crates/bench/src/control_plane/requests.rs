@@ -1,11 +1,11 @@
-//! Requests that both `versus` and `scale` send.
+//! Requests that several commands send.
 
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::api::connection::Ask;
 
-/// All Deployments made by [`deployment`].
+/// All Deployments made by [`super::PodShape::deployment`].
 pub const DEPLOYMENTS: &str = "/apis/apps/v1/deployments?labelSelector=bench";
 
 pub fn post(path: impl Into<String>, object: &Value) -> Ask {
@@ -16,17 +16,24 @@ pub fn deployments_in(namespace: usize) -> String {
     format!("/apis/apps/v1/namespaces/bench-{namespace}/deployments")
 }
 
-/// The Deployment `web-N`, with small pods that have only the default tolerations.
-pub fn deployment(n: usize, replicas: usize) -> Value {
-    let mut deployment = crate::plane::workload(n, replicas);
-    deployment["metadata"]["labels"] = json!({"bench": "true"});
-    deployment["spec"]["template"]["spec"]["tolerations"] = json!([]);
-    deployment
+pub fn merge_patch(path: impl Into<String>, patch: &Value) -> Ask {
+    Ask { content_type: "application/merge-patch+json", ..Ask::json(Method::PATCH, path, patch.to_string()) }
+}
+
+/// Lists only the metadata of objects.
+pub fn list_metadata(path: impl Into<String>) -> Ask {
+    Ask { accept: "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", ..Ask::get(path) }
+}
+
+/// Creates the Service `web-N`, which selects the pods of the Deployment `web-TARGET`.
+pub fn service(namespace: usize, n: usize, target: usize) -> Ask {
+    let spec = json!({"selector": {"app": format!("web-{target}")}, "ports": [{"port": 80}]});
+    let path = format!("/api/v1/namespaces/bench-{namespace}/services");
+    post(path, &json!({"metadata": {"name": format!("web-{n}")}, "spec": spec}))
 }
 
 /// Starts a rolling update of `web-N`.
 pub fn roll_out(namespace: usize, n: usize, release: usize) -> Ask {
     let template = json!({"metadata": {"annotations": {"example.com/release": release.to_string()}}});
-    let (path, patch) = (format!("{}/web-{n}", deployments_in(namespace)), json!({"spec": {"template": template}}));
-    Ask { content_type: "application/merge-patch+json", ..Ask::json(Method::PATCH, path, patch.to_string()) }
+    merge_patch(format!("{}/web-{n}", deployments_in(namespace)), &json!({"spec": {"template": template}}))
 }

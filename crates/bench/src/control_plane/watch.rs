@@ -27,6 +27,7 @@ pub struct Object {
 pub struct Metadata {
     pub uid: String,
     pub generation: u64,
+    pub deletion_timestamp: Option<String>,
     resource_version: String,
 }
 
@@ -39,8 +40,12 @@ pub struct Spec {
 
 impl Object {
     pub fn has_condition(&self, name: &str) -> bool {
+        self.condition_is(name, "True")
+    }
+
+    pub fn condition_is(&self, name: &str, status: &str) -> bool {
         let mut conditions = self.status["conditions"].as_array().into_iter().flatten();
-        conditions.any(|condition| condition["type"] == name && condition["status"] == "True")
+        conditions.any(|condition| condition["type"] == name && condition["status"] == status)
     }
 
     /// Whether a Deployment has only available pods of its current template.
@@ -51,8 +56,6 @@ impl Object {
     }
 }
 
-type Condition = fn(&Object) -> bool;
-
 #[derive(Default)]
 struct Progress {
     matching: HashSet<String>,
@@ -61,7 +64,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn apply(&mut self, line: &[u8], condition: Condition) -> Result<()> {
+    fn apply(&mut self, line: &[u8], condition: impl Fn(&Object) -> bool) -> Result<()> {
         #[derive(Deserialize)]
         struct Event {
             r#type: String,
@@ -87,7 +90,7 @@ impl Progress {
 
 impl Client {
     /// Waits until `count` objects at `path`, which may have selectors, meet the condition at the same time.
-    pub async fn until(&self, path: &str, count: usize, condition: Condition) -> Result<()> {
+    pub async fn until(&self, path: &str, count: usize, condition: impl Fn(&Object) -> bool) -> Result<()> {
         let separator = if path.contains('?') { '&' } else { '?' };
         let mut progress = Progress::default();
         loop {
@@ -103,7 +106,7 @@ impl Client {
                 let frame = frame.with_context(|| format!("the watch of {path} failed"))?;
                 let mut rest = frame.data_ref().map_or(&[][..], |data| data);
                 while rest.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-                    progress.apply(&line, condition)?;
+                    progress.apply(&line, &condition)?;
                     line.clear();
                     if progress.matching.len() >= count {
                         return Ok(());

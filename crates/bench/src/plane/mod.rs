@@ -265,7 +265,7 @@ fn tolerations() -> Value {
 }
 
 /// A Deployment or a ReplicaSet.
-pub(crate) fn workload(n: usize, replicas: usize) -> Value {
+fn workload(n: usize, replicas: usize) -> Value {
     let name = format!("web-{n}");
     let spec = json!({"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template(&name)});
     json!({"metadata": {"name": name}, "spec": spec})

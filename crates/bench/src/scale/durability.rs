@@ -3,18 +3,17 @@
 use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
 use serde_json::json;
 
 use super::Run;
 use crate::api::connection::Ask;
 use crate::control_plane::Client;
-use crate::control_plane::requests::post;
+use crate::control_plane::requests::{list_metadata, post};
 use crate::control_plane::watch::Object;
 
-const MARKERS: &str = "/api/v1/namespaces/default/configmaps";
-const COLLECTIONS: [&str; 3] = [MARKERS, "/api/v1/services", "/apis/apps/v1/deployments"];
-const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
+pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+const COLLECTIONS: [&str; 4] = [CONFIG_MAPS, LEASES, "/api/v1/services", "/apis/apps/v1/deployments"];
 
 /// The UID and generation that each write returned. Every write creates an object or changes its spec.
 #[derive(Default)]
@@ -36,22 +35,17 @@ pub(super) async fn write(run: &Run<'_>, client: &Client, request: Ask) -> Resul
     Ok(())
 }
 
-/// Creates a ConfigMap that must exist at the end.
-pub(super) async fn write_marker(run: &Run<'_>, client: &Client) -> Result<()> {
+/// Creates an empty ConfigMap or Lease that must exist at the end.
+pub(super) async fn write_marker(run: &Run<'_>, client: &Client, collection: &str) -> Result<()> {
     let marker = json!({"metadata": {"name": format!("marker-{:x}", rand::random::<u64>())}});
-    write(run, client, post(MARKERS, &marker)).await
+    write(run, client, post(collection, &marker)).await
 }
 
 pub(super) async fn verify(run: &Run<'_>) -> Result<()> {
-    #[derive(Deserialize)]
-    struct List {
-        items: Option<Vec<Object>>,
-    }
-    let (connection, mut generations) = (run.plane.api.connection().await?, HashMap::new());
+    let mut generations = HashMap::new();
     for path in COLLECTIONS {
-        let response = connection.text(Ask { accept: METADATA_LIST, ..Ask::get(path) }).await?;
-        let list: List = serde_json::from_slice(response.as_bytes()).with_context(|| format!("invalid list {path}"))?;
-        generations.extend(list.items.into_iter().flatten().map(|item| (item.metadata.uid, item.metadata.generation)));
+        let items: Vec<Object> = run.plane.api.list(list_metadata(path)).await?;
+        generations.extend(items.into_iter().map(|item| (item.metadata.uid, item.metadata.generation)));
     }
     let acknowledged = run.acknowledged.borrow();
     let (writes, lost) = (acknowledged.0.len(), acknowledged.lost(&generations));

@@ -1,70 +1,160 @@
-//! Kills the store and the API server, and restarts daemons that exit, as systemd would.
+//! Kills the stores and the API server, measures their recovery, and restarts daemons that exit, as systemd would.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use futures::future::join_all;
 use serde_json::json;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Run;
-use super::durability::write_marker;
-use crate::control_plane::Daemon::{self, ApiServer, Store};
-use crate::control_plane::{SECOND, rounded};
+use super::durability::{CONFIG_MAPS, LEASES, write_marker};
+use super::report::Kill;
+use crate::control_plane::Daemon::{self, ApiServer, SecondStore, Store};
+use crate::control_plane::watch::Object;
+use crate::control_plane::{Counters, NodeMode, SECOND, rounded};
 
-/// The kills, with their times as fractions of the run. The API server comes last, so that its cache is rebuilt from
-/// the recovered store and cannot hide a lost write.
-const KILLS: [(Daemon, f64); 2] = [(Store, 0.1), (ApiServer, 0.2)];
 const WRITERS_AT_KILL: usize = 8;
 /// One more writer kills the daemon as soon as this many of its writes have returned.
 const WRITES_BEFORE_KILL: usize = 10;
 const RETRY: Duration = Duration::from_millis(100);
-const MAX_DOWNTIME_SECONDS: f64 = 300.0;
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+/// Nodes are back once all stay healthy for this long, because a resumed watch can still expire and relist.
+const STABLE_SECONDS: f64 = 5.0;
+/// The node lifecycle controller's grace period of 50 s, and two of its checks.
+const NOT_READY_DELAY: Duration = Duration::from_secs(60);
 const MAX_RESTARTS: usize = 10;
 
-pub(super) async fn kill_daemons(run: &Run<'_>) -> Result<()> {
+/// Orders the kills. The API server comes last, so that its cache is rebuilt from the recovered stores and cannot hide
+/// a lost write.
+pub(super) fn plan(run: &Run<'_>, stores: Duration, api_server: Duration) -> Vec<(Daemon, Duration)> {
+    let kills = [(Store, stores), (SecondStore, stores), (ApiServer, api_server)].into_iter();
+    kills.filter(|(daemon, _)| !run.settings.no_kills && run.plane.daemons().any(|it| it == *daemon)).collect()
+}
+
+/// Each kill waits for its time, and for the end of the previous outage.
+pub(super) async fn kill_daemons(run: &Run<'_>, kills: &[(Daemon, Duration)]) -> Result<()> {
     let start = Instant::now();
-    for (daemon, fraction) in KILLS {
-        sleep_until(start + Duration::from_secs(run.sizes.seconds).mul_f64(fraction)).await;
-        kill(run, daemon).await.with_context(|| format!("{} did not recover from SIGKILL", daemon.name()))?;
+    for &(daemon, after) in kills {
+        sleep_until(start + after).await;
+        let measured = Box::pin(measure_kill(run, daemon)).await;
+        let kill = measured.with_context(|| format!("the cluster did not recover from killing {}", daemon.name()))?;
+        let mut line = json!(kill);
+        line["bench"] = "kill".into();
+        println!("{line}");
+        run.record.borrow_mut().kills.push(kill);
     }
     Ok(())
 }
 
-async fn kill(run: &Run<'_>, daemon: Daemon) -> Result<()> {
+async fn measure_kill(run: &Run<'_>, daemon: Daemon) -> Result<Kill> {
+    let before = counters(run).await?;
+    let not_ready_before = run.record.borrow().not_ready.len();
     let client = run.plane.client(ApiServer);
+    let markers = if daemon == SecondStore { LEASES } else { CONFIG_MAPS };
     // Writes that are acknowledged just before the kill are the most likely to be lost. Others may fail.
     let write = async |count: usize| {
         for _ in 0..count {
-            let _ = write_marker(run, &client).await;
+            let _ = write_marker(run, &client, markers).await;
         }
     };
+    let mut pending = "the writes before the kill".to_owned();
     let kill_and_recover = async {
         write(WRITES_BEFORE_KILL).await;
         let killed = run.now();
         run.record.borrow_mut().outages.push(killed..f64::INFINITY);
         run.plane.restart(daemon)?;
-        while let Err(error) = write_marker(run, &client).await {
-            ensure!(run.now() - killed < MAX_DOWNTIME_SECONDS, error);
+        pending = "a successful write".to_owned();
+        while let Err(error) = write_marker(run, &client, markers).await {
+            pending = format!("a successful write: {error:#}");
             sleep(RETRY).await;
         }
-        anyhow::Ok(killed..run.now())
+        let writable = run.now();
+        pending = "/readyz and the nodes".to_owned();
+        run.plane.wait_ready(ApiServer).await?;
+        anyhow::Ok([killed, writable, run.now(), nodes_back(run).await])
     };
     let writers = join_all((0..WRITERS_AT_KILL).map(|_| write(2 * WRITES_BEFORE_KILL)));
-    let down = tokio::join!(kill_and_recover, writers).0?;
+    let times = timeout(RECOVERY_TIMEOUT, Box::pin(futures::future::join(kill_and_recover, writers))).await;
+    let [killed, writable, ready, back] =
+        times.with_context(|| format!("waited {RECOVERY_TIMEOUT:?} for {pending}"))?.0?;
+    let end = back + run.settings.recovery_seconds as f64;
     if let Some(outage) = run.record.borrow_mut().outages.last_mut() {
-        outage.end = down.end + run.sizes.recovery_seconds as f64;
+        outage.end = end;
     }
-    let (at, seconds) = (rounded(down.start), rounded(down.end - down.start));
-    println!("{}", json!({"bench": "kill", "daemon": daemon, "at_seconds": at, "seconds_until_writable": seconds}));
-    Ok(())
+    sleep_until(run.started + SECOND.mul_f64(end)).await;
+    if daemon == ApiServer {
+        // This is the last kill, so the run must not end before its effect on the nodes can show.
+        sleep_until(run.started + SECOND.mul_f64(killed) + NOT_READY_DELAY).await;
+    }
+    let counted = counters(run).await?.since(&before);
+    let is_separate = run.plane.options.node_mode == NodeMode::Separate;
+    Ok(Kill {
+        daemon,
+        at_seconds: rounded(killed),
+        seconds_until_writable: rounded(writable - killed),
+        seconds_until_ready: rounded(ready - killed),
+        seconds_until_nodes_back: is_separate.then(|| rounded(back - killed)),
+        not_ready_nodes: not_ready_nodes(run.record.borrow().not_ready.len() - not_ready_before, &counted),
+        evicted_pods: counted.evicted_pods(),
+        dropped_events: counted.dropped_events().values().sum(),
+        node_relists: counted.0.get("relists").copied(),
+        node_watch_resumes: counted.0.get("watch_resumes").copied(),
+    })
+}
+
+/// Waits for a leader that is restarting after an outage.
+async fn counters(run: &Run<'_>) -> Result<Counters> {
+    let retrying = async {
+        loop {
+            if let Ok(counters) = run.plane.counters().await {
+                return counters;
+            }
+            sleep(SECOND).await;
+        }
+    };
+    timeout(RECOVERY_TIMEOUT, Box::pin(retrying)).await.context("cannot read the daemons' metrics")
+}
+
+/// Returns the time from which all nodes have stayed healthy.
+async fn nodes_back(run: &Run<'_>) -> f64 {
+    let mut since = None;
+    loop {
+        let is_healthy = run.plane.nodes_are_healthy().await;
+        since = is_healthy.then(|| since.unwrap_or_else(|| run.now()));
+        if let Some(since) = since.filter(|since| run.now() - since >= STABLE_SECONDS) {
+            return since;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// The watch can miss a node while it reconnects, but a node also counts when it finds itself NotReady.
+pub(super) fn not_ready_nodes(watched: usize, counted: &Counters) -> u64 {
+    counted.get("node_ready_repairs").max(watched as u64)
+}
+
+/// Records the nodes that the node lifecycle controller marks as unreachable. Never returns.
+pub(super) async fn watch_nodes(run: &Run<'_>) -> Result<()> {
+    let client = run.plane.client(ApiServer);
+    let record = |node: &Object| {
+        if node.condition_is("Ready", "Unknown") {
+            run.record.borrow_mut().not_ready.insert(node.metadata.uid.clone());
+        }
+        false
+    };
+    loop {
+        // The watch ends only with an error, such as a killed API server.
+        let _ = client.until("/api/v1/nodes", 1, record).await;
+        sleep(SECOND).await;
+    }
 }
 
 /// Restarts daemons that exit, for example after losing their Lease. Returns only with an error.
 pub(super) async fn supervise(run: &Run<'_>) -> Result<()> {
     loop {
         sleep(SECOND).await;
-        run.plane.check_hollow()?;
+        run.plane.check_hollow_and_memory()?;
         let Some((daemon, error)) = run.plane.exited() else { continue };
         let at = rounded(run.now());
         println!("{}", json!({"bench": "exit", "daemon": daemon, "at_seconds": at, "error": error.to_string()}));

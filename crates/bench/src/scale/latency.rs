@@ -57,6 +57,14 @@ impl Probe {
         }
     }
 
+    /// Counts the requests outside the outages that failed or reached the limit.
+    pub fn missed(self, requests: &[Request], outages: &[Range<f64>]) -> usize {
+        let counted = requests.iter().filter(|request| request.probe == self && !overlaps(outages, &request.time));
+        counted
+            .filter(|it| it.error.is_some() || (it.time.end - it.time.start) * 1e3 >= f64::from(self.limit_ms()))
+            .count()
+    }
+
     /// Passes if there were requests outside the outages, none of them failed, and their p99 is under the limit.
     pub fn check(self, requests: &[Request], outages: &[Range<f64>]) -> Value {
         let own = requests.iter().filter(|request| request.probe == self);
@@ -140,7 +148,9 @@ mod tests {
             (21.0..21.1, Some("refused"), false),
         ] {
             let fast = Request { probe, time: 0.0..0.5, error: None };
-            let line = probe.check(&[fast, Request { probe, time, error: error.map(String::from) }], &outages);
+            let requests = [fast, Request { probe, time, error: error.map(String::from) }];
+            assert_eq!(probe.missed(&requests, &outages), usize::from(!ok));
+            let line = probe.check(&requests, &outages);
             assert_eq!(line["ok"], ok, "{line}");
         }
         assert_eq!(probe.check(&[], &outages)["ok"], false);

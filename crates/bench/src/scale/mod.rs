@@ -1,9 +1,13 @@
 //! Fills one control plane to upstream's published limits, then rolls out Deployments while its daemons are killed.
 //!
-//! The daemons keep their default limits, including the store's quota.
+//! The daemons keep their default limits, except for the store's quota and the lifetime of Events.
 
+pub mod capacity;
+mod churn;
 mod durability;
+mod events;
 mod faults;
+mod fill;
 mod latency;
 mod report;
 mod sampler;
@@ -15,32 +19,34 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures::FutureExt;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use self::durability::Acknowledged;
-use self::report::Record;
+use self::report::{Record, require_passed};
 use crate::control_plane::{
-    ControlPlane, Daemon, Directories, Distribution, MAX_PODS_PER_NODE, PerDaemon, positive, rounded,
+    ControlPlane, Daemon, Distribution, MAX_PODS_PER_NODE, NodeMode, Options, PerDaemon, PodShape, SECOND, positive,
+    rounded,
 };
 use crate::interrupts::unless_stopped;
 
-/// Upstream's limit for one namespace.
-const PODS_PER_NAMESPACE: usize = 3_000;
+/// The app of the pods whose startup is timed.
+const STARTUP_APP: &str = "startup";
+const MINIMAL_LOAD_MEMORY_LIMIT_MIB: u32 = 3 * 1024;
+const MIN_EVENT_TTL_SECONDS: i64 = 60;
 
 /// Run a large cluster of hollow nodes through rollouts and daemon kills; fails if a check does
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     #[command(flatten)]
-    directories: Directories,
+    options: Options,
     /// Run the control plane in this directory instead, such as upstream's with etcd
     #[arg(long, value_name = "DIR")]
     peer: Option<PathBuf>,
-    /// Timeout for filling the cluster, and again for finishing the last rollouts
-    #[arg(long, default_value_t = 3_600, value_parser = positive::<u64>())]
-    timeout_seconds: u64,
+    /// Limit for the daemons' total RSS (default: 3072 with minimal pods on shared nodes, otherwise none)
+    #[arg(long, value_name = "MIB", value_parser = positive::<u32>())]
+    memory_limit_mib: Option<u32>,
     #[command(flatten)]
     sizes: Sizes,
 }
@@ -56,31 +62,61 @@ struct Sizes {
     /// Number of Services; each selects the pods of one Deployment
     #[arg(long, default_value_t = 10_000)]
     services: usize,
-    /// Number of replicas per Deployment
-    #[arg(long, default_value_t = 15, value_parser = positive::<usize>())]
-    replicas: usize,
-    /// Duration of the rollouts. The kills are in the first third, and memory must be flat for the rest
+    /// Duration of the rollouts. The kills are in the first third, and memory must be flat once Events expire
     #[arg(long, default_value_t = 1_800, value_parser = positive::<u64>())]
     seconds: u64,
     /// Pods to replace per second
-    #[arg(long, default_value_t = 50, value_parser = positive::<u32>())]
+    #[arg(long, default_value_t = 20, value_parser = positive::<u32>())]
     rate: u32,
+    #[command(flatten)]
+    #[serde(flatten)]
+    settings: Settings,
+}
+
+// The flags that `scale` and `capacity` share. A doc comment would replace their descriptions in --help.
+#[derive(Debug, Serialize, clap::Args)]
+struct Settings {
+    /// Number of replicas per Deployment
+    #[arg(long, default_value_t = 15, value_parser = positive::<usize>())]
+    replicas: usize,
+    /// Timeout for filling the cluster. Filling stops as soon as its rate shows that it cannot finish in time
+    #[arg(long, default_value_t = 7_200, value_parser = positive::<u64>())]
+    timeout_seconds: u64,
+    /// How long the API server keeps Events
+    #[arg(long = "event-ttl", value_name = "DURATION", default_value = "5m", value_parser = event_ttl)]
+    event_ttl_seconds: u64,
+    /// Quota of each store
+    #[arg(long, default_value_t = 8, value_parser = positive::<u64>())]
+    quota_gib: u64,
+    /// Do not kill the stores and the API server
+    #[arg(long)]
+    no_kills: bool,
+    /// Continue the rollouts even if the run can no longer pass
+    #[arg(long)]
+    keep_going: bool,
     /// Interval between samples of memory, CPU and store size
     #[arg(long, default_value_t = 10, value_parser = positive::<u64>())]
     sample_seconds: u64,
-    /// How long latencies remain excluded after the first successful write that follows a kill
+    /// How long latencies remain excluded after a kill, once writes succeed and the nodes are back
     #[arg(long, default_value_t = 30, value_parser = positive::<u64>())]
     recovery_seconds: u64,
 }
 
-impl Sizes {
-    fn deployments(&self) -> usize {
-        self.pods.div_ceil(self.replicas)
-    }
+fn event_ttl(text: &str) -> Result<u64> {
+    let seconds = text.parse::<jiff::SignedDuration>().context("expected a duration such as 5m")?.as_secs();
+    ensure!(seconds >= MIN_EVENT_TTL_SECONDS, "must be at least {MIN_EVENT_TTL_SECONDS}s");
+    Ok(seconds.unsigned_abs())
+}
 
-    fn namespaces(&self) -> usize {
-        self.pods.div_ceil(PODS_PER_NAMESPACE)
-    }
+/// The plan for one period of rollouts.
+struct Churn {
+    duration: Duration,
+    /// Pods to replace per second.
+    rate: u32,
+    /// Interval between lists of a namespace's pods.
+    list_period: Duration,
+    /// The daemons to kill, each with its earliest time.
+    kills: Vec<(Daemon, Duration)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -95,14 +131,59 @@ enum Phase {
 /// State shared by the tasks of a run, which all run on one thread.
 struct Run<'a> {
     plane: ControlPlane,
-    sizes: &'a Sizes,
+    settings: &'a Settings,
+    /// The number of each Deployment's namespace.
+    namespaces: RefCell<Vec<usize>>,
+    filled_pods: Cell<usize>,
+    started_rollouts: Cell<usize>,
     started: Instant,
     phase: Cell<Phase>,
     acknowledged: RefCell<Acknowledged>,
     record: RefCell<Record>,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    async fn start(distribution: &Distribution, options: &Options, settings: &'a Settings, name: &str) -> Result<Self> {
+        let quota = format!("--quota-backend-bytes={}", settings.quota_gib << 30);
+        let ttl = format!("--event-ttl={}s", settings.event_ttl_seconds);
+        let flags = [(Daemon::Store, quota.as_str()), (Daemon::ApiServer, ttl.as_str())];
+        let plane = Box::pin(ControlPlane::start(distribution, options, name, &flags)).await?;
+        let record = Record { quota_bytes: plane.store_quota_bytes().await?, ..Record::default() };
+        Ok(Self {
+            plane,
+            settings,
+            namespaces: RefCell::default(),
+            filled_pods: Cell::default(),
+            started_rollouts: Cell::default(),
+            started: Instant::now(),
+            phase: Cell::new(Phase::Nodes),
+            acknowledged: RefCell::default(),
+            record: record.into(),
+        })
+    }
+
+    /// Runs `work` while sampling the daemons, restarting those that exit, and watching for NotReady nodes.
+    async fn monitored(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+        tokio::select! {
+            result = work => result,
+            failed = Box::pin(sampler::run(self)) => failed,
+            failed = Box::pin(faults::watch_nodes(self)) => failed,
+            failed = faults::supervise(self) => failed,
+        }
+    }
+
+    fn deployments(&self) -> usize {
+        self.namespaces.borrow().len()
+    }
+
+    fn namespace_of(&self, deployment: usize) -> usize {
+        self.namespaces.borrow()[deployment]
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.settings.timeout_seconds)
+    }
+
     /// Returns the seconds since the control plane became ready.
     fn now(&self) -> f64 {
         self.started.elapsed().as_secs_f64()
@@ -114,62 +195,49 @@ impl Run<'_> {
     }
 }
 
-/// Prints samples as JSON lines while it runs, then one line per check. Returns an error if any check fails.
+/// Prints samples as JSON lines while it runs, then one line per check and a summary. Returns an error if
+/// any check fails.
 pub async fn run(flags: Flags) -> Result<()> {
     let sizes = &flags.sizes;
-    let (pods, nodes) = (sizes.deployments() * sizes.replicas, sizes.nodes);
+    let (pods, nodes) = (sizes.pods.next_multiple_of(sizes.settings.replicas), sizes.nodes);
     ensure!(
         pods + pods / 4 < nodes * MAX_PODS_PER_NODE,
         "{pods} pods and their rollouts do not fit on --nodes={nodes}"
     );
-    let distribution = Distribution::examine(flags.peer.as_ref().unwrap_or(&flags.directories.bin))?;
-    let machine = flags.directories.examine()?;
-    println!("{}", json!({"bench": "setup", "machine": machine, "sizes": sizes, "daemons": distribution}));
+    let distribution = Distribution::examine(flags.peer.as_ref().unwrap_or(&flags.options.bin))?;
+    let machine = flags.options.examine()?;
+    let setup = json!({"bench": "setup", "machine": machine, "sizes": sizes, "options": flags.options,
+        "daemons": distribution});
+    println!("{setup}");
     unless_stopped(Box::pin(measure(&flags, &distribution))).await
 }
 
 async fn measure(flags: &Flags, distribution: &Distribution) -> Result<()> {
-    let plane = Box::pin(ControlPlane::start(distribution, &flags.directories, "scale", &[])).await?;
-    let record = Record { quota_bytes: plane.store_quota_bytes().await?, ..Record::default() };
-    let run = Run {
-        plane,
-        sizes: &flags.sizes,
-        started: Instant::now(),
-        phase: Cell::new(Phase::Nodes),
-        acknowledged: RefCell::default(),
-        record: record.into(),
+    let Flags { sizes, options, .. } = flags;
+    let run = Run::start(distribution, options, &sizes.settings, "scale").await?;
+    let duration = Duration::from_secs(sizes.seconds);
+    let kills = faults::plan(&run, duration / 10, duration / 5);
+    let plan = Churn { duration, rate: sizes.rate, list_period: 2 * SECOND, kills };
+    let phases = async {
+        fill::grow(&run, sizes.nodes, sizes.pods, sizes.services).await?;
+        Box::pin(churn::run(&run, &plan)).await
     };
-    let outcome = tokio::select! {
-        result = Box::pin(phases(&run, Duration::from_secs(flags.timeout_seconds))) => result,
-        failed = Box::pin(sampler::run(&run)) => failed,
-        failed = faults::supervise(&run) => failed,
-    };
+    let outcome = run.monitored(Box::pin(phases)).await;
+
     // An aborted run still reports what it has measured.
-    let checks = run.record.borrow().checks();
+    let is_minimal = options.pod_shape == PodShape::Minimal && options.node_mode == NodeMode::Shared;
+    let limit = flags.memory_limit_mib.or(is_minimal.then_some(MINIMAL_LOAD_MEMORY_LIMIT_MIB));
+    let record = run.record.borrow();
+    let mut checks = record.checks();
+    checks.extend([record.memory(limit), record.memory_growth(sizes.settings.event_ttl_seconds as f64)]);
     checks.iter().for_each(|line| println!("{line}"));
     println!("{}", log_lines(&run.plane)?);
-    outcome?;
-    let failed = checks.iter().filter(|line| line["ok"] == false).filter_map(|line| line["bench"].as_str());
-    let mut failed: Vec<_> = failed.collect();
-    failed.dedup();
-    ensure!(failed.is_empty(), "failed checks: {}", failed.join(", "));
-    Ok(())
-}
-
-async fn phases(run: &Run<'_>, limit: Duration) -> Result<()> {
-    timeout(limit, workload::fill(run)).await.context("timed out filling the cluster")??;
-    run.enter(Phase::Rollouts);
-    let duration = Duration::from_secs(run.sizes.seconds);
-    run.record.borrow_mut().window = run.now()..run.now() + duration.as_secs_f64();
-    let load = async {
-        tokio::try_join!(workload::run(run).map(Ok), Box::pin(faults::kill_daemons(run)))?;
-        run.enter(Phase::Verify);
-        workload::finish_rollouts(run).await
-    };
-    let finished = timeout(duration + limit, Box::pin(load)).await.context("timed out finishing the rollouts");
-    // A lost Deployment is one reason why rollouts would not finish.
-    let verified = timeout(limit, durability::verify(run)).await.context("timed out verifying the writes");
-    finished?.and(verified?)
+    let (outcome, mut summary) = (outcome.and_then(|()| require_passed(&checks)), record.summary());
+    summary["bench"] = "summary".into();
+    summary["ok"] = outcome.is_ok().into();
+    summary["reason"] = outcome.as_ref().err().map(|error| format!("{error:#}")).into();
+    println!("{summary}");
+    outcome.with_context(|| format!("{} nodes with {} pods were not sustained", sizes.nodes, sizes.pods))
 }
 
 fn log_lines(plane: &ControlPlane) -> Result<Value> {
@@ -177,6 +245,32 @@ fn log_lines(plane: &ControlPlane) -> Result<Value> {
         let mut lines = BufReader::new(std::fs::File::open(plane.log(daemon))?).split(b'\n');
         Ok((daemon, lines.try_fold(0, |count, line| line.map(|_| count + 1))?))
     };
-    let lines: Result<PerDaemon<u64>> = Daemon::ALL.into_iter().map(count).collect();
+    let lines: Result<PerDaemon<u64>> = plane.daemons().map(count).collect();
     Ok(json!({"bench": "logs", "lines": lines.context("cannot read a daemon's log")?}))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command};
+
+    use super::*;
+
+    #[test]
+    fn the_defaults_of_both_commands_parse() {
+        let parses = |command: Command, more: &[&str]| {
+            command.try_get_matches_from(["bench", "--bin=x"].iter().chain(more)).is_ok()
+        };
+        let capacity = || capacity::Flags::augment_args(Command::new("capacity"));
+        assert!(parses(Flags::augment_args(Command::new("scale")), &["--hollow-flag", "--token-requests=false"]));
+        assert!(parses(capacity(), &["--only=ours"]));
+        assert!(!parses(capacity(), &["--only=peer"]));
+    }
+
+    #[test]
+    fn the_event_ttl_is_a_duration_of_at_least_a_minute() {
+        assert_eq!(
+            ["5m", "1h", "59s", "-5m", "5"].map(|text| event_ttl(text).ok()),
+            [Some(300), Some(3600), None, None, None]
+        );
+    }
 }

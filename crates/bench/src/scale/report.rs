@@ -1,34 +1,68 @@
 //! Turns what a run recorded into checks. A check without data fails.
 
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
+use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::latency::{Histograms, Probe, Request, overlaps};
 use crate::control_plane::{Daemon, PerDaemon, mib, rounded};
 
-const MEMORY_LIMIT_MIB: f64 = 3.0 * 1024.0;
+/// Events share store leases, so they can outlive their TTL by this long.
+const EXPIRY_DELAY_SECONDS: f64 = 60.0;
 const MAX_MEMORY_GROWTH: f64 = 0.05;
 
 #[derive(Default, Serialize)]
 pub struct Sample {
     pub at_seconds: f64,
     pub memory_mib: PerDaemon<f64>,
+    pub anonymous_mib: PerDaemon<f64>,
+    /// By process, including the load generators `hollow` and `client`.
+    pub cpu_seconds: Value,
     /// The kernel's high-water marks, which include peaks between samples.
     #[serde(skip)]
     pub peak_memory_mib: PerDaemon<f64>,
+    /// With two stores, this and the next are the larger one's.
     pub store_mib: Option<f64>,
     pub store_in_use_mib: Option<f64>,
     #[serde(skip)]
     pub store_full: bool,
-    pub dropped_events: PerDaemon<u64>,
 }
 
 impl Sample {
     fn total_mib(&self) -> f64 {
         self.memory_mib.values().sum()
     }
+
+    fn total_anonymous_mib(&self) -> f64 {
+        self.anonymous_mib.values().sum()
+    }
+}
+
+/// The recovery from one kill. Shared nodes have no counters.
+#[derive(Serialize)]
+pub struct Kill {
+    pub daemon: Daemon,
+    pub at_seconds: f64,
+    pub seconds_until_writable: f64,
+    pub seconds_until_ready: f64,
+    pub seconds_until_nodes_back: Option<f64>,
+    pub not_ready_nodes: u64,
+    pub evicted_pods: u64,
+    pub dropped_events: u64,
+    pub node_relists: Option<u64>,
+    pub node_watch_resumes: Option<u64>,
+}
+
+/// Returns an error that names the failed checks, if there are any.
+pub fn require_passed(checks: &[Value]) -> Result<()> {
+    let failed = checks.iter().filter(|line| line["ok"] == false).filter_map(|line| line["bench"].as_str());
+    let mut failed: Vec<_> = failed.collect();
+    failed.dedup();
+    ensure!(failed.is_empty(), "failed checks: {}", failed.join(", "));
+    Ok(())
 }
 
 /// Times are seconds since the control plane became ready.
@@ -39,6 +73,11 @@ pub struct Record {
     pub window: Range<f64>,
     /// From each kill to the end of its recovery period.
     pub outages: Vec<Range<f64>>,
+    pub kills: Vec<Kill>,
+    /// The UIDs of the nodes that were seen NotReady.
+    pub not_ready: HashSet<String>,
+    /// The Deployment and the time of each accepted rollout.
+    pub rollouts: Vec<(usize, f64)>,
     /// Daemons that exited without being killed.
     pub exits: Vec<(Daemon, f64)>,
     pub samples: Vec<Sample>,
@@ -49,10 +88,17 @@ pub struct Record {
 }
 
 impl Record {
+    /// Starts the period of rollouts. Nodes that were NotReady during the fill have been reported with it.
+    pub fn begin(&mut self, now: f64) {
+        self.window = now..f64::INFINITY;
+        self.not_ready.clear();
+    }
+
+    /// Returns all checks except those of memory.
     pub fn checks(&self) -> Vec<Value> {
         let mut lines = self.histograms.checks();
         lines.extend(Probe::ALL.map(|probe| probe.check(&self.requests, &self.outages)));
-        lines.extend([self.memory(), self.memory_growth(), self.store(), self.exits()]);
+        lines.extend([self.store(), self.exits()]);
         lines.extend_from_slice(&self.lines);
         lines
     }
@@ -61,29 +107,72 @@ impl Record {
         self.samples.iter().filter_map(value).reduce(f64::max).map(rounded)
     }
 
-    fn memory(&self) -> Value {
-        let total = self.peak(|sample| Some(sample.total_mib()));
-        let each = Daemon::ALL.map(|daemon| (daemon, self.peak(|sample| sample.peak_memory_mib.get(&daemon).copied())));
-        json!({"bench": "memory", "peak_total_mib": total, "peak_mib": PerDaemon::from(each),
-            "limit_mib": MEMORY_LIMIT_MIB, "ok": total.is_some_and(|total| total < MEMORY_LIMIT_MIB)})
+    fn samples_in(&self, period: Range<f64>) -> Vec<&Sample> {
+        self.samples.iter().filter(|sample| period.contains(&sample.at_seconds)).collect()
     }
 
-    /// Compares the means of the third and the last sixth of the run. By default these are the first and last five of
-    /// the last 20 minutes, so each covers one compaction interval.
-    fn memory_growth(&self) -> Value {
-        let boundary = |sixths: f64| self.window.start + (self.window.end - self.window.start) * sixths / 6.0;
-        let [early, late] = [2.0, 5.0].map(|sixths| {
-            let period = boundary(sixths)..boundary(sixths + 1.0);
-            let samples = self.samples.iter().filter(|sample| period.contains(&sample.at_seconds));
-            samples.clone().map(Sample::total_mib).sum::<f64>() / samples.count() as f64
-        });
-        let growth = late / early - 1.0;
-        if growth.is_nan() {
-            let error = "not measured: --seconds must be at least six times --sample-seconds";
+    /// Returns the mean RSS and anonymous memory, or NaN if the period has no samples.
+    fn mean_memory(&self, period: Range<f64>) -> [f64; 2] {
+        let samples = self.samples_in(period);
+        [Sample::total_mib, Sample::total_anonymous_mib]
+            .map(|total| samples.iter().copied().map(total).sum::<f64>() / samples.len() as f64)
+    }
+
+    /// Returns each process's mean CPU use during the rollouts. A restart resets its CPU time.
+    fn cores(&self) -> BTreeMap<&str, f64> {
+        let (samples, mut cores) = (self.samples_in(self.window.clone()), BTreeMap::<&str, f64>::new());
+        let [first, .., last] = samples[..] else { return cores };
+        for pair in samples.windows(2) {
+            for (name, after) in pair[1].cpu_seconds.as_object().into_iter().flatten() {
+                let Some((before, after)) = pair[0].cpu_seconds[name].as_f64().zip(after.as_f64()) else { continue };
+                *cores.entry(name).or_default() += if after < before { after } else { after - before };
+            }
+        }
+        cores.into_iter().map(|(name, spent)| (name, rounded(spent / (last.at_seconds - first.at_seconds)))).collect()
+    }
+
+    /// Returns the figures by which two runs are compared.
+    pub fn summary(&self) -> Value {
+        let ([resident, anonymous], cores) = (self.mean_memory(self.window.clone()).map(rounded), self.cores());
+        let generator = cores.get("hollow").zip(cores.get("client")).map(|(hollow, client)| rounded(hollow + client));
+        json!({"mean_mib": resident, "mean_anonymous_mib": anonymous, "peak_mib": self.peak(|it| Some(it.total_mib())),
+            "cores": cores, "load_generator_cores": generator, "kills": self.kills})
+    }
+
+    pub fn memory(&self, limit_mib: Option<u32>) -> Value {
+        let total = self.peak(|sample| Some(sample.total_mib()));
+        let daemons = self.samples.first().into_iter().flat_map(|sample| sample.peak_memory_mib.keys());
+        let each = daemons.map(|daemon| (*daemon, self.peak(|sample| sample.peak_memory_mib.get(daemon).copied())));
+        json!({"bench": "memory", "peak_total_mib": total, "peak_mib": PerDaemon::from_iter(each),
+            "peak_total_anonymous_mib": self.peak(|sample| Some(sample.total_anonymous_mib())), "limit_mib": limit_mib,
+            "ok": total.is_some_and(|total| limit_mib.is_none_or(|limit| total < f64::from(limit)))})
+    }
+
+    /// Compares the first and the last quarter of the steady period. That is the last two thirds of the run, or less
+    /// if Events start to expire later. By default, a quarter covers one compaction interval.
+    ///
+    /// A run that is too short for Events to expire is judged on its last two thirds, and says so.
+    pub fn memory_growth(&self, event_ttl_seconds: f64) -> Value {
+        let Range { start, end } = self.window;
+        // A restarted store gives every Event its full TTL again.
+        let stores = self.kills.iter().filter(|kill| kill.daemon != Daemon::ApiServer);
+        let renewed = stores.map(|kill| kill.at_seconds + kill.seconds_until_writable).fold(start, f64::max);
+        let expiring = renewed + event_ttl_seconds + EXPIRY_DELAY_SECONDS;
+        let steady = self.outages.iter().map(|outage| outage.end).fold(expiring, f64::max);
+        let (third, events_expired) = (start + (end - start) / 3.0, steady <= end - (end - start) / 6.0);
+        let from = if events_expired { third.max(steady) } else { third };
+        let quarter = (end - from) / 4.0;
+        let (early, late) = (self.mean_memory(from..from + quarter), self.mean_memory(end - quarter..end));
+        let growth = [0, 1].map(|kind| late[kind] / early[kind] - 1.0);
+        if growth[0].is_nan() {
+            let error = "not measured: the rollouts ended early, or --seconds is too short for --sample-seconds";
             return json!({"bench": "memory-growth", "error": error, "ok": false});
         }
-        json!({"bench": "memory-growth", "early_mib": rounded(early), "late_mib": rounded(late),
-            "growth": rounded(growth), "limit": MAX_MEMORY_GROWTH, "ok": growth <= MAX_MEMORY_GROWTH})
+        json!({"bench": "memory-growth", "events_expired": events_expired, "judged_seconds": rounded(end - from),
+            "early_mib": rounded(early[0]), "late_mib": rounded(late[0]), "growth": rounded(growth[0]),
+            "early_anonymous_mib": rounded(early[1]), "late_anonymous_mib": rounded(late[1]),
+            "anonymous_growth": rounded(growth[1]), "limit": MAX_MEMORY_GROWTH,
+            "ok": growth.iter().all(|growth| *growth <= MAX_MEMORY_GROWTH)})
     }
 
     fn store(&self) -> Value {
@@ -100,16 +189,6 @@ impl Record {
         };
         json!({"bench": "exits", "exits": self.exits, "ok": self.exits.iter().all(is_expected)})
     }
-
-    /// Sums each daemon's dropped Events across restarts, which reset its counter.
-    pub fn dropped_events(&self) -> PerDaemon<u64> {
-        let (mut totals, mut last) = (PerDaemon::new(), PerDaemon::new());
-        for (&daemon, &count) in self.samples.iter().flat_map(|sample| &sample.dropped_events) {
-            let before = last.insert(daemon, count).unwrap_or(0);
-            *totals.entry(daemon).or_default() += count.checked_sub(before).unwrap_or(count);
-        }
-        totals
-    }
 }
 
 #[cfg(test)]
@@ -121,7 +200,8 @@ mod tests {
             at_seconds: 105.0 + 10.0 * n as f64,
             memory_mib: [(Daemon::Store, value.into()), (Daemon::Scheduler, value.into())].into(),
             store_in_use_mib: Some(value.into()),
-            dropped_events: [(Daemon::Scheduler, value.into())].into(),
+            anonymous_mib: [(Daemon::Store, value.into())].into(),
+            cpu_seconds: json!({"store": value, "hollow": 2 * n, "client": n}),
             ..Sample::default()
         };
         let samples = values.into_iter().enumerate().map(sample).collect();
@@ -130,18 +210,35 @@ mod tests {
 
     #[test]
     fn memory_and_store_checks_fail_at_their_limits_and_without_data() {
-        let ok = |record: Record| [record.memory(), record.memory_growth(), record.store()].map(|it| it["ok"] == true);
+        let ok = |record: Record| {
+            [record.memory(Some(3072)), record.memory_growth(300.0), record.store()].map(|it| it["ok"] == true)
+        };
         assert_eq!(ok(record([10, 50, 100, 100, 100, 104])), [true, true, true]);
         assert_eq!(ok(record([200, 200, 100, 102, 104, 106])), [true, false, true]);
         assert_eq!(ok(record([1536, 1, 1, 1, 1, 1])), [false, true, true]);
         assert_eq!(ok(record([2048, 1, 1, 1, 1, 1])), [false, true, false]);
         assert_eq!(ok(Record::default()), [false; 3]);
-        assert!(Record::default().memory_growth()["error"].as_str().is_some_and(|why| why.contains("--seconds")));
+        assert!(Record::default().memory_growth(300.0)["error"].as_str().is_some_and(|why| why.contains("--seconds")));
     }
 
     #[test]
-    fn dropped_events_survive_a_restart() {
-        assert_eq!(record([0, 5, 7, 1, 1, 3]).dropped_events(), [(Daemon::Scheduler, 10)].into());
+    fn cpu_time_survives_a_restart() {
+        let summary = record([0, 5, 7, 1, 1, 3]).summary();
+        assert_eq!(summary["cores"]["store"], 0.2);
+        assert_eq!(summary["load_generator_cores"], 0.3);
+    }
+
+    #[test]
+    fn growth_is_judged_once_events_expire() {
+        let sample = |seconds: u32| {
+            let mib = PerDaemon::from([(Daemon::Store, f64::from(seconds.min(360)))]);
+            Sample { at_seconds: seconds.into(), memory_mib: mib.clone(), anonymous_mib: mib, ..Sample::default() }
+        };
+        let record = Record { window: 0.0..600.0, samples: (0..600).map(sample).collect(), ..Record::default() };
+        for (ttl, expired, ok) in [(300.0, true, true), (60.0, true, false), (3600.0, false, false)] {
+            let line = record.memory_growth(ttl);
+            assert_eq!((line["events_expired"].as_bool(), line["ok"].as_bool()), (Some(expired), Some(ok)), "{line}");
+        }
     }
 
     #[test]

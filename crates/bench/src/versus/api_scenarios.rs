@@ -16,10 +16,11 @@ use crate::api::requests::{PROTOBUF, TABLE};
 use crate::api::server::PER_CONNECTION;
 use crate::api::watchers::{self, Watched};
 use crate::control_plane::requests::post;
-use crate::control_plane::{ControlPlane, HEARTBEAT_SECONDS, PerDaemon, WRITERS, mib};
+use crate::control_plane::{ControlPlane, HEARTBEAT_SECONDS, NodeMode, PodShape, WRITERS};
 use crate::measure::median;
 
 const PODS_PER_NODE: usize = 100;
+const APPS: usize = 100;
 const LISTS: usize = 7;
 const FAN_OUTS: usize = 51;
 /// Upstream delays each create by two seconds during the first five seconds of a CRD.
@@ -29,58 +30,63 @@ const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/http
 
 pub async fn idle(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let start = Figure { value: plane.start_time.as_secs_f64(), details: json!({}) };
-    if !flags.wants(Row::IdleCpu) && !flags.wants(Row::IdleMemory) {
+    if !flags.wants_any(&[Row::IdleCpu, Row::IdleMemory, Row::IdleAnonymousMemory]) {
         return Ok([(Row::Start, start)].into());
     }
     plane.start_nodes(1, HEARTBEAT_SECONDS).await?;
     quiet(plane).await?;
     sleep(Duration::from_secs(flags.sizes.settle_seconds)).await;
+    let profile = plane.record_profile(&Row::IdleCpu.name()).await?;
     let before = Snapshot::take(plane).await?;
     sleep(Duration::from_secs(flags.sizes.idle_seconds)).await;
     let after = Snapshot::take(plane).await?;
+    profile.finish().await?;
     let seconds = after.seconds_since(&before);
-    let mut cpu = total(&after.cpu_since(&before, 100.0 / seconds));
+    let mut cpu = Figure::total(&after.cpu_since(&before, 100.0 / seconds));
     cpu.details["store_writes_per_second"] = ((after.revision - before.revision) as f64 / seconds).into();
-    Ok([(Row::Start, start), (Row::IdleCpu, cpu), (Row::IdleMemory, memory(plane)?)].into())
+    let [resident, anonymous] = memory(plane, Row::IdleMemory, Row::IdleAnonymousMemory)?;
+    Ok([(Row::Start, start), (Row::IdleCpu, cpu), resident, anonymous].into())
 }
 
-fn total(parts: &PerDaemon<f64>) -> Figure {
-    Figure { value: parts.values().sum(), details: json!(parts) }
-}
-
-fn memory(plane: &ControlPlane) -> Result<Figure> {
-    Ok(total(&plane.usage()?.into_iter().map(|(daemon, usage)| (daemon, mib(usage.memory_bytes))).collect()))
+fn memory(plane: &ControlPlane, resident: Row, anonymous: Row) -> Result<[(Row, Figure); 2]> {
+    Ok([(resident, Figure::total(&plane.resident_mib()?)), (anonymous, Figure::total(&plane.anonymous_mib()?))])
 }
 
 pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let (count, nodes) = (flags.sizes.pods, flags.sizes.pods.div_ceil(PODS_PER_NODE));
     // Pods on nodes that do not exist would be garbage collected.
-    plane.start_nodes(nodes, NO_HEARTBEATS).await?;
+    plane.start_nodes_in(NodeMode::Shared, nodes, NO_HEARTBEATS).await?;
     plane.stop_kubelets();
-    plane.create_namespaces(NAMESPACES).await?;
-    let create = |n| {
-        let mut pod = manifest(&format!("pod-{n}"), n);
+    plane.create_namespaces(0..NAMESPACES).await?;
+    let create = |n: usize| {
+        let name = format!("pod-{n}");
+        let mut pod = match flags.options.pod_shape {
+            PodShape::Chart => PodShape::Chart.pod(&format!("app-{}", n % APPS), &name),
+            PodShape::Minimal => manifest(&name, n),
+        };
         pod["spec"]["nodeName"] = format!("node-{}", n % nodes).into();
         post(namespace(n) + "/pods", &pod)
     };
     let requests: Vec<Ask> = (0..count).map(create).collect();
-    let cost = measure(plane, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
-    let mut figures = Figures::from([(Row::PodCreate, Figure { value: cost.cpu_ms, details: cost.details })]);
+    let cost = measure(plane, Row::PodCreate, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
+    let mut figures =
+        Figures::from([(Row::PodCreate, Figure { value: cost.cpu_ms.values().sum(), details: cost.details })]);
     // Memory comes before the lists, whose garbage would count against upstream.
-    if flags.wants(Row::Memory) {
+    if flags.wants_any(&[Row::Memory, Row::AnonymousMemory]) {
         sleep(Duration::from_secs(flags.sizes.settle_seconds)).await;
-        figures.insert(Row::Memory, memory(plane)?);
+        figures.extend(memory(plane, Row::Memory, Row::AnonymousMemory)?);
     }
     for (row, accept) in [(Row::ListJson, JSON), (Row::ListProtobuf, PROTOBUF), (Row::ListTable, TABLE)] {
         if flags.wants(row) {
             let list = async || plane.api.send(Ask { accept, ..Ask::get("/api/v1/pods") }).await;
-            figures.insert(row, latency(plane, LISTS, list).await?);
+            figures.insert(row, latency(plane, row, LISTS, list).await?);
         }
     }
     if flags.wants(Row::WatchFanOut) {
         let connections = plane.api.connections(flags.sizes.watchers.div_ceil(PER_CONNECTION)).await?;
         let mut writer = watchers::open(Watched::Same, &Pods { count }, &connections, flags.sizes.watchers).await?;
-        figures.insert(Row::WatchFanOut, latency(plane, FAN_OUTS, async || writer[0].request().await.map(drop)).await?);
+        let deliver = async || writer[0].request().await.map(drop);
+        figures.insert(Row::WatchFanOut, latency(plane, Row::WatchFanOut, FAN_OUTS, deliver).await?);
     }
     let found = plane.api.count("/api/v1/pods").await?;
     ensure!(found == count, "created {count} pods, but {found} exist");
@@ -88,8 +94,14 @@ pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
 }
 
 /// Returns the median time of consecutive requests. The first one, which may fill caches, is reported separately.
-async fn latency(plane: &ControlPlane, count: usize, mut request: impl AsyncFnMut() -> Result<()>) -> Result<Figure> {
+async fn latency(
+    plane: &ControlPlane,
+    row: Row,
+    count: usize,
+    mut request: impl AsyncFnMut() -> Result<()>,
+) -> Result<Figure> {
     quiet(plane).await?;
+    let profile = plane.record_profile(&row.name()).await?;
     let (before, mut times) = (Snapshot::take(plane).await?, Vec::new());
     for _ in 0..=count {
         let started = Instant::now();
@@ -97,15 +109,16 @@ async fn latency(plane: &ControlPlane, count: usize, mut request: impl AsyncFnMu
         times.push(started.elapsed().as_secs_f64() * 1e3);
     }
     let details = json!({"first_ms": times[0], "load": Snapshot::take(plane).await?.load_since(&before)});
+    profile.finish().await?;
     Ok(Figure { value: median(times.into_iter().skip(1)), details })
 }
 
 /// Measures writes per second, after two warm-up requests per writer.
-async fn throughput(plane: &ControlPlane, count: usize, request: &dyn Fn(usize) -> Ask) -> Result<Figure> {
+async fn throughput(plane: &ControlPlane, row: Row, count: usize, request: &dyn Fn(usize) -> Ask) -> Result<Figure> {
     let warm_up = 2 * WRITERS;
     plane.api.send_all(warm_up, request).await?;
     let requests: Vec<Ask> = (warm_up..warm_up + count).map(request).collect();
-    let cost = measure(plane, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
+    let cost = measure(plane, row, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
     Ok(Figure { value: cost.per_second, details: cost.details })
 }
 
@@ -122,7 +135,7 @@ pub async fn apply(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
         let path = format!("/apis/apps/v1/namespaces/default/deployments/{name}?fieldManager=bench");
         Ask { content_type: "application/apply-patch+yaml", ..Ask::json(Method::PATCH, path, deployment.to_string()) }
     };
-    Ok([(Row::Apply, throughput(plane, flags.sizes.writes, &request).await?)].into())
+    Ok([(Row::Apply, throughput(plane, Row::Apply, flags.sizes.writes, &request).await?)].into())
 }
 
 pub async fn http_routes(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
@@ -136,7 +149,7 @@ pub async fn http_routes(plane: &ControlPlane, flags: &Flags) -> Result<Figures>
         Err(error) => return Err(error),
     }
     let create = |n| post(ROUTES, &http_route(n, "/api"));
-    Ok([(Row::Httproute, throughput(plane, flags.sizes.writes, &create).await?)].into())
+    Ok([(Row::Httproute, throughput(plane, Row::Httproute, flags.sizes.writes, &create).await?)].into())
 }
 
 fn http_route(n: usize, prefix: &str) -> Value {

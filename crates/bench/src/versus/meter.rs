@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::control_plane::{ControlPlane, PerDaemon, SECOND};
+use super::report::Row;
+use crate::control_plane::events::by_reason;
+use crate::control_plane::{ControlPlane, Counters, PerDaemon, SECOND};
 use crate::process::Usage;
 use crate::processors::Processors;
 
@@ -14,6 +16,9 @@ use crate::processors::Processors;
 const QUIET_SECONDS: usize = 3;
 const QUIET_CPU_SECONDS: f64 = 0.5;
 const QUIET_WRITES: i64 = 5;
+/// Many open watches keep the CPU above that limit, so this many seconds without writes are also enough.
+const MAX_BUSY_SECONDS: usize = 30;
+const EVENTS: &str = "/api/v1/events";
 /// Above this fraction of a core, the single-threaded client may limit the result.
 const BUSY_CLIENT: f64 = 0.8;
 
@@ -30,7 +35,7 @@ pub struct Snapshot {
 impl Snapshot {
     pub async fn take(plane: &ControlPlane) -> Result<Self> {
         Ok(Self {
-            revision: plane.store_status().await?.header.context("the store's status has no header")?.revision,
+            revision: plane.revision().await?,
             daemons: plane.usage()?,
             client: Usage::of(std::process::id())?.cpu,
             hollow: plane.hollow_cpu()?,
@@ -65,14 +70,20 @@ impl Snapshot {
 
 /// Waits for a quiet period, and returns the counters at its start.
 pub async fn quiet(plane: &ControlPlane) -> Result<Snapshot> {
-    let mut recent = Vec::new();
+    let (mut recent, mut without_writes) = (Vec::new(), Vec::new());
     loop {
         let now = Snapshot::take(plane).await?;
         if recent.len() == QUIET_SECONDS {
             let before = recent.remove(0);
             let cpu: f64 = now.cpu_since(&before, 1.0).values().sum();
-            if cpu <= QUIET_CPU_SECONDS && now.revision - before.revision <= QUIET_WRITES {
+            if now.revision - before.revision > QUIET_WRITES {
+                without_writes.clear();
+            } else if cpu <= QUIET_CPU_SECONDS {
                 return Ok(before);
+            } else if without_writes.len() == MAX_BUSY_SECONDS {
+                return Ok(without_writes.swap_remove(0));
+            } else {
+                without_writes.push(before);
             }
         }
         recent.push(now);
@@ -83,34 +94,58 @@ pub async fn quiet(plane: &ControlPlane) -> Result<Snapshot> {
 pub struct Cost {
     pub seconds: f64,
     pub per_second: f64,
-    /// CPU time of all daemons per operation, until they were quiet again.
-    pub cpu_ms: f64,
+    /// CPU time per operation, until the daemons were quiet again.
+    pub cpu_ms: PerDaemon<f64>,
     pub details: Value,
+    /// The Events that the work added to the API, by reason.
+    events: Counters,
+    dropped_events: u64,
+}
+
+impl Cost {
+    /// Reports how many of the expected Events are not in the API, or how many were dropped if that is more.
+    pub fn expect_events(&mut self, expected: &[(&str, usize)]) {
+        let mut missing = 0;
+        for &(reason, count) in expected {
+            self.details["events"][reason] = json!({"expected": count, "stored": self.events.get(reason)});
+            missing += (count as u64).saturating_sub(self.events.get(reason));
+        }
+        self.details["missing_events"] = missing.max(self.dropped_events).into();
+    }
 }
 
 /// Runs `work`, which consists of so many operations, between two quiet periods.
-pub async fn measure(plane: &ControlPlane, operations: usize, work: impl Future<Output = Result<()>>) -> Result<Cost> {
+pub async fn measure(
+    plane: &ControlPlane,
+    row: Row,
+    operations: usize,
+    work: impl Future<Output = Result<()>>,
+) -> Result<Cost> {
     quiet(plane).await?;
-    let (stored_before, dropped_before) = events(plane).await?;
+    let (stored_before, counted_before) = (plane.api.events(EVENTS).await?, plane.counters().await?);
+    // Upstream collects the garbage of those requests in the background.
+    sleep(SECOND).await;
+    let profile = plane.record_profile(&row.name()).await?;
     let start = Snapshot::take(plane).await?;
     work.await?;
     let seconds = start.at.elapsed().as_secs_f64();
     let end = Snapshot::take(plane).await?;
     let drained = quiet(plane).await?;
-    let (stored, dropped) = events(plane).await?;
+    profile.finish().await?;
+    let (stored, counted) = (plane.api.events(EVENTS).await?, plane.counters().await?.since(&counted_before));
+    let dropped = counted.dropped_events();
+    let dropped_events = dropped.values().sum();
     let operations = operations as f64;
     let cpu_ms = drained.cpu_since(&start, 1e3 / operations);
     let details = json!({
         "per_second": operations / seconds, "drain_seconds": drained.seconds_since(&end), "load": end.load_since(&start),
         "cpu_ms_each": cpu_ms, "store_writes_each": (drained.revision - start.revision) as f64 / operations,
-        "stored_events": stored.saturating_sub(stored_before),
-        "dropped_events": dropped.zip(dropped_before).map(|(after, before)| after - before),
+        "stored_events": stored.len().saturating_sub(stored_before.len()),
+        "dropped_events": dropped.contains_key("scheduler").then_some(dropped_events),
+        "node_events": counted.get("events_written"),
     });
-    Ok(Cost { seconds, per_second: operations / seconds, cpu_ms: cpu_ms.values().sum(), details })
-}
-
-/// Counts stored and dropped Events. Upstream drops them silently, which shows only as fewer stored Events.
-async fn events(plane: &ControlPlane) -> Result<(usize, Option<u64>)> {
-    let dropped = plane.dropped_events().await?.into_values().reduce(|sum, count| sum + count);
-    Ok((plane.api.count("/api/v1/events").await?, dropped))
+    let events = by_reason(stored).since(&by_reason(stored_before));
+    let mut cost = Cost { seconds, per_second: operations / seconds, cpu_ms, details, events, dropped_events };
+    cost.expect_events(&[]);
+    Ok(cost)
 }

@@ -1,10 +1,12 @@
 //! Compares our control plane with upstream's.
 //!
 //! Every round of a scenario gets a new control plane, only one runs at a time, and the side that goes first
-//! alternates. Both sides get the same requests, in JSON, and the same flags except for those in the `setup` line.
+//! alternates. Both sides get the same requests, and the same flags except for those in the `setup` line.
+//! Separately connected nodes use protobuf, and the benchmark's own client uses JSON.
 
 mod api_scenarios;
 mod meter;
+mod node_scenarios;
 mod pod_scenarios;
 mod report;
 
@@ -18,7 +20,7 @@ use serde_json::json;
 
 use self::report::{Comparison, Figures, Row};
 use crate::control_plane::Daemon::{self, ApiServer, ControllerManager, Store};
-use crate::control_plane::{ControlPlane, Directories, Distribution, MAX_PODS_PER_NODE, positive};
+use crate::control_plane::{ControlPlane, Distribution, MAX_PODS_PER_NODE, Options, positive};
 use crate::interrupts::unless_stopped;
 
 /// Flags for both sides.
@@ -39,9 +41,9 @@ const NO_HEARTBEATS: u64 = 24 * 60 * 60;
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     /// Directory with etcd (3.5.13 or later), kube-apiserver, kube-controller-manager and kube-scheduler, or with
-    /// another build of Coxswain
+    /// another build of Coxswain. Without it, only --bin is measured
     #[arg(long, value_name = "DIR")]
-    peer: PathBuf,
+    peer: Option<PathBuf>,
     /// Gateway API's HTTPRoute CRD (default: httproutes.yaml in the peer directory)
     #[arg(long, value_name = "FILE")]
     crd: Option<PathBuf>,
@@ -49,12 +51,12 @@ pub struct Flags {
     #[arg(long)]
     graceful_stop: bool,
     #[command(flatten)]
-    directories: Directories,
+    options: Options,
     /// Comma-separated rows to measure (default: all)
     #[arg(long, value_name = "ROW", value_delimiter = ',')]
     only: Vec<Row>,
     /// Write an SVG chart of the ratios to this file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "peer")]
     chart: Option<PathBuf>,
     /// Timeout for one round of one scenario
     #[arg(long, default_value_t = 1_800, value_parser = positive::<u64>())]
@@ -74,6 +76,12 @@ struct Sizes {
     /// Number of nodes for scheduling, preemption (one preemptor per node) and rollout
     #[arg(long, default_value_t = 1_000, value_parser = positive::<usize>())]
     nodes: usize,
+    /// Number of separately connected nodes for lease-renewal, node-memory and watch-event
+    #[arg(long, default_value_t = 1_000, value_parser = positive::<usize>())]
+    connected_nodes: usize,
+    /// How long Lease renewals are measured
+    #[arg(long, default_value_t = 60, value_parser = positive::<u64>())]
+    lease_seconds: u64,
     /// Number of server-side applies and of HTTPRoute creates
     #[arg(long, default_value_t = 5_000, value_parser = positive::<usize>())]
     writes: usize,
@@ -99,8 +107,12 @@ impl Flags {
         self.only.is_empty() || self.only.contains(&row)
     }
 
+    fn wants_any(&self, rows: &[Row]) -> bool {
+        rows.iter().any(|row| self.wants(*row))
+    }
+
     fn crd(&self) -> PathBuf {
-        self.crd.clone().unwrap_or_else(|| self.peer.join("httproutes.yaml"))
+        self.crd.clone().unwrap_or_else(|| self.peer.as_ref().unwrap_or(&self.options.bin).join("httproutes.yaml"))
     }
 
     fn validate(&self) -> Result<()> {
@@ -133,13 +145,31 @@ struct Scenario {
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "idle",
-        rows: &[Row::Start, Row::IdleMemory, Row::IdleCpu],
+        rows: &[Row::Start, Row::IdleMemory, Row::IdleAnonymousMemory, Row::IdleCpu],
         run: |plane, flags| Box::pin(api_scenarios::idle(plane, flags)),
     },
     Scenario {
         name: "pods",
-        rows: &[Row::PodCreate, Row::Memory, Row::ListJson, Row::ListProtobuf, Row::ListTable, Row::WatchFanOut],
+        rows: &[
+            Row::PodCreate,
+            Row::Memory,
+            Row::AnonymousMemory,
+            Row::ListJson,
+            Row::ListProtobuf,
+            Row::ListTable,
+            Row::WatchFanOut,
+        ],
         run: |plane, flags| Box::pin(api_scenarios::pods(plane, flags)),
+    },
+    Scenario {
+        name: "heartbeats",
+        rows: &[Row::LeaseRenewal, Row::NodeMemory, Row::NodeAnonymousMemory],
+        run: |plane, flags| Box::pin(node_scenarios::heartbeats(plane, &flags.sizes)),
+    },
+    Scenario {
+        name: "watch-event",
+        rows: &[Row::WatchEvent],
+        run: |plane, flags| Box::pin(node_scenarios::watch_events(plane, &flags.sizes)),
     },
     Scenario { name: "apply", rows: &[Row::Apply], run: |plane, flags| Box::pin(api_scenarios::apply(plane, flags)) },
     Scenario {
@@ -164,25 +194,30 @@ const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Prints one JSON line per row. If a scenario fails, the others still run and an error is returned at the end.
+/// Prints one JSON line per row. If a scenario fails or loses Events, the others still run and an error is returned at
+/// the end.
 pub async fn run(flags: Flags) -> Result<()> {
-    let sides =
-        [("ours", Distribution::examine(&flags.directories.bin)?), ("peer", Distribution::examine(&flags.peer)?)];
+    let mut sides = vec![("ours", Distribution::examine(&flags.options.bin)?)];
+    if let Some(peer) = &flags.peer {
+        sides.push(("peer", Distribution::examine(peer)?));
+    }
     flags.validate()?;
-    let setup = json!({"bench": "setup", "machine": flags.directories.examine()?, "sizes": flags.sizes,
-        "ours": sides[0].1, "peer": sides[1].1, "shared_flags": SHARED_FLAGS});
+    let setup = json!({"bench": "setup", "machine": flags.options.examine()?, "sizes": flags.sizes,
+        "ours": sides[0].1, "peer": sides.get(1).map(|side| &side.1), "options": flags.options,
+        "shared_flags": SHARED_FLAGS});
     println!("{setup}");
     unless_stopped(Box::pin(compare_all(&flags, &sides))).await
 }
 
-async fn compare_all(flags: &Flags, sides: &[(&str, Distribution); 2]) -> Result<()> {
-    let (mut bars, mut failed) = (Vec::new(), Vec::new());
-    for scenario in SCENARIOS.iter().filter(|scenario| scenario.rows.iter().any(|row| flags.wants(*row))) {
+async fn compare_all(flags: &Flags, sides: &[(&str, Distribution)]) -> Result<()> {
+    let (mut bars, mut failed, mut lossy) = (Vec::new(), Vec::new(), Vec::new());
+    for scenario in SCENARIOS.iter().filter(|scenario| flags.wants_any(scenario.rows)) {
         match run_rounds(scenario, flags, sides).await {
             Ok([ours, peer]) => {
                 for &row in scenario.rows.iter().filter(|row| flags.wants(**row)) {
                     let comparison = Comparison::new(row, &ours, &peer);
                     println!("{}", comparison.line());
+                    lossy.extend((!comparison.stored_all_events()).then(|| row.name()));
                     bars.extend(comparison.bar(&flags.sizes));
                 }
             }
@@ -193,23 +228,26 @@ async fn compare_all(flags: &Flags, sides: &[(&str, Distribution); 2]) -> Result
         }
     }
     ensure!(failed.is_empty(), "failed scenarios: {}", failed.join(", "));
-    let Some(file) = &flags.chart else { return Ok(()) };
-    let title = format!("Coxswain against {}: how many times better", sides[1].1.release());
-    crate::run::write(file, &crate::chart::ratios(&title, &bars))
+    if let (Some(file), Some((_, peer))) = (&flags.chart, sides.get(1)) {
+        let title = format!("Coxswain against {}: how many times better", peer.release());
+        crate::run::write(file, &crate::chart::ratios(&title, &bars))?;
+    }
+    ensure!(
+        lossy.is_empty(),
+        "a side lost Events, and so did less work, in: {}. Lower --deployments or --pods for a fair comparison",
+        lossy.join(", ")
+    );
+    Ok(())
 }
 
-async fn run_rounds(
-    scenario: &Scenario,
-    flags: &Flags,
-    sides: &[(&str, Distribution); 2],
-) -> Result<[Vec<Figures>; 2]> {
+async fn run_rounds(scenario: &Scenario, flags: &Flags, sides: &[(&str, Distribution)]) -> Result<[Vec<Figures>; 2]> {
     let mut results = [Vec::new(), Vec::new()];
     for round in 0..flags.sizes.rounds {
-        for side in [round % 2, 1 - round % 2] {
+        for side in [round % 2, 1 - round % 2].into_iter().filter(|side| *side < sides.len()) {
             let name = format!("{}-{}-{}", scenario.name, sides[side].0, round + 1);
             eprintln!("running {name}");
             let measuring = async {
-                let plane = ControlPlane::start(&sides[side].1, &flags.directories, &name, SHARED_FLAGS).await?;
+                let plane = ControlPlane::start(&sides[side].1, &flags.options, &name, SHARED_FLAGS).await?;
                 let timeout = Duration::from_secs(flags.timeout_seconds);
                 let figures = plane.supervise(timeout, (scenario.run)(&plane, flags)).await?;
                 if flags.graceful_stop {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Sizes;
-use crate::control_plane::rounded;
+use crate::control_plane::{PerDaemon, rounded};
 use crate::measure::median;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
@@ -16,12 +16,16 @@ pub enum Row {
     Start,
     /// Resident memory of the four daemons with one node
     IdleMemory,
+    /// The anonymous part of that memory
+    IdleAnonymousMemory,
     /// CPU of the four daemons with one node, in percent of a core
     IdleCpu,
     /// CPU time of the four daemons per pod; the pods name their node and stay Pending
     PodCreate,
     /// Resident memory of the four daemons with those pods
     Memory,
+    /// The anonymous part of that memory
+    AnonymousMemory,
     /// A consistent, uncompressed list of those pods
     ListJson,
     /// The same list as protobuf
@@ -30,6 +34,14 @@ pub enum Row {
     ListTable,
     /// From patching a pod until the last watcher has the event
     WatchFanOut,
+    /// CPU time of the four daemons above idle, per Lease renewal of separately connected nodes
+    LeaseRenewal,
+    /// Resident memory that each of those nodes adds to the four daemons
+    NodeMemory,
+    /// The anonymous part of that memory
+    NodeAnonymousMemory,
+    /// CPU time of the API server per Service event that it delivers to a separately connected node
+    WatchEvent,
     /// Server-side applies that each change a label of a Deployment
     Apply,
     /// Creates of a custom resource with CEL rules
@@ -43,12 +55,23 @@ pub enum Row {
 }
 
 impl Row {
+    pub fn name(self) -> String {
+        json!(self).as_str().unwrap_or_default().to_owned()
+    }
+
     fn unit(self) -> &'static str {
         match self {
             Row::Start | Row::Rollout => "s",
-            Row::IdleMemory | Row::Memory => "MiB",
+            Row::IdleMemory | Row::IdleAnonymousMemory | Row::Memory | Row::AnonymousMemory => "MiB",
+            Row::NodeMemory | Row::NodeAnonymousMemory => "KiB",
+            Row::WatchEvent => "µs",
             Row::IdleCpu => "%",
-            Row::PodCreate | Row::ListJson | Row::ListProtobuf | Row::ListTable | Row::WatchFanOut => "ms",
+            Row::PodCreate
+            | Row::LeaseRenewal
+            | Row::ListJson
+            | Row::ListProtobuf
+            | Row::ListTable
+            | Row::WatchFanOut => "ms",
             Row::Apply | Row::Httproute => "writes/s",
             Row::Scheduling | Row::Preemption => "pods/s",
         }
@@ -66,6 +89,12 @@ impl Row {
             Row::ListProtobuf => format!("List {pods} pods, protobuf"),
             Row::ListTable => format!("List {pods} pods, Table"),
             Row::WatchFanOut => format!("Event to {watchers} watchers"),
+            Row::IdleAnonymousMemory => "Idle memory, anonymous".into(),
+            Row::AnonymousMemory => format!("Anonymous with {pods} pods"),
+            Row::LeaseRenewal => "CPU per Lease renewal".into(),
+            Row::NodeMemory => "Memory per node".into(),
+            Row::NodeAnonymousMemory => "Memory per node, anonymous".into(),
+            Row::WatchEvent => "CPU per watch event".into(),
             Row::Apply => "Server-side apply".into(),
             Row::Httproute => "HTTPRoute create".into(),
             Row::Scheduling => "Scheduling".into(),
@@ -82,6 +111,12 @@ pub struct Figure {
     pub details: Value,
 }
 
+impl Figure {
+    pub fn total(parts: &PerDaemon<f64>) -> Self {
+        Self { value: parts.values().sum(), details: json!(parts) }
+    }
+}
+
 pub type Figures = BTreeMap<Row, Figure>;
 
 #[derive(Serialize)]
@@ -94,6 +129,9 @@ struct Side {
     /// Dropped Events in each round, because a median would hide one bad round. Null if the daemons do not count them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     dropped_events: Vec<Value>,
+    /// Events in each round that were dropped, or expected but not found in the API.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_events: Vec<u64>,
     medians: Value,
 }
 
@@ -107,6 +145,7 @@ impl Side {
             rounds: values().map(rounded).collect(),
             spread: rounded(range / median(values())),
             dropped_events: details.iter().filter_map(|details| details.get("dropped_events").cloned()).collect(),
+            missing_events: details.iter().filter_map(|details| details["missing_events"].as_u64()).collect(),
             medians: medians(&details),
         }
     }
@@ -125,28 +164,35 @@ fn medians(rounds: &[&Value]) -> Value {
 pub struct Comparison {
     row: Row,
     ours: Side,
-    peer: Side,
+    peer: Option<Side>,
 }
 
 impl Comparison {
     pub fn new(row: Row, ours: &[Figures], peer: &[Figures]) -> Self {
-        Self { row, ours: Side::new(row, ours), peer: Side::new(row, peer) }
+        Self { row, ours: Side::new(row, ours), peer: (!peer.is_empty()).then(|| Side::new(row, peer)) }
     }
 
-    /// Above 1 if ours is better. `None` if a figure was too small to measure.
+    /// A side that lost Events did less work than the other, so the ratio would be unfair.
+    pub fn stored_all_events(&self) -> bool {
+        self.peer.iter().chain([&self.ours]).flat_map(|side| &side.missing_events).all(|missing| *missing == 0)
+    }
+
+    /// Above 1 if ours is better. `None` without a peer, or if a figure was too small to measure.
     fn ratio(&self) -> Option<f64> {
-        let (ours, peer) = (self.ours.median, self.peer.median);
-        Some(if self.row.unit().ends_with("/s") { ours / peer } else { peer / ours }).filter(|ratio| ratio.is_normal())
+        let (ours, peer) = (self.ours.median, self.peer.as_ref()?.median);
+        Some(if self.row.unit().ends_with("/s") { ours / peer } else { peer / ours })
+            .filter(|ratio| ratio.is_normal() && ours > 0.0 && peer > 0.0)
     }
 
     pub fn line(&self) -> Value {
-        json!({"bench": self.row, "unit": self.row.unit(), "ours": rounded(self.ours.median), "peer": rounded(self.peer.median),
+        json!({"bench": self.row, "unit": self.row.unit(), "ours": rounded(self.ours.median),
+            "peer": self.peer.as_ref().map(|peer| rounded(peer.median)), "all_events_stored": self.stored_all_events(),
             "ratio": self.ratio().map(rounded), "details": {"ours": self.ours, "peer": self.peer}})
     }
 
     /// Returns the label and the ratio for the chart.
     pub(super) fn bar(&self, sizes: &Sizes) -> Option<(String, f64)> {
-        let [ours, peer] = [self.ours.median, self.peer.median].map(|value| {
+        let [ours, peer] = [self.ours.median, self.peer.as_ref()?.median].map(|value| {
             let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
             format!("{value:.decimals$}")
         });
@@ -173,6 +219,18 @@ mod tests {
         assert_eq!(line(Row::Apply, [30.0, 10.0, 20.0], [5.0; 3])["ratio"], 4.0);
         assert_eq!(line(Row::Rollout, [30.0, 10.0, 20.0], [5.0; 3])["ratio"], 0.25);
         assert!(line(Row::IdleCpu, [0.0; 3], [5.0; 3])["ratio"].is_null());
+    }
+
+    #[test]
+    fn one_round_with_missing_events_on_either_side_is_reported() {
+        let round = |missing: u64| {
+            Figures::from([(Row::Rollout, Figure { value: 1.0, details: json!({"missing_events": missing}) })])
+        };
+        let (complete, lossy) = ([0, 0, 0].map(round), [0, 7, 0].map(round));
+        assert!(Comparison::new(Row::Rollout, &complete, &complete).stored_all_events());
+        assert!(!Comparison::new(Row::Rollout, &complete, &lossy).stored_all_events());
+        let alone = Comparison::new(Row::Rollout, &lossy, &[]).line();
+        assert_eq!((&alone["all_events_stored"], &alone["ratio"]), (&json!(false), &Value::Null));
     }
 
     #[test]
