@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use cri::v1::ReopenContainerLogRequest;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use kubelet_common::blocking;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::{log_links, sandbox};
 
@@ -52,7 +53,7 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
     }
     for plain in old.iter().skip(old.len().saturating_sub(keep)).filter(|p| p.extension().is_none_or(|e| e != "gz")) {
         let plain = plain.clone();
-        tokio::task::spawn_blocking(move || compress(&plain)).await??;
+        blocking::spawn(move || compress(&plain)).await??;
     }
     let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f");
     let aside = PathBuf::from(format!("{}.{stamp}", path.display()));

@@ -4,6 +4,7 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource};
+use kubelet_common::blocking;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use nix::mount::MsFlags;
@@ -93,7 +94,7 @@ pub(crate) async fn apart<T: Send + 'static>(
 ) -> Result<T> {
     let done = async {
         let turn = turns.take(&path.to_string_lossy()).await;
-        tokio::task::spawn_blocking(move || (work(), turn).0).await.map_err(|error| error.to_string())?
+        blocking::spawn(move || (work(), turn).0).await.map_err(|error| error.to_string())?
     };
     let done = interruptible(tokio::time::timeout(HOST_PATIENCE, done)).await?;
     done.map_err(|_| format!("timed out accessing the filesystem of {}", path.display()))?

@@ -10,6 +10,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::blocking;
 use kubelet_common::interrupt;
 use nix::fcntl::OFlag;
 
@@ -37,8 +38,7 @@ impl Group {
 pub async fn hand_over(dir: &Path, group: Option<Group>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
     let (top, token) = (dir.to_owned(), interrupt::token());
-    let done =
-        tokio::task::spawn_blocking(move || give(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
+    let done = blocking::spawn(move || give(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
     done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
 }
 

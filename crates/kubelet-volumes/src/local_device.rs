@@ -7,6 +7,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use kubelet_common::blocking;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 
@@ -122,7 +123,7 @@ pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    blocking::spawn(work).await.map_err(|error| error.to_string())?
 }
 
 /// Fails unless the command exits with 0 or `tolerated`.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use api::volumes::{claim_of, is_bound, is_promised, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
+use kubelet_common::blocking;
 use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::events::Events;
 use kubelet_common::interrupt::interruptible;
@@ -96,7 +97,7 @@ async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePa
         }
         Ok::<_, String>(target)
     };
-    Ok((tokio::task::spawn_blocking(bind).await.map_err(|error| error.to_string())??, read_only))
+    Ok((blocking::spawn(bind).await.map_err(|error| error.to_string())??, read_only))
 }
 
 fn bind_mount(path: &Path, target: &Path, options: &[String]) -> std::io::Result<()> {

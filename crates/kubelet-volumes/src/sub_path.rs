@@ -9,6 +9,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use kubelet_common::blocking;
 use kubelet_common::fs::open_at_once;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
@@ -37,7 +38,7 @@ impl Target<'_> {
 /// The host path to give the runtime. The volume's server may be away, and then only this pod is to wait.
 pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
     let (volume, sub) = (volume.to_owned(), sub.to_owned());
-    tokio::task::spawn_blocking(move || mount(&volume, &sub, target)).await?
+    blocking::spawn(move || mount(&volume, &sub, target)).await?
 }
 
 fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {

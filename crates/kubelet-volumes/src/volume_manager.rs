@@ -7,6 +7,7 @@ use client::Key;
 use client::recorder::Type;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
+use kubelet_common::blocking;
 use kubelet_common::deps::{HasCri, HasMachine, HasObjects};
 use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::object_cache::{Kind, Reference};
@@ -267,10 +268,10 @@ pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     allocation::release(&dir).map_err(std::io::Error::other)?;
     // A part of a volume that is still mounted keeps the whole busy.
     let parts = dir.join(sub_path::FOLDER);
-    tokio::task::spawn_blocking(move || unmount_below(&parts)).await??;
+    blocking::spawn(move || unmount_below(&parts)).await??;
     // Nor does the disk wait for them, which the pod may have been evicted for.
     let scratch = dir.join("volumes/kubernetes.io~empty-dir");
-    let freed = tokio::task::spawn_blocking(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
+    let freed = blocking::spawn(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
     if let Some(Err(error)) = freed {
         tracing::warn!(%error, pod = uid, "failed to remove the pod's emptyDir volumes");
     }
@@ -278,7 +279,7 @@ pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
     let (images, had_local_pv) = (image::names(&dir), !layout::paths_of_pod(&dir).is_empty());
     // There may be many files, and a server that is slow to let go.
-    tokio::task::spawn_blocking(move || remove_pod_dir(&dir)).await??;
+    blocking::spawn(move || remove_pod_dir(&dir)).await??;
     if had_local_pv {
         POD_REMOVED.notify_one();
     }

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 
 use k8s_openapi::api::core::v1::FileKeySelector;
+use kubelet_common::blocking;
 use kubelet_volumes::sub_path;
 use kubelet_volumes::volume::Volumes;
 
@@ -13,7 +14,7 @@ pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option
     let FileKeySelector { key, path, volume_name, optional } = wanted;
     let volume = volumes.path(volume_name).ok_or_else(|| format!("cannot find the volume {volume_name:?}"))?;
     let (volume, sub) = (volume.to_owned(), path.clone());
-    let read = tokio::task::spawn_blocking(move || sub_path::read(&volume, &sub, MAX_BYTES)).await;
+    let read = blocking::spawn(move || sub_path::read(&volume, &sub, MAX_BYTES)).await;
     let text = match read.map_err(std::io::Error::other).flatten() {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|error| format!("failed to read env file {path:?}: {error}"))?,

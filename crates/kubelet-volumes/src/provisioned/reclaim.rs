@@ -10,6 +10,7 @@ use std::time::Duration;
 use client::recorder::{Type, reference};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::{Api, Patch, PatchParams};
+use kubelet_common::blocking;
 use kubelet_common::events::{Events, node_reference};
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::metrics;
@@ -194,7 +195,7 @@ impl Reclaimer<'_> {
             true => Ok(true),
             false => records.disown(record).map(|()| false),
         };
-        let (kind, reason, message) = match tokio::task::spawn_blocking(reclaim).await.map_err(|e| e.to_string())? {
+        let (kind, reason, message) = match blocking::spawn(reclaim).await.map_err(|e| e.to_string())? {
             Ok(true) => (Type::Normal, "VolumeDeleted", format!("Deleted {place}")),
             Ok(false) => {
                 let why = if exists { "it was last used through another PV or PVC" } else { "it is missing" };
