@@ -32,6 +32,15 @@ pub(super) enum Class {
     Events,
 }
 
+impl Class {
+    /// Converts a store error to a response. client-go discards an Event after a 500 without `Retry-After`. Other
+    /// writes get no such header, because repeating one that the store did apply may not be harmless.
+    fn response(self, error: &Error) -> ApiError {
+        let response = ApiError::from(error);
+        if self == Self::Events && error.is_outage() { response.with_retry_after(1) } else { response }
+    }
+}
+
 #[derive(Clone)]
 pub(super) enum Backend {
     Etcd(Arc<Store>),
@@ -179,7 +188,7 @@ impl ResourceStore {
             Backend::Memory(memory) => return Ok(memory.lock().get(key)),
         };
         let fence = self.fence().await?;
-        let (stored, _) = store.get(key).await?;
+        let (stored, _) = store.get(key).await.map_err(|e| self.class.response(&e))?;
         check_fence(store, fence).await.map(|()| stored)
     }
 
@@ -257,7 +266,7 @@ impl ResourceStore {
         let fence = self.fence().await?;
         let written = tokio::select! {
             biased;
-            written = store.write(key, over, fence, value, ttl) => written?,
+            written = store.write(key, over, fence, value, ttl) => written.map_err(|e| self.class.response(&e))?,
             () = store.wait_unhealthy(), if self.optional_store().is_some() => return Err(Error::Timeout.into()),
         };
         match &written {
@@ -348,5 +357,25 @@ fn unless_compacted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Compacted) => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::{Code, Status};
+
+    use super::*;
+
+    #[test]
+    fn clients_are_asked_to_repeat_an_event_after_a_store_outage() {
+        for wrap in [Error::Read, Error::Write, Error::Lease] {
+            let retry_after = |class: Class, code| {
+                let error = wrap(etcd_client::Error::GRpcStatus(Status::new(code, "")));
+                class.response(&error).into_status().details?.retry_after_seconds
+            };
+            assert_eq!(retry_after(Class::Events, Code::Unavailable), Some(1));
+            assert_eq!(retry_after(Class::Events, Code::ResourceExhausted), None);
+            assert_eq!(retry_after(Class::Core, Code::Unavailable), None);
+        }
     }
 }

@@ -43,6 +43,13 @@ pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>
     Err(Error::Timeout)
 }
 
+impl Error {
+    /// Returns whether the store was unreachable or had no leader for all tries.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Self::Read(cause) | Self::Write(cause) | Self::Lease(cause) if passes(cause))
+    }
+}
+
 /// Whether the request may be served at the next try: no leader now, or a connection that broke.
 fn passes(error: &etcd_client::Error) -> bool {
     match error {

@@ -8,7 +8,7 @@ use apiserver_request::request::Request;
 
 use crate::state::Api;
 
-/// Whether the caches have moved meanwhile.
+/// Waits for the caches, and returns whether they advanced meanwhile.
 pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError> {
     if matches!(request.info.path.split('/').nth(1), Some("livez" | "readyz" | "healthz")) {
         return Ok(false);
@@ -18,7 +18,10 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
         return Ok(before < caches.decisive() && Box::pin(caches.reach_soon(caches.decisive())).await.is_ok());
     }
     if api.services.is_shared() && may_trouble_store(api, request).await {
-        request.latest = Some(Box::pin(caches.latest()).await?);
+        let latest = Box::pin(caches.latest()).await;
+        // Without `Retry-After`, client-go would discard the Event.
+        let is_event = request.info.resource == "events";
+        request.latest = Some(latest.map_err(|error| if is_event { error.with_retry_after(1) } else { error })?);
     }
     let wanted = request.latest.unwrap_or_else(|| caches.decisive());
     while caches.revision() < wanted && Box::pin(caches.reach(wanted)).await.is_err() {
