@@ -25,6 +25,9 @@ use crate::Error;
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
 /// What a lease costs beside the keys that are attached to it.
 pub const LEASE_BYTES: usize = 300;
+/// Leases with fewer keys, such as those of locks, expire on time after a leader change.
+const MIN_STAGGERED_KEYS: usize = 100;
+const STAGGERED_KEYS_PER_MS: u64 = 4;
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Lease {
@@ -96,19 +99,35 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// Every lease in full from now on: what a new leader, or a restarted one, begins with.
+    /// Gives every lease its full TTL again, for a new or restarted leader.
+    ///
+    /// Leases with many keys are staggered. Otherwise all Events would be deleted at once, which stalls other writes.
     pub fn promote(leases: &Leases, now_ms: u64) -> Expiry {
         let mut expiry = Expiry::default();
+        let mut large = Vec::new();
         for (id, lease) in leases.iter() {
             expiry.renew(id, lease.ttl_seconds, now_ms);
+            if lease.keys.len() >= MIN_STAGGERED_KEYS {
+                large.push((expiry.deadlines[&id], id, lease.keys.len() as u64));
+            }
+        }
+        large.sort_unstable();
+        let mut earliest = 0;
+        for (deadline, id, keys) in large {
+            let deadline = deadline.max(earliest);
+            expiry.set_deadline(id, deadline);
+            earliest = deadline.saturating_add(keys / STAGGERED_KEYS_PER_MS);
         }
         expiry
     }
 
     pub fn renew(&mut self, id: i64, ttl_seconds: i64, now_ms: u64) {
-        self.remove(id);
         let ttl_ms = u64::try_from(ttl_seconds).unwrap_or(0).saturating_mul(1000);
-        let deadline = now_ms.saturating_add(ttl_ms);
+        self.set_deadline(id, now_ms.saturating_add(ttl_ms));
+    }
+
+    fn set_deadline(&mut self, id: i64, deadline: u64) {
+        self.remove(id);
         self.deadlines.insert(id, deadline);
         self.queue.insert((deadline, id));
     }
@@ -148,6 +167,18 @@ impl Expiry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_leader_staggers_only_the_leases_with_many_keys() {
+        let mut leases = Leases::default();
+        let all = [(1, 600, 1000), (2, 60, 1000), (3, 60, 400), (4, 60, 1), (5, 60, 1000)];
+        for (id, ttl_seconds, keys) in all {
+            leases.grant(id, ttl_seconds).expect("a new lease");
+            (0..keys).for_each(|key| leases.reattach(&format!("{id}/{key}").into(), 0, id));
+        }
+        let expiry = Expiry::promote(&leases, 0);
+        assert_eq!(all.map(|(id, ..)| expiry.deadline_ms(id)), [600_000, 60_000, 60_250, 60_000, 60_350].map(Some));
+    }
 
     #[test]
     fn leases_run_out_in_order_and_renewal_moves_them() {

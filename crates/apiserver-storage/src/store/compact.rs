@@ -1,6 +1,8 @@
 //! Compaction: every interval the history older than one interval is dropped. Several API servers agree through a
 //! key that holds the last compacted revision; its version is the token of the compare-and-swap, so only one of them
 //! compacts per interval, as upstream does with the same key.
+//!
+//! A large compaction is spread over the interval, because its disk IO would otherwise slow down all writes.
 
 use std::time::{Duration, Instant};
 
@@ -8,9 +10,14 @@ use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::persist;
-use super::{Error, Store, read_error, signed, unsigned};
+use super::{Error, Store, quota_pressure, read_error, signed, unsigned};
 
 const KEY: &str = "compact_rev_key";
+/// A periodic compaction has one part for this many revisions, up to `MAX_PARTS`.
+const REVISIONS_PER_PART: u64 = 10_000;
+const MAX_PARTS: u32 = 32;
+/// How many revisions the search for the last compaction may be off by.
+const SEARCH_PRECISION: u64 = 1_000;
 
 /// Runs until stopped. A zero interval turns compaction off.
 pub async fn run(store: Store, interval: Duration, stop: CancellationToken) {
@@ -36,11 +43,17 @@ async fn relieve_pressure(store: &Store) -> Result<(), Error> {
         async move { maintenance.status().await }
     })
     .await?;
-    let used_bytes = status.raft_used_db_size();
+    let (used_bytes, quota_bytes) = (status.raft_used_db_size(), status.db_size_quota());
     // Steps that a periodic compaction on another server has already removed free nothing.
-    while let Some(revision) = store.pressure.target(used_bytes, status.db_size_quota(), Instant::now()) {
+    while let Some(target) = store.pressure.target(used_bytes, quota_bytes, Instant::now()) {
+        let oldest = last_compaction(target, |revision| store.check_revision(revision)).await?;
+        let revision = quota_pressure::limit(oldest, target, used_bytes, quota_bytes);
         if compact_to(store, revision).await? {
             tracing::info!(revision, used_bytes, "compacted etcd early because over half of its quota is in use");
+            break;
+        }
+        if revision < target {
+            // Another server is compacting the same history.
             break;
         }
     }
@@ -63,19 +76,70 @@ async fn compact_to(store: &Store, revision: u64) -> Result<bool, Error> {
     Ok(has_compacted)
 }
 
+/// Returns a revision shortly before the last compaction, or before `limit` if that is earlier. etcd's status does not
+/// report it, so `read` tries revisions.
+async fn last_compaction<F>(limit: u64, read: impl Fn(u64) -> F) -> Result<u64, Error>
+where
+    F: Future<Output = Result<(), Error>>,
+{
+    let (mut low, mut high) = (0, limit);
+    while high - low > SEARCH_PRECISION {
+        let middle = low + (high - low) / 2;
+        match read(middle).await {
+            Ok(()) => high = middle,
+            Err(Error::Compacted) => low = middle,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(low)
+}
+
+/// Returns evenly spaced revisions after `oldest` that end with `target`.
+fn parts(oldest: u64, target: u64) -> Vec<u64> {
+    let count = (target - oldest).div_ceil(REVISIONS_PER_PART).min(MAX_PARTS.into());
+    (0..count).rev().map(|remaining| target - (target - oldest) / count * remaining).collect()
+}
+
+async fn compact_in_parts(store: &Store, target: u64, interval: Duration) -> Result<(), Error> {
+    let start = tokio::time::Instant::now();
+    let oldest = last_compaction(target, |revision| store.check_revision(revision)).await?;
+    for (number, revision) in (0..MAX_PARTS).zip(parts(oldest, target)) {
+        tokio::time::sleep_until(start + interval / MAX_PARTS * number).await;
+        if compact_to(store, revision).await? {
+            tracing::debug!(revision, "compacted etcd");
+        }
+    }
+    Ok(())
+}
+
+/// Compacts to the revision seen one interval ago, unless another server has claimed this interval.
 async fn periodically(store: &Store, interval: Duration) {
-    let (mut version, mut revision) = (0, 0);
+    let mut last = Claim::default();
+    let mut next = tokio::time::sleep(interval);
     loop {
-        tokio::time::sleep(interval).await;
-        match compact(store, version, revision).await {
-            Ok(next) => (version, revision) = next,
-            Err(error) => tracing::warn!(%error, "etcd compaction failed"),
+        next.await;
+        let claimed = claim(store, last.version, last.revision).await;
+        next = tokio::time::sleep(interval);
+        let round = async {
+            let target = std::mem::replace(&mut last, claimed?).revision;
+            if last.is_won { compact_in_parts(store, target, interval).await } else { Ok(()) }
+        };
+        if let Err(error) = round.await {
+            tracing::warn!(%error, "etcd compaction failed");
         }
     }
 }
 
-/// Compacts to the revision seen one interval ago if nobody else has; returns what to pass next time.
-async fn compact(store: &Store, version: i64, revision: u64) -> Result<(i64, u64), Error> {
+#[derive(Default)]
+struct Claim {
+    is_won: bool,
+    /// The key's version and the store's revision afterwards.
+    version: i64,
+    revision: u64,
+}
+
+/// Writes `revision` to the key, if that still has `version`.
+async fn claim(store: &Store, version: i64, revision: u64) -> Result<Claim, Error> {
     let txn = || {
         Txn::new()
             .when([Compare::version(KEY, CompareOp::Equal, version)])
@@ -93,10 +157,32 @@ async fn compact(store: &Store, version: i64, revision: u64) -> Result<(i64, u64
             TxnOpResponse::Get(get) => get.kvs().first().map(etcd_client::KeyValue::version),
             _ => None,
         });
-        return Ok((seen.unwrap_or(0), current));
+        return Ok(Claim { is_won: false, version: seen.unwrap_or(0), revision: current });
     }
-    if revision > 0 && compact_to(store, revision).await? {
-        tracing::debug!(revision, "compacted etcd");
+    Ok(Claim { is_won: true, version: version + 1, revision: current })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[test]
+    fn only_a_large_compaction_is_split() {
+        assert!(parts(0, 0).is_empty());
+        assert_eq!(parts(500, 10_500), [10_500]);
+        assert_eq!(parts(1_000, 25_001), [9_001, 17_001, 25_001]);
+        assert_eq!(parts(0, 3_200_000), Vec::from_iter((1..=32).map(|part| part * 100_000)));
     }
-    Ok((version + 1, current))
+
+    #[tokio::test]
+    async fn the_search_ends_just_before_the_last_compaction() {
+        for compacted in [1, 1_001, 123_456, 500_000, 900_000] {
+            let read = |revision| ready(if revision < compacted { Err(Error::Compacted) } else { Ok(()) });
+            let found = last_compaction(500_000, read).await.expect("readable");
+            assert!((1..=SEARCH_PRECISION).contains(&(compacted.min(500_000) - found)), "{found} for {compacted}");
+        }
+        assert!(last_compaction(500_000, |_| ready(Err(Error::Timeout))).await.is_err());
+    }
 }

@@ -14,6 +14,8 @@ const KEPT_STEPS: usize = 4;
 const KEPT_TIME: Duration = Duration::from_secs(60);
 /// Removing two steps for each new one shrinks the store without a long pause.
 const COMPACTED_STEPS: usize = 2;
+/// The most that one early compaction removes, until three quarters of the quota are in use.
+const MAX_REVISIONS: u64 = 20_000;
 const MAX_STEPS: usize = 256;
 /// etcd's default, for versions before 3.6, which do not report their quota.
 const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
@@ -52,17 +54,37 @@ impl QuotaPressure {
 
     /// Returns the revision to compact to, if more than half of the quota is in use.
     pub fn target(&self, used_bytes: i64, quota_bytes: i64, now: Instant) -> Option<u64> {
-        let quota_bytes = if quota_bytes == 0 { DEFAULT_QUOTA_BYTES } else { quota_bytes };
+        let quota_bytes = or_default(quota_bytes);
         let completed = &self.steps.lock().completed;
         let mut old = completed.iter().take(completed.len().saturating_sub(KEPT_STEPS).min(COMPACTED_STEPS));
-        let (revision, _) = old.rfind(|(_, time)| *time + KEPT_TIME <= now || used_bytes > quota_bytes / 4 * 3)?;
+        let (revision, _) = old.rfind(|(_, time)| *time + KEPT_TIME <= now || is_urgent(used_bytes, quota_bytes))?;
         Some(*revision).filter(|_| quota_bytes > 0 && used_bytes > quota_bytes / 2)
     }
+}
+
+/// Limits an early compaction from `oldest` to `target`. A server's first step includes all history from before it started.
+pub(super) fn limit(oldest: u64, target: u64, used_bytes: i64, quota_bytes: i64) -> u64 {
+    if is_urgent(used_bytes, or_default(quota_bytes)) { target } else { target.min(oldest + MAX_REVISIONS) }
+}
+
+fn is_urgent(used_bytes: i64, quota_bytes: i64) -> bool {
+    used_bytes > quota_bytes / 4 * 3
+}
+
+fn or_default(quota_bytes: i64) -> i64 {
+    if quota_bytes == 0 { DEFAULT_QUOTA_BYTES } else { quota_bytes }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_history_is_removed_at_once_only_near_the_quota() {
+        assert_eq!([75, 76].map(|used| limit(1_000, 700_000, used, 100)), [21_000, 700_000]);
+        assert_eq!(limit(1_000, 700_000, 1 << 30, 0), 21_000);
+        assert_eq!(limit(1_000, 5_000, 51, 100), 5_000);
+    }
 
     #[test]
     fn a_half_full_store_loses_its_oldest_history_in_steps() {
