@@ -76,8 +76,9 @@ impl MoveLeases {
             let writes = u64::try_from(source.revision().await? - target.revision().await?).unwrap_or(0);
             ensure!(
                 writes <= self.max_writes,
-                "the target store is {writes} revisions behind, and resourceVersions must not repeat: restore it from \
-                 its own snapshot with --bump-revision={writes} --mark-compacted, or raise --max-writes"
+                "the target store is {writes} revisions behind, and resourceVersions must not repeat: raise \
+                 --max-writes, or stop all API servers, only then save a snapshot of the target, and restore that with \
+                 --bump-revision={writes} --mark-compacted"
             );
             println!("[move-leases] raising the target store's revision takes {writes} writes");
         }

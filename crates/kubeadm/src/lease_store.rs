@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use apiserver_storage::store::Overrides;
 use apiserver_storage::store::lease_location::{self, Marker};
 
@@ -79,10 +79,54 @@ pub fn check_rollback(old: &Host) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Refuses a changed Lease override with which the API server would not start. During a move, the automatic rollback
+/// could not start it either.
+pub fn check_change(now: &Host, new: &Host) -> anyhow::Result<()> {
+    let urls = |host| separate(host).ok().flatten().map(|store| store.endpoints);
+    if !new.is_control_plane || urls(now) == urls(new) {
+        return Ok(());
+    }
+    let read = |store: &External| {
+        marker(new, store).with_context(|| format!("cannot read the store at {}", store.endpoints.join(",")))
+    };
+    let in_separate = separate(new)?.as_ref().map(read).transpose()?;
+    ensure!(
+        finds_leases(read(&main(new))?, in_separate),
+        "the Leases are not in the store that the new configuration expects: correct etcd-servers-overrides, or run \
+         `kubeadm move-leases` first"
+    );
+    Ok(())
+}
+
+/// Returns whether an API server accepts these markers. `in_separate` is `None` without a Lease override.
+fn finds_leases(in_main: Option<Marker>, in_separate: Option<Option<Marker>>) -> bool {
+    match in_main {
+        Some(Marker::Moved(id)) => in_separate == Some(Some(Marker::Active(id))),
+        _ => in_separate.is_none(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Arg;
+
+    #[test]
+    fn an_override_must_name_the_store_that_the_leases_were_moved_to() {
+        let parse = |text: &str| Marker::parse(text.as_bytes());
+        for (in_main, in_separate, expected) in [
+            ("", None, true),
+            ("active a", None, true),
+            ("moved a", Some("active a"), true),
+            ("moved a", None, false),
+            ("moved a", Some(""), false),
+            ("moved a", Some("active b"), false),
+            ("", Some(""), false),
+            ("active a", Some("moved a"), false),
+        ] {
+            assert_eq!(finds_leases(parse(in_main), in_separate.map(parse)), expected, "{in_main} {in_separate:?}");
+        }
+    }
 
     #[test]
     fn only_a_lease_override_names_a_store_to_back_up() {

@@ -74,9 +74,11 @@ impl fmt::Display for Marker {
 }
 
 pub(crate) const MOVED: &str = "the Leases were moved out of this API server's store: finish `kubeadm move-leases` if it \
-                                was interrupted, and name their store in --etcd-servers-overrides";
+                                was interrupted, and name their store in --etcd-servers-overrides, or move them back \
+                                with its --from flag";
 const HIDDEN: &str = "--etcd-servers-overrides would hide the Leases in --etcd-servers: move them with \
-                      `kubeadm move-leases` first";
+                      `kubeadm move-leases` first. If upstream API servers already use this override, keep it and see \
+                      \"Move Leases\" in docs/store.md";
 const WRONG_STORE: &str = "the store in --etcd-servers-overrides does not hold this cluster's Leases: correct the flag, \
                            restore that store, or finish `kubeadm move-leases`";
 

@@ -92,7 +92,8 @@ async fn leases_move_out_and_back_while_servers_with_both_flags_run() {
     }
     let lease = read(&cluster.plain).await;
     let refused = cluster.move_leases("--max-writes=1 --to").await.expect_err("the new store is behind");
-    assert!(refused.to_string().contains("--bump-revision"), "{refused:#}");
+    let advice = ["stop all API servers", "save a snapshot", "--bump-revision"].map(|it| refused.to_string().find(it));
+    assert!(advice[0].is_some() && advice.is_sorted(), "a snapshot of a live store loses writes: {refused:#}");
     cluster.move_leases("--dry-run --to").await.expect("ready");
     assert_eq!(cluster.active().await, [true, false]);
 

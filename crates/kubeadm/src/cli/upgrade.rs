@@ -121,7 +121,8 @@ impl Target {
         );
         ensure!(
             (new.name(), new.address()) == (now.name(), now.address()),
-            "an upgrade cannot change the node name or localAPIEndpoint: run `kubeadm reset` and join again"
+            "an upgrade cannot change the node name or localAPIEndpoint: omit --config if the file was made on another \
+             node, or else run `kubeadm reset` and join again"
         );
         let own: Vec<String> = new.addresses().map(|own| own.to_string()).collect();
         let added = &mut new.local.node_registration.kubelet_extra_args;
@@ -191,6 +192,7 @@ impl Apply {
     fn run(self, now: &Host, running: String, section: Section) -> anyhow::Result<()> {
         let Self { target, dry_run, skip_phases, certificate_renewal, etcd_upgrade, .. } = self;
         let (new, options, timeouts) = target.read(now, section)?;
+        crate::lease_store::check_change(now, &new)?;
         let dry_run = dry_run || options.dry_run;
         let mut skip_phases = if skip_phases.is_empty() { options.skip_phases } else { skip_phases };
         if now.has_store() && !etcd_upgrade.unwrap_or(options.etcd_upgrade) {

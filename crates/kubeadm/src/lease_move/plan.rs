@@ -4,6 +4,8 @@ use apiserver_storage::store::lease_location::Marker;
 
 /// Precedes the ID of a claim that can no longer be completed.
 pub const CANCELLED: &str = "cancelled ";
+const OCCUPIED: &str = "the target store already holds other Leases: if upstream API servers already use it, see \
+                        \"Move Leases\" in docs/store.md";
 
 #[derive(Debug, Default)]
 pub struct State {
@@ -41,7 +43,7 @@ pub fn next(source: &State, target: &State) -> Result<Action, &'static str> {
         (None | Some(Moved(_)), Some(Moved(id))) if opposite == Some(id) => Ok(Action::Cancel(id.clone())),
         (Some(Active(active)), Some(Moved(id))) if id == active => Ok(Action::Begin),
         (None | Some(Active(_)), None | Some(Moved(_))) if source.is_main && !target.has_leases => Ok(Action::Begin),
-        (None | Some(Active(_)), _) if source.is_main => Err("the target store already holds other Leases"),
+        (None | Some(Active(_)), _) if source.is_main => Err(OCCUPIED),
         (_, None | Some(Active(_))) if target.is_main => Err("the Leases are already in the main store"),
         _ if source.is_main => Err("the main store does not serve the Leases: move them back with --from first"),
         _ => Err("that store does not serve this cluster's Leases: check the URL, or rerun the interrupted command"),

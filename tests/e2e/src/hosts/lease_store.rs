@@ -29,8 +29,12 @@ fn start(h: &Hosts) -> anyhow::Result<()> {
 fn move_out(h: &Hosts) -> anyhow::Result<()> {
     let arg = format!("{{name: etcd-servers-overrides, value: 'coordination.k8s.io/leases#{URL}'}}");
     std::fs::write(h.shared().join("leases.yaml"), format!("{CONFIGURATION}apiServer: {{extraArgs: [{arg}]}}\n"))?;
+    let apply = |file: &str| format!("kubeadm upgrade apply --config {file} --skip-phases preflight,backup");
+    contains(&h.refused(HOST, &apply("/mnt/shared/leases.yaml"))?, &["move-leases` first"])?;
     h.sh(HOST, &format!("kubeadm move-leases --to {URL}"))?;
-    h.sh(HOST, "kubeadm upgrade apply --config /mnt/shared/leases.yaml --skip-phases preflight,backup").map(drop)
+    h.sh(HOST, "sed s/:12379/:12378/ /mnt/shared/leases.yaml >/root/mistyped.yaml")?;
+    contains(&h.refused(HOST, &apply("/root/mistyped.yaml"))?, &["cannot read the store"])?;
+    h.sh(HOST, &apply("/mnt/shared/leases.yaml")).map(drop)
 }
 
 /// Checks a cluster that has the new package installed, but still runs an earlier release.
