@@ -42,6 +42,12 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Over 5% of API requests fail. Check /readyz?verbose.
+  - alert: SeparateStoreDown
+    expr: apiserver_storage_override_up == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The API server cannot reach {{ $labels.storage_cluster_id }} of --etcd-servers-overrides.
   - alert: EncryptionAtRestFails
     expr: sum by (instance, resource) (rate(apiserver_storage_transformation_operations_total{status!="OK"}[5m])) > 0
     for: 1m

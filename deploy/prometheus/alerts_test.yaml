@@ -101,6 +101,17 @@ tests:
         summary: The APIService v1.example.com is unavailable.
 - interval: 1m
   input_series:
+  - {series: 'apiserver_storage_override_up{instance="bad", storage_cluster_id="etcd-1"}', values: '0+0x60'}
+  - {series: 'apiserver_storage_override_up{instance="good", storage_cluster_id="etcd-1"}', values: '1+0x60'}
+  alert_rule_test:
+  - alertname: SeparateStoreDown
+    eval_time: 30m
+    exp_alerts:
+    - exp_labels: {severity: warning, instance: bad, storage_cluster_id: etcd-1}
+      exp_annotations:
+        summary: The API server cannot reach etcd-1 of --etcd-servers-overrides.
+- interval: 1m
+  input_series:
   - {series: 'leader_election_master_status{instance="bad", name="kube-scheduler"}', values: '0+0x60'}
   - {series: 'leader_election_master_status{instance="good", name="kube-scheduler"}', values: '0+0x60'}
   - {series: 'leader_election_master_status{instance="bad", name="kube-controller-manager"}', values: '0+0x60'}

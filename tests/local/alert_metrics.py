@@ -10,6 +10,8 @@ KUBEADM_ONLY = {
     "coxswain_certificate_expiration_timestamp_seconds": [{"name": "kubelet.conf"}],
     "coxswain_backup_last_success_timestamp_seconds": [{"node": "cp-1"}],
 }
+# They also have one store. crates/apiserver/tests/it/separate_stores.rs scrapes this series.
+OVERRIDES_ONLY = {"apiserver_storage_override_up": [{"storage_cluster_id": "etcd-1"}]}
 GROUPING = r"\b(?:by|on|without|ignoring) ?\(([^)]*)\)"
 # A name that is not a function's, with its matchers.
 SELECTOR = r"\b([a-z]\w*)\b(?! *\()(?:\{([^}]*)\})?"
@@ -26,7 +28,7 @@ def problems(rule):
     selectors = re.findall(SELECTOR, re.sub(GROUPING, "", rule["query"]))
     assert selectors, rule["query"]
     for metric, matchers in selectors:
-        series = KUBEADM_ONLY.get(metric) or get(f"series?match[]={metric}")
+        series = (KUBEADM_ONLY | OVERRIDES_ONLY).get(metric) or get(f"series?match[]={metric}")
         wanted = labels | set(re.findall(r'(\w+)[=!~]+"', matchers))
         if not any(wanted <= one.keys() for one in series):
             yield f"no series of {metric} has the labels {sorted(wanted)}"

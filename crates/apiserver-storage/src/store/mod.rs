@@ -105,8 +105,12 @@ impl From<&Error> for ApiError {
         match error {
             Error::Timeout => Self::timeout("request did not complete within the allotted timeout", 1),
             Error::Compacted => Self::expired(EXPIRED),
-            _ => match error.source() {
-                Some(source) => Self::internal(format!("{error}: {source}")),
+            _ => match error.source().map(|source| (source, source.downcast_ref())) {
+                // The status's own text includes a debug dump of the transport error.
+                Some((_, Some(etcd_client::Error::GRpcStatus(status)))) => {
+                    Self::internal(format!("{error}: {}", status.message()))
+                }
+                Some((source, _)) => Self::internal(format!("{error}: {source}")),
                 None => Self::internal(error),
             },
         }
@@ -578,6 +582,14 @@ mod tests {
         let delete = Swap { value: None, ..put };
         assert!(matches!(delete.settle(None, 9), Ok(Written::At(9))));
         assert!(matches!(delete.settle(there("new"), 9), Err(Error::Unheard)));
+    }
+
+    #[test]
+    fn a_client_sees_only_the_message_of_a_grpc_error() {
+        let mut status = tonic::Status::unavailable("tcp connect error");
+        status.set_source(std::sync::Arc::new(std::io::Error::other("10.0.0.1:2379")));
+        let message = ApiError::from(Error::Read(etcd_client::Error::GRpcStatus(status))).into_status().message;
+        assert_eq!(message.as_deref(), Some("Internal error occurred: failed to read from etcd: tcp connect error"));
     }
 
     #[test]
