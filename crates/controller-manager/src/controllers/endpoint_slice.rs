@@ -33,12 +33,13 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint_slice");
     let slices = index_by_service(setup, CONTROLLER);
+    // Without an index, every new node would cost a pass over all Services.
+    let zoned = Index::follow(&mut setup.informers.services, |service| topology::is_auto(service).then(String::new));
     work.on_self(&mut setup.informers.services);
     let batch_period = setup.flags.endpointslice_updates_batch_period;
     on_slices(setup, &work, CONTROLLER, batch_period);
     on_pods(setup, &work, batch_period);
-    let (waker, services) = (work.clone(), setup.caches.services.clone());
-    let indexes = setup.indexes.clone();
+    let (waker, indexes) = (work.clone(), setup.indexes.clone());
     setup.informers.nodes.on_change(move |change| {
         if !matches!(change, Change::Updated { .. }) {
             for pod in indexes.pods_by_node.get(change.object().name()) {
@@ -47,8 +48,7 @@ pub fn build(setup: &mut Setup) -> Built {
         }
         let weight = |node: &Node| topology::weight(node);
         if !matches!(change, Change::Updated { old, new } if weight(old) == weight(new)) {
-            let services = services.list();
-            services.iter().filter(|s| topology::is_auto(s)).for_each(|s| waker.add(Key::of(s.as_ref())));
+            zoned.get("").iter().for_each(|service| waker.add(Key::of(service.as_ref())));
         }
     });
     let max_endpoints = setup.flags.max_endpoints_per_slice.into();
