@@ -133,8 +133,10 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
     reset();
     fill::grow(run, nodes, nodes * sizes.pods_per_node, sizes.services).await?;
     // Frequent lists would be a fixed load that takes a larger share from the slower side.
-    let plan = |duration, kills| Churn { duration, rate: sizes.rate, list_period: 10 * SECOND, kills };
-    let steady = plan(Duration::from_secs(sizes.seconds), Vec::new());
+    let ends_early = !sizes.settings.keep_going;
+    let plan = |duration, kills| Churn { duration, rate: sizes.rate, list_period: 10 * SECOND, kills, ends_early };
+    // Ending early would fail the step without its further attempts.
+    let steady = Churn { ends_early: false, ..plan(Duration::from_secs(sizes.seconds), Vec::new()) };
     let mut checks = judge(run, &steady, |_| true).await?;
     for _ in 1..sizes.attempts {
         if only_latency_failed(&checks) {

@@ -26,7 +26,7 @@ pub(super) async fn run(run: &Run<'_>, churn: &Churn) -> Result<()> {
     run.record.borrow_mut().begin(run.now());
     let loaded = tokio::select! {
         result = Box::pin(load(run, churn)) => result,
-        failed = end_early(run, churn), if !run.settings.keep_going => failed,
+        failed = end_early(run, churn), if churn.ends_early => failed,
     };
     let end = run.record.borrow().window.end.min(run.now());
     run.record.borrow_mut().window.end = end;

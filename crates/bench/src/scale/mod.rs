@@ -117,6 +117,8 @@ struct Churn {
     list_period: Duration,
     /// The daemons to kill, each with its earliest time.
     kills: Vec<(Daemon, Duration)>,
+    /// Whether to fail as soon as the checks can no longer pass.
+    ends_early: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -217,7 +219,8 @@ async fn measure(flags: &Flags, distribution: &Distribution) -> Result<()> {
     let run = Run::start(distribution, options, &sizes.settings, "scale").await?;
     let duration = Duration::from_secs(sizes.seconds);
     let kills = faults::plan(&run, duration / 10, duration / 5);
-    let plan = Churn { duration, rate: sizes.rate, list_period: 2 * SECOND, kills };
+    let plan =
+        Churn { duration, rate: sizes.rate, list_period: 2 * SECOND, kills, ends_early: !sizes.settings.keep_going };
     let phases = async {
         fill::grow(&run, sizes.nodes, sizes.pods, sizes.services).await?;
         Box::pin(churn::run(&run, &plan)).await

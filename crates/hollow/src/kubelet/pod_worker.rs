@@ -25,6 +25,8 @@ use super::wire::{METADATA, Message, SPEC, message, meta};
 
 /// The period at which the kubelet retries status updates.
 const STATUS_RETRY: Duration = Duration::from_secs(10);
+/// How soon a starting pod has a new status, which the kubelet sends without waiting for [`STATUS_RETRY`].
+const NEXT_STATUS: Duration = Duration::from_secs(1);
 const INITIAL_MOUNT_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_MOUNT_BACKOFF: Duration = Duration::from_secs(122);
 /// A token is refreshed after this share of its lifetime, or at [`MAX_TOKEN_AGE`].
@@ -165,7 +167,7 @@ impl Worker {
             match Box::pin(self.report(step)).await {
                 Ok(()) if progress.step.get() != step => {}
                 Err(Failure::Status(404)) => return,
-                _ => sleep(STATUS_RETRY.mul_f64(rand::random_range(0.5..1.5))).await,
+                result => sleep(retry_delay(step, result).mul_f64(rand::random_range(0.5..1.5))).await,
             }
         }
     }
@@ -290,5 +292,23 @@ impl Worker {
                 Err(_) => sleep(STATUS_RETRY).await,
             }
         }
+    }
+}
+
+/// Returns the mean wait before a status is reported again. Upstream's Node authorizer often denies the first request
+/// for a new pod, because it learns of the pod later than the node does.
+fn retry_delay(step: Step, result: Result<(), Failure>) -> Duration {
+    let is_starting = matches!(step, Step::Accept | Step::Start);
+    if is_starting && result == Err(Failure::Status(403)) { NEXT_STATUS } else { STATUS_RETRY }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_authorizer_does_not_delay_a_start_by_a_whole_period() {
+        let delay = |step, code| retry_delay(step, Err(Failure::Status(code))).as_secs();
+        assert_eq!([delay(Step::Accept, 403), delay(Step::Accept, 500), delay(Step::Kill, 403)], [1, 10, 10]);
     }
 }
