@@ -6,6 +6,7 @@
 mod compact;
 mod connection;
 mod encryption;
+mod error;
 mod history;
 mod lease;
 pub mod lease_location;
@@ -25,7 +26,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ApiError;
 use apiserver_model::catalog::Catalog;
 use apiserver_model::egress::Dialer;
 use arc_swap::ArcSwap;
@@ -41,6 +41,7 @@ use self::upstream_format::UpstreamDecoder;
 
 pub use self::compact::run as run_compactor;
 pub use self::encryption::SecretVerifier;
+pub use self::error::Error;
 pub use self::history::{HistoryStore, SegmentWrite};
 pub use self::overrides::Overrides;
 pub use self::watch::{Change, Changes, WatchEnd};
@@ -64,57 +65,6 @@ pub struct Config {
     /// An EncryptionConfiguration, and whether it is read again when it changes.
     pub encryption: Option<PathBuf>,
     pub follows_encryption: bool,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("cannot encrypt {key}: {why}")]
-    Seal { key: String, why: String },
-    #[error("cannot decrypt {key}: {why}; see --encryption-provider-config")]
-    Open { key: String, why: String },
-    #[error("cannot read {key}: {why}")]
-    Decode { key: String, why: String },
-    #[error("failed to read from etcd")]
-    Read(#[source] etcd_client::Error),
-    #[error("failed to write to etcd")]
-    Write(#[source] etcd_client::Error),
-    #[error("failed to watch etcd")]
-    Watch(#[source] etcd_client::Error),
-    #[error("failed to grant an etcd lease")]
-    Lease(#[source] etcd_client::Error),
-    #[error("the required revision has been compacted")]
-    Compacted,
-    #[error("etcd request timed out")]
-    Timeout,
-    #[error("the result of the write is unknown: etcd did not confirm it, and the object has changed since")]
-    Unheard,
-    #[error("etcd response has no header")]
-    Protocol,
-}
-
-impl From<Error> for ApiError {
-    fn from(error: Error) -> Self {
-        Self::from(&error)
-    }
-}
-
-impl From<&Error> for ApiError {
-    fn from(error: &Error) -> Self {
-        use std::error::Error as _;
-        tracing::warn!(%error, cause = error.source().map(ToString::to_string), "etcd storage request failed");
-        match error {
-            Error::Timeout => Self::timeout("request did not complete within the allotted timeout", 1),
-            Error::Compacted => Self::expired(EXPIRED),
-            _ => match error.source().map(|source| (source, source.downcast_ref())) {
-                // The status's own text includes a debug dump of the transport error.
-                Some((_, Some(etcd_client::Error::GRpcStatus(status)))) => {
-                    Self::internal(format!("{error}: {}", status.message()))
-                }
-                Some((source, _)) => Self::internal(format!("{error}: {source}")),
-                None => Self::internal(error),
-            },
-        }
-    }
 }
 
 /// Upstream's words for a continue token whose revision etcd no longer has.
@@ -582,14 +532,6 @@ mod tests {
         let delete = Swap { value: None, ..put };
         assert!(matches!(delete.settle(None, 9), Ok(Written::At(9))));
         assert!(matches!(delete.settle(there("new"), 9), Err(Error::Unheard)));
-    }
-
-    #[test]
-    fn a_client_sees_only_the_message_of_a_grpc_error() {
-        let mut status = tonic::Status::unavailable("tcp connect error");
-        status.set_source(std::sync::Arc::new(std::io::Error::other("10.0.0.1:2379")));
-        let message = ApiError::from(Error::Read(etcd_client::Error::GRpcStatus(status))).into_status().message;
-        assert_eq!(message.as_deref(), Some("Internal error occurred: failed to read from etcd: tcp connect error"));
     }
 
     #[test]
