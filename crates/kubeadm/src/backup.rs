@@ -266,7 +266,8 @@ fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()
         format!(
             "the Lease store at {} is not ready: start it, or restore {LEASES} from the archive there with \
              --bump-revision={bump} --mark-compacted, then run this command again. If the archive has no {LEASES}, \
-             start an empty store and set {prefix}/leases-location to \"{expected}\" there",
+             stop all programs that hold Leases, start an empty store, and set {prefix}/leases-location to \
+             \"{expected}\" there",
             store.endpoints.join(",")
         )
     })

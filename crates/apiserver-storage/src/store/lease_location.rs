@@ -75,7 +75,7 @@ impl fmt::Display for Marker {
 
 pub(crate) const MOVED: &str = "the Leases were moved out of this API server's store: finish `kubeadm move-leases` if it \
                                 was interrupted, and name their store in --etcd-servers-overrides, or move them back \
-                                with its --from flag";
+                                with `kubeadm move-leases --from`";
 const HIDDEN: &str = "--etcd-servers-overrides would hide the Leases in --etcd-servers: move them with \
                       `kubeadm move-leases` first. If upstream API servers already use this override, keep it and see \
                       \"Move Leases\" in docs/store.md";
