@@ -112,10 +112,28 @@ async fn compact_in_parts(store: &Store, target: u64, interval: Duration) -> Res
     Ok(())
 }
 
+/// Finishes the compaction to `target`, if the server that claimed it has not.
+async fn resume(store: &Store, target: u64, interval: Duration) -> Result<(), Error> {
+    if target <= 1 {
+        return Ok(());
+    }
+    match store.check_revision(target - 1).await {
+        Ok(()) => compact_in_parts(store, target, interval).await,
+        Err(Error::Compacted) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Compacts to the revision seen one interval ago, unless another server has claimed this interval.
 async fn periodically(store: &Store, interval: Duration) {
-    let mut last = Claim::default();
+    let (mut last, claimed_target) = last_claim(store).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "failed to read the last etcd compaction");
+        (Claim::default(), 0)
+    });
     let mut next = tokio::time::sleep(interval);
+    if let Err(error) = resume(store, claimed_target, interval).await {
+        tracing::warn!(%error, "etcd compaction failed");
+    }
     loop {
         next.await;
         let claimed = claim(store, last.version, last.revision).await;
@@ -136,6 +154,21 @@ struct Claim {
     /// The key's version and the store's revision afterwards.
     version: i64,
     revision: u64,
+}
+
+/// Returns the key's current state, so that a new server can win its first claim, and the revision that the key holds.
+/// That is 0 if the key is missing or invalid.
+async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
+    let answer = persist(Error::Read, |_| {
+        let mut kv = store.kv();
+        async move { kv.get(KEY, None).await }
+    })
+    .await?;
+    let revision = answer.header().map(|header| unsigned(header.revision())).ok_or(Error::Protocol)?;
+    let key = answer.kvs().first();
+    let target = key.and_then(|key| key.value_str().ok()?.parse().ok().filter(|it| *it < unsigned(key.mod_revision())));
+    let version = key.map_or(0, etcd_client::KeyValue::version);
+    Ok((Claim { is_won: false, version, revision }, target.unwrap_or(0)))
 }
 
 /// Writes `revision` to the key, if that still has `version`.

@@ -1,12 +1,15 @@
 //! Caches and watches after a restart of the API server or the store.
 
-use etcd_client::{Txn, TxnOp};
+use std::time::Duration;
+
+use etcd_client::{GetOptions, Txn, TxnOp, WatchOptions};
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, until};
 use crate::separate_stores::{Restartable, etcd};
 use crate::watches::Events;
 
+const COMPACTION_KEY: &str = "compact_rev_key";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 
@@ -70,4 +73,41 @@ async fn caches_load_every_page_and_survive_a_store_restart_without_a_relist() {
         until("it is written", async || matches!(c.post(path, &labelled("a", "yes")).await.0, 201 | 409)).await;
         assert_eq!(events.text().await, "ADDED a", "a relist would end the watch of {path}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_server_finishes_an_interrupted_compaction() {
+    let old = Harness::start().await;
+    let claimed = revision(old.admin().post(MAPS, &labelled("a", "yes")).await);
+    let mut store = etcd(&old.store_url).await;
+    store.put(COMPACTION_KEY, claimed.to_string(), None).await.expect("written");
+
+    let _new = old.beside(&["--etcd-compaction-interval=1h"]).await;
+    let mut has = async |revision| store.get("a", Some(GetOptions::new().with_revision(revision))).await.is_ok();
+    until("it is compacted", async || !has(claimed - 1).await).await;
+    assert!(has(claimed).await, "newer history must be kept");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_server_compacts_in_its_first_interval() {
+    let old = Harness::start().await;
+    let mut store = etcd(&old.store_url).await;
+    let written = store.put(COMPACTION_KEY, "not a revision", None).await.expect("written");
+    let before = written.header().expect("a header").revision();
+    let from = Some(WatchOptions::new().with_start_revision(before + 1));
+    let mut claims = store.watch(COMPACTION_KEY, from).await.expect("a watch");
+
+    let new = old.beside(&["--etcd-compaction-interval=3s"]).await;
+    new.wait_ready().await;
+    let after = revision(new.admin().post(MAPS, &labelled("a", "yes")).await);
+    let first_claim = async {
+        loop {
+            let response = claims.message().await.expect("a response").expect("an open watch");
+            if let Some(kv) = response.events().first().and_then(etcd_client::Event::kv) {
+                return kv.value_str().expect("text").parse::<i64>().expect("a revision");
+            }
+        }
+    };
+    let target = tokio::time::timeout(Duration::from_secs(30), first_claim).await.expect("a claim");
+    assert!((before..after).contains(&target), "{target} is not from the server's start, {before}..{after}");
 }
