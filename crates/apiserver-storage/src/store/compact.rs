@@ -156,8 +156,8 @@ struct Claim {
     revision: u64,
 }
 
-/// Returns the key's current state, so that a new server can win its first claim, and the revision that the key holds.
-/// That is 0 if the key is missing or invalid.
+/// Reads `compact_rev_key` at startup, so that the first compare-and-swap can succeed. Also returns the last compaction
+/// revision, which defaults to 0 if the key does not exist or its value is not a valid revision.
 async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
     let answer = persist(Error::Read, |_| {
         let mut kv = store.kv();
