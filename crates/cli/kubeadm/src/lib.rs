@@ -24,7 +24,6 @@ mod key_check;
 mod lease_move;
 mod lease_store;
 mod members;
-mod migrate;
 mod node_addresses;
 mod paths;
 mod plan;

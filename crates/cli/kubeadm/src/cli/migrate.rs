@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use migration_check::{Finding, Severity};
 use serde_json::json;
 
 use super::output::Output;
-use crate::migrate::{self, Finding, Severity};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Migrate {
@@ -28,7 +28,7 @@ impl Migrate {
         let Self::Check { kubeconfig, manifests, output } = self;
         let own = std::env::current_exe()?;
         let programs = own.parent().context("cannot find the directory of the kubeadm binary")?;
-        let findings = migrate::check(&kubeconfig, &manifests, programs)?;
+        let findings = migration_check::check(&kubeconfig, &manifests, programs)?;
         let blockers = findings.iter().filter(|finding| finding.severity == Severity::Blocker).count();
         output.print(&[json!({"findings": findings})], || {
             let summary = format!("Blockers: {blockers}, warnings: {}\n", findings.len() - blockers);
@@ -39,6 +39,6 @@ impl Migrate {
     }
 }
 
-fn text(Finding { severity, subject, problem, fix }: &Finding) -> String {
+fn text(Finding { severity, subject, problem, fix, .. }: &Finding) -> String {
     format!("[{severity:?}] {subject}: {problem}\n    fix: {fix}\n")
 }

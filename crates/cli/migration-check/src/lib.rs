@@ -2,6 +2,8 @@
 //!
 //! The checks only read: this host's static pod manifests, API objects, and the kubelets' certificates.
 
+#![deny(missing_docs)]
+
 mod component;
 mod finding;
 mod flags;

@@ -6,9 +6,9 @@ use api::{meta, resources};
 use host_setup::rest::{Api, each};
 use serde_json::Value;
 
-use super::finding::Finding;
-use super::finding::Severity::{Blocker, Warning};
-use super::objects;
+use crate::finding::Finding;
+use crate::finding::Severity::{Blocker, Warning};
+use crate::objects;
 
 const PAGE: usize = 250;
 

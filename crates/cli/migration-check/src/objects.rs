@@ -6,8 +6,8 @@ use apiserver_storage::gated_fields::GatedFields;
 use host_setup::rest::each;
 use serde_json::Value;
 
-use super::finding::Finding;
-use super::finding::Severity::{Blocker, Warning};
+use crate::finding::Finding;
+use crate::finding::Severity::{Blocker, Warning};
 
 /// The kinds that can have findings, each with the pointer of its pod spec, if any.
 const KINDS: &[(&str, Option<&str>)] = &[

@@ -4,23 +4,30 @@ use serde::Serialize;
 
 /// Whether a finding prevents switching the control plane and kube-proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[non_exhaustive]
 pub enum Severity {
+    /// Must be fixed before switching.
     Blocker,
+    /// Does not prevent switching.
     Warning,
 }
 
 /// Something that would break, be lost or behave differently.
 #[derive(Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct Finding {
+    /// Whether it prevents switching.
     pub severity: Severity,
     /// The component or object.
     pub subject: String,
+    /// What would happen.
     pub problem: String,
+    /// What to do about it.
     pub fix: &'static str,
 }
 
 impl Severity {
-    pub fn finding(self, subject: &str, problem: impl Into<String>, fix: &'static str) -> Finding {
+    pub(crate) fn finding(self, subject: &str, problem: impl Into<String>, fix: &'static str) -> Finding {
         Finding { severity: self, subject: subject.to_owned(), problem: problem.into(), fix }
     }
 }

@@ -10,9 +10,9 @@ use host_setup::system::RUNTIME;
 use rustls::{ClientConfig, ClientConnection};
 use serde_json::Value;
 
-use super::component::Component;
-use super::finding::Finding;
-use super::finding::Severity::{Blocker, Warning};
+use crate::component::Component;
+use crate::finding::Finding;
+use crate::finding::Severity::{Blocker, Warning};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_CONNECTIONS: usize = 64;

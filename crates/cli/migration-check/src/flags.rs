@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use host_setup::system::RUNTIME;
 use serde_json::Value;
 
-use super::component::Component;
-use super::finding::{Finding, Severity};
+use crate::component::Component;
+use crate::finding::{Finding, Severity};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
