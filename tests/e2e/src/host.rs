@@ -77,8 +77,8 @@ fn processes() -> Vec<String> {
         if stat.rsplit_once(") ")?.1.starts_with('Z') {
             return None;
         }
-        // The hosts of `hack/test soak` may run at the same time, in cgroups of their own.
-        if fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?.contains(":/kube-soak-") {
+        // The hosts of `tests/hosts/host` may run at the same time, in cgroups of their own.
+        if fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?.contains(":/kube-hosts-") {
             return None;
         }
         let comm = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;

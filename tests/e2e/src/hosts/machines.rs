@@ -1,4 +1,5 @@
-//! The hosts. This process moves into a network and a mount table of its own, so that their bridge goes with it.
+//! The hosts, which `tests/hosts/host` runs. This process moves into its own network and mount namespaces, so that
+//! their bridge is removed when it exits.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,17 +19,9 @@ const GATEWAY: &str = "172.31.0.1";
 /// What IPv6 addresses begin with.
 const PREFIX: &str = "fd00:31::";
 
-const CONTAINERD: &str = r#"version = 2
-[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "coxswain.test/pause:3.10"
-  restrict_oom_score_adj = true
-  cni = { bin_dir = "/usr/lib/cni", conf_dir = "/etc/cni/net.d" }
-  registry = { config_path = "/mnt/shared/certs.d" }
-"#;
-
 pub struct Hosts {
-    /// With the first process of each.
-    running: Mutex<BTreeMap<&'static str, (Child, String)>>,
+    /// The `power-on` process of each host that is on.
+    running: Mutex<BTreeMap<&'static str, Child>>,
     emulated: Mutex<Option<Background>>,
     _registry: Background,
     /// For the cases that need kubectl and nothing else.
@@ -37,19 +30,30 @@ pub struct Hosts {
     dir: tempfile::TempDir,
 }
 
+/// Runs the command to its end, and returns what it has printed.
+fn output(command: &mut Command, description: &str) -> anyhow::Result<String> {
+    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {description}"))?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success(), "{description}: {}\n{text}", output.status);
+    Ok(text)
+}
+
 /// A script must succeed in every line; returns what it has printed.
 fn shell(mut command: Command, script: &str) -> anyhow::Result<String> {
-    let output =
-        command.args(["-euo", "pipefail", "-c", &format!("exec 2>&1\n{script}")]).stdin(Stdio::null()).output()?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    ensure!(output.status.success(), "{script}: {}\n{text}", output.status);
-    Ok(text)
+    output(command.args(["-euo", "pipefail", "-c", &format!("exec 2>&1\n{script}")]), script)
 }
 
 fn outside(script: &str) -> anyhow::Result<String> {
     shell(Command::new("bash"), script)
 }
 
+fn host_command(cluster: &Cluster, dir: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(cluster.root().join("tests/hosts/host"));
+    command.arg(dir).args(args);
+    command
+}
+
+/// The host's usual address, which [`Hosts::boot_at`] does not change.
 pub fn address(host: &str) -> String {
     format!("172.31.0.{}", 11 + NAMES.iter().position(|name| *name == host).expect("one of the hosts"))
 }
@@ -58,26 +62,18 @@ pub fn address6(host: &str) -> String {
     format!("{PREFIX}{}", &address(host)[9..])
 }
 
-fn cgroup(host: &str) -> String {
-    format!("coxswain-{}-{host}", std::process::id())
-}
-
 impl Hosts {
     pub fn new() -> anyhow::Result<Self> {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).context("cannot make namespaces")?;
         let (cluster, dir) =
             (Cluster::empty()?, tempfile::Builder::new().prefix("coxswain-hosts.").tempdir_in("/var/tmp")?);
         let (shared, xtask) = (dir.path().join("shared"), cluster.bin().join("xtask"));
-        fs::create_dir_all(shared.join("certs.d/_default"))?;
         let plugins = kubeadm::cni::find().context("the CNI plugins are not installed")?;
-        fs::write(shared.join("containerd.toml"), CONTAINERD.replace("/usr/lib/cni", &plugins.to_string_lossy()))?;
-        fs::write(shared.join("certs.d/_default/hosts.toml"), format!("[host.\"http://{GATEWAY}:5000\"]\n"))?;
-        outside(&format!(
-            "mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs netns /run/netns
-            ip link set lo up; ip link add hosts up type bridge forward_delay 0; ip address add {GATEWAY}/24 dev hosts
-            {xtask:?} images --dir {shared:?}/images"
-        ))?;
-        let mut registry = Command::new(xtask);
+        let init = ["init", &plugins.to_string_lossy(), "--ipv6", "--mirror", &format!("http://{GATEWAY}:5000")];
+        output(&mut host_command(&cluster, dir.path(), &init), "host init")?;
+        outside(&format!("{xtask:?} images --dir {shared:?}/images"))?;
+        let mut registry = Command::new("setpriv");
+        registry.args(["--pdeathsig", "KILL"]).arg(xtask);
         registry.args(["registry", "--listen", &format!("{GATEWAY}:5000"), "--dir"]).arg(shared.join("images/oci"));
         Ok(Self {
             running: Mutex::default(),
@@ -86,6 +82,14 @@ impl Hosts {
             cluster,
             dir,
         })
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        host_command(&self.cluster, self.dir.path(), args)
+    }
+
+    fn call(&self, args: &[&str]) -> anyhow::Result<()> {
+        output(&mut self.command(args), &format!("host {}", args.join(" "))).map(drop)
     }
 
     /// Hosts have it as `/mnt/shared`.
@@ -107,30 +111,22 @@ impl Hosts {
         self.sh(host, &format!("dpkg --install /mnt/shared/coxswain_{version}_*.deb")).map(drop)
     }
 
+    /// Call this from the main thread: a host is killed when the thread that started it exits.
     pub fn boot(&self, host: &'static str) -> anyhow::Result<()> {
-        outside(&format!(
-            "ip netns add {host}; ip link add {host} master hosts up type veth peer name eth0 netns {host}
-            ip -n {host} link set lo up; ip -n {host} link set eth0 address 02:00:00:00:00:{} up; ip -n {host} address add {}/24 dev eth0
-            ip -n {host} route add default via {GATEWAY}
-            ip -n {host} address add {}/64 dev eth0 nodad; ip -n {host} route add default via {PREFIX}1",
-            &address(host)[9..],
-            address(host),
-            address6(host)
-        ))?;
-        let script = self.cluster.root().join("tests/e2e/src/hosts/boot.sh");
-        let child = Command::new("bash")
-            .arg(script)
-            .arg(self.dir.path())
-            .args([host, &cgroup(host), host])
-            .stdin(Stdio::null())
-            .spawn()?;
-        let pid = child.id();
-        self.running.lock().insert(host, (child, String::new()));
-        eventually(PATIENCE, || {
-            let first = outside(&format!("pgrep --parent {pid} --exact systemd"))?;
-            self.running.lock().entry(host).and_modify(|(_, pid)| first.trim().clone_into(pid));
-            self.sh(host, "systemctl is-active containerd").map(drop)
-        })
+        self.power_on(host, &address(host))
+    }
+
+    /// Like [`Self::boot`], but at 172.31.0.`last_byte` until the host is powered off.
+    pub fn boot_at(&self, host: &'static str, last_byte: u8) -> anyhow::Result<()> {
+        self.power_on(host, &format!("172.31.0.{last_byte}"))
+    }
+
+    fn power_on(&self, host: &'static str, address: &str) -> anyhow::Result<()> {
+        ensure!(!self.running.lock().contains_key(host), "{host} is already on");
+        let child = self.command(&["power-on", host, address]).stdin(Stdio::null()).spawn()?;
+        let pid = child.id().to_string();
+        self.running.lock().insert(host, child);
+        self.call(&["wait", host, &pid])
     }
 
     /// The machine whose disk is in `COXSWAIN_MACHINE`. One that runs loses its power first.
@@ -155,21 +151,17 @@ impl Hosts {
         self.install(host, "1")
     }
 
-    /// Nobody hears of it: its link is cut before its processes end.
+    /// Cuts the host's link before killing it, so other hosts do not see its connections close.
     pub fn power_off(&self, host: &str) -> anyhow::Result<()> {
-        let Some((mut child, first)) = self.running.lock().remove(host) else { return Ok(()) };
-        outside(&format!("ip link delete {host}; ip netns delete {host}"))?;
-        if outside(&format!("kill -9 {first}")).is_err() {
-            child.kill()?;
-        }
+        let Some(mut child) = self.running.lock().remove(host) else { return Ok(()) };
+        self.call(&["power-off", host])?;
         child.wait()?;
-        let cgroups =
-            format!("find /sys/fs/cgroup -depth -type d '(' -name {0} -o -path '*/{0}/*' ')' -delete", cgroup(host));
-        eventually(PATIENCE, || outside(&cgroups).map(drop))
+        Ok(())
     }
 
+    /// Deletes the files of a host that is off.
     pub fn wipe(&self, host: &str) -> anyhow::Result<()> {
-        Ok(fs::remove_dir_all(self.dir.path().join(host))?)
+        self.call(&["wipe", host])
     }
 
     pub fn running(&self) -> Vec<&'static str> {
@@ -180,11 +172,8 @@ impl Hosts {
         if host == emulator::NAME && self.emulated.lock().is_some() {
             return emulator::sh(script).context("on the machine");
         }
-        let first = self.running.lock().get(host).with_context(|| format!("{host} is off"))?.1.clone();
-        let mut command = Command::new("nsenter");
-        command
-            .args(["--all", "--target", &first, "timeout", "400", "bash"])
-            .env("KUBECONFIG", "/etc/kubernetes/admin.conf");
+        let mut command = self.command(&["run", host, "timeout", "400", "bash"]);
+        command.env("KUBECONFIG", "/etc/kubernetes/admin.conf");
         shell(command, script).with_context(|| format!("on {host}"))
     }
 
@@ -215,9 +204,11 @@ impl Hosts {
     pub fn keep_journals(&self) -> PathBuf {
         let kept = std::env::temp_dir().join("coxswain-hosts-logs");
         let _ = fs::remove_dir_all(&kept);
-        let keep = |dir: &Path, host| anyhow::Ok(fs::write(dir.join(host), self.sh(host, "journalctl --no-pager")?)?);
-        if fs::create_dir_all(&kept).is_ok() {
-            NAMES.into_iter().for_each(|host| drop(keep(&kept, host)));
+        let _ = fs::create_dir_all(&kept);
+        let _ = self.call(&["journals", &format!("{}/", kept.display())]);
+        if self.emulated.lock().is_some() {
+            let journal = emulator::sh("journalctl --no-pager").unwrap_or_else(|error| format!("{error:#}"));
+            let _ = fs::write(kept.join(format!("{}.log", emulator::NAME)), journal);
         }
         kept
     }
@@ -225,10 +216,9 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        for host in self.running() {
-            if let Err(error) = self.power_off(host) {
-                println!("{host} could not be taken down: {error:#}");
-            }
+        match self.call(&["remove"]) {
+            Ok(()) => self.running.get_mut().values_mut().for_each(|child| drop(child.wait())),
+            Err(error) => println!("the hosts could not be removed: {error:#}"),
         }
     }
 }

@@ -132,7 +132,7 @@ pub fn main(cases: &[Case]) -> ExitCode {
             println!("test hosts::{name} ... FAILED\n{error:#}");
             println!("the hosts' journals are in {}", hosts.keep_journals().display());
             println!("\ntest result: FAILED. {passed} passed; 1 failed; 0 ignored");
-            // For a look at the hosts, by nsenter: they go when that file does.
+            // Keeps the hosts for inspection with `tests/hosts/host DIR run`, until that file is deleted.
             while std::env::var_os("COXSWAIN_HOLD").is_some_and(|file| std::path::Path::new(&file).exists()) {
                 std::thread::park_timeout(std::time::Duration::from_secs(1));
             }
