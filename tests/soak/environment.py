@@ -75,7 +75,7 @@ class Environment:
             machines.sh(host, PROVISION)
             self.install(host, package)
             self.observers.start(self.observers.watch_probes, host, machines.shared / f"probes/{host}.reached")
-        self.observers.start(self.observers.watch_processes)
+        self.observers.start(self.observers.watch_processes, machines.cgroup_prefix)
         self.operate("cp-1", "kubeadm init --config /mnt/shared/kubeadm.yaml")
         self.apply(workloads.DENY_ALL)
         for host in HOSTS[1:]:

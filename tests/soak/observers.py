@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from checker import Event
-from machines import CGROUP, address, shell
+from machines import address, shell
 from schedule import HOSTS
 from workloads import POSTGRES
 
@@ -55,12 +55,12 @@ def read_rows(port: int) -> list[int]:
     return [int(row) for row in shell(query, seconds=30).split()]
 
 
-def replica(process: Path) -> tuple[str, str] | None:
+def replica(process: Path, cgroup_prefix: str) -> tuple[str, str] | None:
     """The replica and the container, if the process is a PostgreSQL server on one of this run's hosts."""
     with suppress(OSError):
         if (process / "comm").read_bytes() == b"postgres\n":
             name = re.search(r"cluster_name=([^\0]+)", (process / "cmdline").read_text())
-            host = re.search(CGROUP + r"([^/\n]+)", (process / "cgroup").read_text())
+            host = re.search(cgroup_prefix + r"([^/\n]+)", (process / "cgroup").read_text())
             if name and host:
                 return name[1], f"{host[1]} {(process / 'ns/pid').readlink()}"
     return None
@@ -103,14 +103,14 @@ class Observers:
                 for line in filter(bytes.strip, psql.stdout):
                     self.history.add("ack", db=db, row=int(line), sent=sent)
 
-    def watch_processes(self) -> None:
+    def watch_processes(self, cgroup_prefix: str) -> None:
         """Reads the process table, which also shows replicas on hosts that the API server cannot reach."""
         previous = {}
         while not self.stopping.wait(SCAN_SECONDS):
-            servers = [process for process in Path("/proc").iterdir() if process.name.isdigit() and replica(process)]
+            servers = [path for path in Path("/proc").iterdir() if path.name.isdigit() and replica(path, cgroup_prefix)]
             current = defaultdict(set)
             # Processes that pass a second check were all alive at the end of the first.
-            for db, container in filter(None, map(replica, servers)):
+            for db, container in filter(None, (replica(server, cgroup_prefix) for server in servers)):
                 current[db].add(container)
             for db, containers in current.items():
                 if containers != previous.get(db):
