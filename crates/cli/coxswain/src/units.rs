@@ -1,5 +1,8 @@
 //! The daemons' command lines: one function per daemon.
 
+#[cfg(test)]
+mod golden;
+
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
 use crate::forward;

@@ -1,5 +1,8 @@
 //! The daemons of a host, in the order in which they start, and their flags and files. Pure.
 
+#[cfg(test)]
+mod golden;
+
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
