@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use host_setup::{certs, daemon_flags};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
@@ -352,6 +353,19 @@ impl Cluster {
     /// The PID file of a unit.
     pub fn pid_file(&self, unit: &str) -> PathBuf {
         self.dir.join("run").join(format!("{unit}.pid"))
+    }
+
+    /// The directories of the certificates and the kubeconfigs.
+    pub(crate) fn cert_dirs(&self) -> certs::Dirs {
+        certs::Dirs { certs: self.pki(), kubeconfigs: self.dir.clone() }
+    }
+
+    /// The source of the flags that local clusters share with kubeadm.
+    pub(crate) fn flags(&self) -> daemon_flags::Cluster {
+        let kind = daemon_flags::Kind::Local { has_nodes: self.has_nodes() };
+        let (pods, services) = (self.pod_cidrs(), self.service_cidrs());
+        daemon_flags::Cluster::new(kind, self.cert_dirs(), self.address().into(), DOMAIN, &pods, &services)
+            .with_address_pool(self.has(BuiltIn::LoadBalancer).then(|| self.balancer_addresses()))
     }
 
     /// The names and addresses that the cluster's certificates must cover.

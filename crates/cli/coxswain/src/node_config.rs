@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Context;
 use host_setup::files::{self, PRIVATE, PUBLIC};
 
-use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, DOMAIN, Node, REGISTRY};
+use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, REGISTRY};
 use crate::config::{BuiltIn, NodeSettings};
 pub use crate::node_layout::Layout;
 use crate::{node_programs, registries};
@@ -178,42 +178,27 @@ disabled_plugins = [
     )
 }
 
+/// The kubelet's configuration file: the fields that kubeadm sets too, and those for a node that shares its host.
 fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> String {
-    let pki = cluster.pki();
-    let [pki, socket, pod_logs, container_logs, manifests] =
-        [&pki, &layout.socket, &layout.pod_logs, &layout.container_logs, &layout.manifests].map(|path| path.display());
+    let (address, dns, endpoint) = (node.address, DNS_SERVICE_ADDRESS, format!("unix://{}", layout.socket.display()));
+    let shared =
+        cluster.flags().kubelet_configuration(&node.name, address.into(), dns.into(), &endpoint, &layout.manifests);
     format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
-address: {address}
-port: 10250
+{shared}port: 10250
 healthzBindAddress: {address}
 healthzPort: 10248
-authentication:
-  x509:
-    clientCAFile: \"{pki}/ca.crt\"
-  webhook:
-    enabled: true
-  anonymous:
-    enabled: false
-authorization:
-  mode: Webhook
-tlsCertFile: \"{pki}/kubelet-{name}.crt\"
-tlsPrivateKeyFile: \"{pki}/kubelet-{name}.key\"
-clusterDNS:
-- {DNS_SERVICE_ADDRESS}
-clusterDomain: {DOMAIN}
-containerRuntimeEndpoint: unix://{socket}
 cgroupDriver: cgroupfs
 cgroupRoot: /{cgroup}
 podLogsDir: {pod_logs}
 containerLogLinksDir: {container_logs}
-staticPodPath: {manifests}
 failSwapOn: false
 {EVICTION}",
-        address = node.address,
-        name = node.name,
+        shared = host_setup::yaml::render(&shared),
         cgroup = node.cgroup,
+        pod_logs = layout.pod_logs.display(),
+        container_logs = layout.container_logs.display(),
     )
 }
 

@@ -93,8 +93,7 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
 
 /// Creates the certificates and kubeconfigs that are missing, and renews those that are due.
 pub fn certificates(cluster: &Cluster) -> anyhow::Result<()> {
-    let dirs = certs::Dirs { certs: cluster.pki(), kubeconfigs: cluster.dir.clone() };
-    let (trust, now) = (cluster.trust(), Timestamp::now());
+    let (dirs, trust, now) = (cluster.cert_dirs(), cluster.trust(), Timestamp::now());
     certs::ensure_certificates(&dirs, &trust, Renew::Due, now)?;
     certs::ensure_kubeconfigs(&dirs, &trust, Renew::Due, now).map(drop)
 }

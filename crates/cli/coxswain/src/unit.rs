@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use host_setup::daemon_flags::Flags;
 use nix::sys::signal::Signal;
 use nix::unistd::setsid;
 
@@ -73,6 +74,13 @@ impl Unit {
         let mut arg = OsString::from(format!("--{flag}="));
         arg.push(value);
         self.arg(arg)
+    }
+
+    /// Appends a list of flags.
+    #[must_use]
+    pub(crate) fn flags(mut self, flags: Flags) -> Self {
+        self.args.extend(flags.args());
+        self
     }
 
     /// Sets the namespaces to run in.

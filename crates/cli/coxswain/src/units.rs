@@ -1,7 +1,11 @@
 //! The daemons' command lines: one function per daemon.
+//!
+//! The flags come from [`host_setup::daemon_flags`]. This module adds the ports and directories of a local cluster.
 
 #[cfg(test)]
 mod golden;
+
+use host_setup::daemon_flags;
 
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
@@ -86,14 +90,6 @@ pub fn node_daemons(cluster: &Cluster, node: &Node) -> Vec<Unit> {
     all
 }
 
-fn with_address_pool(cluster: &Cluster, unit: Unit) -> Unit {
-    if cluster.has(BuiltIn::LoadBalancer) {
-        unit.flag("load-balancer-addresses", cluster.balancer_addresses())
-    } else {
-        unit
-    }
-}
-
 /// The members of the store.
 pub fn stores(cluster: &Cluster) -> Vec<Unit> {
     let ports = cluster.ports().store;
@@ -101,32 +97,16 @@ pub fn stores(cluster: &Cluster) -> Vec<Unit> {
 }
 
 fn store(cluster: &Cluster, member: usize, ports: &[[u16; 3]]) -> Unit {
-    let (address, etcd) = (cluster.address(), cluster.pki().join("etcd"));
     let name = |n: usize| if n == 0 { "control-plane".to_owned() } else { format!("control-plane-{}", n + 1) };
     let unit = |program: &str| if member == 0 { program.to_owned() } else { format!("{program}-{}", member + 1) };
-    let client = format!("https://{address}:{}", ports[member][0]);
-    let peer = |n: usize| format!("https://{address}:{}", ports[n][1]);
+    let peer = |n: usize| format!("https://{}:{}", cluster.address(), ports[n][1]);
     let initial: Vec<String> = (0..ports.len()).map(|n| format!("{}={}", name(n), peer(n))).collect();
     let (unit, data) = match cluster.store {
         Store::Etcd => (Unit::new("etcd", which("etcd").unwrap_or_else(|| "/usr/bin/etcd".into())), "etcd".to_owned()),
         Store::Members(_) => (Unit::new(unit("kube-store"), cluster.bin.join("kube-store")), unit("store")),
     };
-    unit.flag("name", name(member))
-        .flag("data-dir", cluster.dir.join(data))
-        .flag("listen-client-urls", &client)
-        .flag("advertise-client-urls", &client)
-        .flag("listen-peer-urls", peer(member))
-        .flag("initial-advertise-peer-urls", peer(member))
+    unit.flags(cluster.flags().store(&name(member), &cluster.dir.join(data), ports[member]))
         .flag("initial-cluster", initial.join(","))
-        .flag("listen-metrics-urls", format!("http://{address}:{}", ports[member][2]))
-        .flag("peer-cert-file", etcd.join("peer.crt"))
-        .flag("peer-key-file", etcd.join("peer.key"))
-        .flag("peer-trusted-ca-file", etcd.join("ca.crt"))
-        .flag("peer-client-cert-auth", "true")
-        .flag("cert-file", etcd.join("server.crt"))
-        .flag("key-file", etcd.join("server.key"))
-        .flag("trusted-ca-file", etcd.join("ca.crt"))
-        .flag("client-cert-auth", "true")
 }
 
 fn store_urls(cluster: &Cluster) -> Vec<String> {
@@ -134,100 +114,29 @@ fn store_urls(cluster: &Cluster) -> Vec<String> {
 }
 
 pub fn apiserver(cluster: &Cluster) -> Unit {
-    let pki = cluster.pki();
-    let address = cluster.address();
-    host_unit(cluster, "kube-apiserver")
-        .flag("bind-address", address.to_string())
-        .flag("advertise-address", address.to_string())
-        .flag("secure-port", cluster.ports().apiserver.to_string())
-        .flag("etcd-servers", store_urls(cluster).join(","))
-        .flag("etcd-cafile", pki.join("etcd/ca.crt"))
-        .flag("etcd-certfile", pki.join("apiserver-etcd-client.crt"))
-        .flag("etcd-keyfile", pki.join("apiserver-etcd-client.key"))
-        .flag("client-ca-file", pki.join("ca.crt"))
-        .flag("tls-cert-file", pki.join("apiserver.crt"))
-        .flag("tls-private-key-file", pki.join("apiserver.key"))
-        .flag("kubelet-certificate-authority", pki.join("ca.crt"))
-        .flag("kubelet-client-certificate", pki.join("apiserver-kubelet-client.crt"))
-        .flag("kubelet-client-key", pki.join("apiserver-kubelet-client.key"))
-        .flag("kubelet-preferred-address-types", "InternalIP,ExternalIP,Hostname,InternalDNS,ExternalDNS")
-        .flag("proxy-client-cert-file", pki.join("front-proxy-client.crt"))
-        .flag("proxy-client-key-file", pki.join("front-proxy-client.key"))
-        .flag("requestheader-client-ca-file", pki.join("front-proxy-ca.crt"))
-        .flag("requestheader-allowed-names", "front-proxy-client")
-        .flag("requestheader-username-headers", "X-Remote-User")
-        .flag("requestheader-group-headers", "X-Remote-Group")
-        .flag("requestheader-extra-headers-prefix", "X-Remote-Extra-")
-        .flag("service-account-issuer", format!("https://kubernetes.default.svc.{DOMAIN}"))
-        .flag("service-account-key-file", pki.join("sa.pub"))
-        .flag("service-account-signing-key-file", pki.join("sa.key"))
-        .flag("service-cluster-ip-range", cluster.service_cidrs())
-        .flag("authorization-mode", "Node,RBAC")
-        .flag("allow-privileged", "true")
-}
-
-fn elected(cluster: &Cluster, unit: Unit) -> Unit {
-    if !cluster.has_nodes() {
-        // Tests often overload their machine, which would cost a leader its Lease.
-        return unit.flag("leader-elect", "false");
-    }
-    let identity = cluster.dir.join(format!("{}.identity", unit.name));
-    unit.flag("leader-elect", "true")
-        .flag("leader-elect-solo-lease-duration", "60s")
-        .flag("leader-elect-identity-file", identity)
+    let store = daemon_flags::Store::Own(&store_urls(cluster));
+    host_unit(cluster, "kube-apiserver").flags(cluster.flags().apiserver(cluster.ports().apiserver, store, None))
 }
 
 pub fn controller_manager(cluster: &Cluster) -> Unit {
-    let pki = cluster.pki();
-    elected(cluster, with_address_pool(cluster, host_unit(cluster, "kube-controller-manager")))
-        .flag("kubeconfig", cluster.dir.join("controller-manager.conf"))
-        .flag("authentication-kubeconfig", cluster.dir.join("controller-manager.conf"))
+    host_unit(cluster, "kube-controller-manager")
+        .flags(cluster.flags().controller_manager())
         .flag("secure-port", cluster.ports().controller_manager.to_string())
-        .flag("use-service-account-credentials", "true")
-        .flag("controllers", "*,bootstrap-signer-controller,token-cleaner-controller")
-        .flag("bind-address", cluster.address().to_string())
-        .flag("tls-cert-file", pki.join("controller-manager.crt"))
-        .flag("tls-private-key-file", pki.join("controller-manager.key"))
-        .flag("root-ca-file", pki.join("ca.crt"))
-        .flag("service-account-private-key-file", pki.join("sa.key"))
-        .flag("cluster-signing-cert-file", pki.join("ca.crt"))
-        .flag("cluster-signing-key-file", pki.join("ca.key"))
-        .flag("client-ca-file", pki.join("ca.crt"))
-        .flag("allocate-node-cidrs", cluster.has_nodes().to_string())
-        .flag("cluster-cidr", cluster.pod_cidrs())
 }
 
 pub fn scheduler(cluster: &Cluster) -> Unit {
-    let pki = cluster.pki();
-    elected(cluster, host_unit(cluster, "kube-scheduler"))
-        .flag("kubeconfig", cluster.dir.join("scheduler.conf"))
-        .flag("authentication-kubeconfig", cluster.dir.join("scheduler.conf"))
+    host_unit(cluster, "kube-scheduler")
+        .flags(cluster.flags().scheduler())
         .flag("secure-port", cluster.ports().scheduler.to_string())
         .flag("record-decisions-dir", cluster.dir.join("decisions"))
-        .flag("bind-address", cluster.address().to_string())
-        .flag("tls-cert-file", pki.join("scheduler.crt"))
-        .flag("tls-private-key-file", pki.join("scheduler.key"))
-        .flag("client-ca-file", pki.join("ca.crt"))
 }
 
 pub fn dns(cluster: &Cluster) -> Unit {
-    let address = cluster.address();
-    host_unit(cluster, "kube-dns")
-        .flag("kubeconfig", cluster.dir.join("kube-dns.conf"))
-        .flag("bind-address", format!("{address}:53"))
-        .flag("metrics-bind-address", format!("{address}:9153"))
-        .flag("cluster-domain", DOMAIN)
+    host_unit(cluster, "kube-dns").flags(cluster.flags().dns())
 }
 
 pub fn metrics(cluster: &Cluster) -> Unit {
-    let pki = cluster.pki();
-    host_unit(cluster, "kube-metrics")
-        .flag("kubeconfig", cluster.dir.join("kube-metrics.conf"))
-        .flag("bind-address", cluster.address().to_string())
-        .flag("tls-cert-file", pki.join("metrics.crt"))
-        .flag("tls-private-key-file", pki.join("metrics.key"))
-        .flag("requestheader-client-ca-file", pki.join("front-proxy-ca.crt"))
-        .flag("requestheader-allowed-names", "front-proxy-client")
+    host_unit(cluster, "kube-metrics").flags(cluster.flags().metrics())
 }
 
 pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
@@ -249,20 +158,12 @@ fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
 
 pub fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
     node_unit(cluster, node, "kubelet")
-        .flag("kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
-        .flag("config", node.dir.join("kubelet.yaml"))
-        .flag("hostname-override", &node.name)
-        .flag("node-ip", cluster.node_ips(node))
+        .flags(cluster.flags().kubelet(&node.name, &cluster.node_ips(node), &node.dir.join("kubelet.yaml")))
         .flag("root-dir", &layout.kubelet)
 }
 
 pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
-    let unit = node_unit(cluster, node, "kube-proxy")
-        .flag("kubeconfig", cluster.dir.join("kube-proxy.conf"))
-        .flag("hostname-override", &node.name)
-        .flag("cluster-cidr", cluster.pod_cidrs())
-        .flag("healthz-bind-address", format!("{}:10256", node.address))
-        .flag("metrics-bind-address", format!("{}:10249", node.address));
+    let unit = node_unit(cluster, node, "kube-proxy").flags(cluster.flags().proxy(&node.name, node.address.into()));
     match std::env::var_os("COXSWAIN_PROXY_MODE") {
         Some(mode) => unit.flag("proxy-mode", mode),
         None => unit,
@@ -270,23 +171,16 @@ pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
 }
 
 pub fn podnet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
-    with_address_pool(cluster, node_unit(cluster, node, "kube-podnet"))
-        .flag("kubeconfig", cluster.dir.join("kube-podnet.conf"))
-        .flag("node-kubeconfig", cluster.dir.join(format!("kubelet-{}.conf", node.name)))
-        .flag("node-name", &node.name)
-        .flag("cluster-cidr", cluster.pod_cidrs())
+    node_unit(cluster, node, "kube-podnet")
+        .flags(cluster.flags().podnet(&node.name, node.address.into(), None))
         .flag("cni-conf-dir", &layout.cni_conf)
         .flag("cni-state-dir", &layout.cni_state)
-        .flag("metrics-bind-address", format!("{}:10244", node.address))
 }
 
 /// Announces the addresses of LoadBalancer Services under another CNI plugin.
 fn load_balancer(cluster: &Cluster, node: &Node) -> Unit {
     let unit = Unit { name: node.unit("kube-load-balancer"), ..node_unit(cluster, node, "kube-podnet") };
-    with_address_pool(cluster, unit.arg("--load-balancer-only"))
-        .flag("kubeconfig", cluster.dir.join("kube-podnet.conf"))
-        .flag("node-name", &node.name)
-        .flag("metrics-bind-address", format!("{}:10244", node.address))
+    unit.flags(cluster.flags().load_balancer(&node.name, node.address.into()))
 }
 
 /// Serves the images built by `hack/images` on the node's loopback.

@@ -1,5 +1,6 @@
 //! The host and cluster setup that `kubeadm` and `coxswain` share.
 //!
+//! - For the daemons: [`daemon_flags`], and the files of the API server's [`security`] settings.
 //! - On the host: [`files`], [`system`], [`certs`], the container [`runtime`], [`cni`] plugins, the [`firewall`] and
 //!   local [`volumes`].
 //! - Blocking clients: [`rest`] for the API server and [`store_client`] for the store.
@@ -13,6 +14,7 @@
 pub mod built_ins;
 pub mod certs;
 pub mod cni;
+pub mod daemon_flags;
 pub mod dns_pods;
 pub mod files;
 pub mod firewall;
@@ -21,6 +23,7 @@ pub mod lease_override;
 pub mod monitoring;
 pub mod rest;
 pub mod runtime;
+pub mod security;
 pub mod store_client;
 pub mod stored_config;
 pub mod system;

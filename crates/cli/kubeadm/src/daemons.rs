@@ -1,17 +1,20 @@
 //! The daemons of a host, in the order in which they start, and their flags and files. Pure.
+//!
+//! The flags come from [`host_setup::daemon_flags`]. This module supplies its inputs, and applies the user's settings.
 
 #[cfg(test)]
 mod golden;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use anyhow::ensure;
+use host_setup::daemon_flags::{self, Flags, Kind, STORE_CLIENT_FILES, Store};
+use host_setup::security;
 use serde_json::{Value, json};
 
-use crate::config::{Arg, External, Host};
-use crate::node_addresses::PREFERRED_TYPES;
-use crate::paths::{CURRENT, ENCRYPTION, ETC, PKI, RESOLVED, STORE};
+use crate::config::{self, Arg, External, Host, PodnetMode};
+use crate::paths::{self, AUDIT_LOG, CURRENT, ENCRYPTION, PKI, RESOLVED, STORE};
 
 pub struct Daemon {
     /// Of its unit, and of its program.
@@ -19,8 +22,8 @@ pub struct Daemon {
     runs_on: fn(&Host) -> bool,
     /// Where it listens; the API server's is the host's to choose.
     port: u16,
-    /// Lines of `name=value`, and what the administrator adds.
-    flags: fn(&Host) -> (String, &[Arg]),
+    /// kubeadm's flags, and the user's `extraArgs`.
+    flags: fn(&Host) -> (Flags, &[Arg]),
 }
 
 pub const KEEPER: &str = "kube-certs";
@@ -32,12 +35,12 @@ pub const LOAD_BALANCER: &str = "kube-load-balancer";
 const ALL: [Daemon; 12] = [
     Daemon { name: "kube-store", runs_on: Host::has_store, port: 2379, flags: store },
     Daemon { name: "kube-apiserver", runs_on: |host| host.is_control_plane, port: 0, flags: apiserver },
-    Daemon { name: KEEPER, runs_on: |_| true, port: KEEPER_PORT, flags: |_| (String::new(), &[]) },
+    Daemon { name: KEEPER, runs_on: |_| true, port: KEEPER_PORT, flags: |_| (Flags::default(), &[]) },
     Daemon {
         name: VIRTUAL_IP,
         runs_on: |host| host.is_control_plane && host.virtual_ip().is_some(),
         port: VIRTUAL_IP_PORT,
-        flags: |_| (String::new(), &[]),
+        flags: |_| (Flags::default(), &[]),
     },
     Daemon {
         name: "kube-controller-manager",
@@ -112,11 +115,11 @@ impl Daemon {
         Ok(format!("{text}KUBEADM_ARGS='{}'\n", self.args(host)?.join(" ")))
     }
 
-    /// What is added replaces what is ours of that name.
+    /// Returns the daemon's arguments. An entry of `extraArgs` replaces kubeadm's flag of the same name.
     pub fn args(&self, host: &Host) -> anyhow::Result<Vec<String>> {
         let (ours, added) = (self.flags)(host);
-        let is_kept = |line: &&str| added.iter().all(|arg| line.split('=').next() != Some(&arg.name));
-        let ours = ours.lines().map(str::trim).filter(is_kept).map(|line| format!("--{line}"));
+        let ours = ours.without(|name| added.iter().any(|arg| arg.name == name));
+        let ours = ours.args().map(|arg| arg.to_string_lossy().into_owned());
         let all: Vec<String> = ours.chain(added.iter().map(flag)).collect();
         for arg in &all {
             let is_plain = !arg.contains(|c: char| c.is_whitespace() || "\"'\\".contains(c));
@@ -138,8 +141,7 @@ pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
         ("kubelet.yaml".to_owned(), format!("{:#}\n", kubelet_configuration(host))),
     ]);
     if host.is_control_plane {
-        all.insert("audit.yaml".into(), include_str!("../../../../deploy/kubeadm/audit.yaml").into());
-        all.insert("authentication.yaml".into(), include_str!("../../../../deploy/kubeadm/authentication.yaml").into());
+        all.extend(security::POLICIES.map(|(name, text)| (name.to_owned(), text.to_owned())));
     }
     if !host.proxy.is_null() {
         all.insert("kube-proxy.yaml".into(), format!("{:#}\n", host.proxy));
@@ -150,165 +152,68 @@ pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(all)
 }
 
-/// To listen for all of the cluster's families.
-fn anywhere(host: &Host, port: u16) -> SocketAddr {
-    let has_ipv6 = host.cluster.networking.service_subnet.families().contains(&true);
-    if has_ipv6 { (Ipv6Addr::UNSPECIFIED, port).into() } else { (Ipv4Addr::UNSPECIFIED, port).into() }
+fn shared(host: &Host) -> daemon_flags::Cluster {
+    let networking = &host.cluster.networking;
+    let has_ipv6 = networking.service_subnet.families().contains(&true);
+    let kind = Kind::Kubeadm {
+        wildcard: if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() },
+        monitoring: host.cluster.has_monitoring(),
+        certificate_validity: host.validity(),
+    };
+    let (pods, services) = (networking.pod_subnet.to_string(), networking.service_subnet.to_string());
+    daemon_flags::Cluster::new(kind, config::dirs(), host.address().ip(), &networking.dns_domain, &pods, &services)
+        .with_address_pool(host.cluster.address_pool().map(|arg| arg.value.clone()))
 }
 
 pub fn peer_url(host: &Host) -> String {
     format!("https://{}", host.at(2380))
 }
 
-fn store(host: &Host) -> (String, &[Arg]) {
-    let (name, address, peer) = (host.name(), host.at(2379), peer_url(host));
-    let scraped = if host.cluster.has_monitoring() { format!(",http://{}", host.at(2381)) } else { String::new() };
-    let flags = format!(
-        "name={name}
-        data-dir={STORE}
-        listen-client-urls=https://127.0.0.1:2379,https://{address}
-        advertise-client-urls=https://{address}
-        listen-peer-urls={peer}
-        initial-advertise-peer-urls={peer}
-        listen-metrics-urls=http://127.0.0.1:2381{scraped}
-        cert-file={PKI}/etcd/server.crt
-        key-file={PKI}/etcd/server.key
-        trusted-ca-file={PKI}/etcd/ca.crt
-        client-cert-auth=true
-        peer-cert-file={PKI}/etcd/peer.crt
-        peer-key-file={PKI}/etcd/peer.key
-        peer-trusted-ca-file={PKI}/etcd/ca.crt
-        peer-client-cert-auth=true"
-    );
-    (flags, &host.cluster.etcd.local.extra_args)
+fn store(host: &Host) -> (Flags, &[Arg]) {
+    (shared(host).store(host.name(), STORE.as_ref(), [2379, 2380, 2381]), &host.cluster.etcd.local.extra_args)
 }
 
 /// Returns the API server's store and client files, before `extraArgs` apply.
 pub fn api_store(host: &Host) -> External {
-    host.cluster.etcd.external.clone().unwrap_or_else(|| External {
-        endpoints: vec!["https://127.0.0.1:2379".to_owned()],
-        ca_file: format!("{PKI}/etcd/ca.crt"),
-        cert_file: format!("{PKI}/apiserver-etcd-client.crt"),
-        key_file: format!("{PKI}/apiserver-etcd-client.key"),
+    host.cluster.etcd.external.clone().unwrap_or_else(|| {
+        let [ca_file, cert_file, key_file] = STORE_CLIENT_FILES.map(|file| format!("{PKI}/{file}"));
+        External { endpoints: vec!["https://127.0.0.1:2379".to_owned()], ca_file, cert_file, key_file }
     })
 }
 
-fn store_client(host: &Host) -> String {
-    let store = api_store(host);
-    let files: String = store.files().map(|(flag, path)| format!("\n{flag}={path}")).collect();
-    format!("etcd-servers={}{files}", store.endpoints.join(","))
+fn apiserver(host: &Host) -> (Flags, &[Arg]) {
+    let External { endpoints, ca_file, cert_file, key_file } = &api_store(host);
+    let store = match host.cluster.etcd.external {
+        Some(_) => Store::External { endpoints, files: [ca_file, cert_file, key_file] },
+        None => Store::Own(endpoints),
+    };
+    let mut security = security::Settings::new(ENCRYPTION.into(), CURRENT.into(), AUDIT_LOG.into());
+    security.has_anonymous_flag = host.api_flag("anonymous-auth").is_some();
+    (shared(host).apiserver(host.address().port(), store, Some(&security)), &host.cluster.api_server.extra_args)
 }
 
-fn apiserver(host: &Host) -> (String, &[Arg]) {
-    let (address, port, networking) = (host.address().ip(), host.address().port(), &host.cluster.networking);
-    let (domain, services, added) =
-        (&networking.dns_domain, &networking.service_subnet, &host.cluster.api_server.extra_args);
-    let store = store_client(host);
-    let mut flags = format!(
-        "advertise-address={address}
-        secure-port={port}
-        {store}
-        client-ca-file={PKI}/ca.crt
-        tls-cert-file={PKI}/apiserver.crt
-        tls-private-key-file={PKI}/apiserver.key
-        kubelet-certificate-authority={PKI}/ca.crt
-        kubelet-client-certificate={PKI}/apiserver-kubelet-client.crt
-        kubelet-client-key={PKI}/apiserver-kubelet-client.key
-        kubelet-preferred-address-types={PREFERRED_TYPES}
-        proxy-client-cert-file={PKI}/front-proxy-client.crt
-        proxy-client-key-file={PKI}/front-proxy-client.key
-        requestheader-client-ca-file={PKI}/front-proxy-ca.crt
-        requestheader-allowed-names=front-proxy-client
-        requestheader-username-headers=X-Remote-User
-        requestheader-group-headers=X-Remote-Group
-        requestheader-extra-headers-prefix=X-Remote-Extra-
-        service-account-issuer=https://kubernetes.default.svc.{domain}
-        service-account-key-file={PKI}/sa.pub
-        service-account-signing-key-file={PKI}/sa.key
-        service-cluster-ip-range={services}
-        allow-privileged=true
-        enable-bootstrap-token-auth=true
-        allow-expired-node-renewal=true
-        encryption-provider-config={ENCRYPTION}
-        encryption-provider-config-automatic-reload=true
-        audit-policy-file={CURRENT}/audit.yaml
-        audit-log-path=/var/log/kubernetes/audit.log
-        audit-log-maxage=30
-        audit-log-maxbackup=10
-        audit-log-maxsize=100"
-    );
-    flags += &format!("\nbind-address={}", anywhere(host, port).ip());
-    // The API server takes either that flag or the file's part for it.
-    if added.iter().all(|arg| arg.name != "anonymous-auth") {
-        flags += &format!("\nauthentication-config={CURRENT}/authentication.yaml");
-    }
-    (flags, added)
+fn controller_manager(host: &Host) -> (Flags, &[Arg]) {
+    (shared(host).controller_manager(), &host.cluster.controller_manager.extra_args)
 }
 
-/// The flags that the scheduler and the controller manager share. Both authenticate requests for metrics.
-fn elected(host: &Host, name: &str) -> String {
-    let address = if host.cluster.has_monitoring() { anywhere(host, 0).ip() } else { Ipv4Addr::LOCALHOST.into() };
-    format!(
-        "kubeconfig={ETC}/{name}.conf
-        authentication-kubeconfig={ETC}/{name}.conf
-        bind-address={address}
-        tls-cert-file={PKI}/{name}.crt
-        tls-private-key-file={PKI}/{name}.key
-        client-ca-file={PKI}/ca.crt
-        leader-elect-solo-lease-duration=60s
-        leader-elect-identity-file=/var/lib/kube-{name}/leader-identity"
-    )
+fn scheduler(host: &Host) -> (Flags, &[Arg]) {
+    (shared(host).scheduler(), &host.cluster.scheduler.extra_args)
 }
 
-fn controller_manager(host: &Host) -> (String, &[Arg]) {
-    let (pods, seconds) = (&host.cluster.networking.pod_subnet, host.validity().as_secs());
-    let flags = format!(
-        "{}
-        use-service-account-credentials=true
-        controllers=*,bootstrap-signer-controller,token-cleaner-controller
-        root-ca-file={PKI}/ca.crt
-        service-account-private-key-file={PKI}/sa.key
-        cluster-signing-cert-file={PKI}/ca.crt
-        cluster-signing-key-file={PKI}/ca.key
-        cluster-signing-duration={seconds}s
-        allocate-node-cidrs=true
-        cluster-cidr={pods}",
-        elected(host, "controller-manager")
-    );
-    (flags, &host.cluster.controller_manager.extra_args)
-}
-
-fn scheduler(host: &Host) -> (String, &[Arg]) {
-    (elected(host, "scheduler"), &host.cluster.scheduler.extra_args)
-}
-
-fn kubelet(host: &Host) -> (String, &[Arg]) {
-    let (name, address) = (host.name(), Vec::from_iter(host.addresses().map(|own| own.to_string())).join(","));
-    let flags = format!(
-        "kubeconfig={ETC}/kubelet.conf\nconfig={CURRENT}/kubelet.yaml\nhostname-override={name}\nnode-ip={address}"
-    );
+fn kubelet(host: &Host) -> (Flags, &[Arg]) {
+    let addresses = Vec::from_iter(host.addresses().map(|own| own.to_string())).join(",");
+    let flags = shared(host).kubelet(host.name(), &addresses, format!("{CURRENT}/kubelet.yaml").as_ref());
     (flags, &host.local.node_registration.kubelet_extra_args)
 }
 
 /// Returns the kubelet's configuration file: kubeadm's defaults, overridden by the user's document.
 pub fn kubelet_configuration(host: &Host) -> Value {
-    let node = &host.local.node_registration;
+    let (node, address, dns) = (&host.local.node_registration, host.address().ip(), host.service_address(10));
     let taint =
         host.is_control_plane.then(|| json!({"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}));
-    let mut all = json!({
-        "address": anywhere(host, 0).ip(),
-        "authentication": {"x509": {"clientCAFile": format!("{PKI}/ca.crt")}, "anonymous": {"enabled": false},
-            // Upstream's minutes would outlive an account or a binding. Zero means those.
-            "webhook": {"enabled": true, "cacheTTL": "1s"}},
-        "authorization": {"mode": "Webhook", "webhook": {"cacheAuthorizedTTL": "1s", "cacheUnauthorizedTTL": "1s"}},
-        "tlsCertFile": format!("{PKI}/kubelet.crt"),
-        "tlsPrivateKeyFile": format!("{PKI}/kubelet.key"),
-        "clusterDNS": [host.service_address(10)],
-        "clusterDomain": host.cluster.networking.dns_domain,
-        "containerRuntimeEndpoint": node.cri_socket,
-        "staticPodPath": format!("{ETC}/manifests"),
-        "registerWithTaints": node.taints.clone().unwrap_or_else(|| Vec::from_iter(taint)),
-    });
+    let mut all =
+        shared(host).kubelet_configuration(&node.name, address, dns, &node.cri_socket, &paths::etc("manifests"));
+    all["registerWithTaints"] = node.taints.clone().unwrap_or_else(|| Vec::from_iter(taint)).into();
     if host.has_resolved {
         all["resolvConf"] = RESOLVED.into();
     }
@@ -335,75 +240,34 @@ fn merge(ours: &mut Value, given: &Value) {
     }
 }
 
-fn proxy(host: &Host) -> (String, &[Arg]) {
-    let (name, pods) = (host.name(), &host.cluster.networking.pod_subnet);
-    let mut flags = format!("kubeconfig={ETC}/kube-proxy.conf\nhostname-override={name}");
-    let defaults = [
-        ("clusterCIDR", format!("cluster-cidr={pods}")),
-        ("healthzBindAddress", format!("healthz-bind-address={}", anywhere(host, 10256))),
-    ];
-    for (_, flag) in defaults.iter().filter(|(field, _)| host.proxy[field].as_str().is_none_or(str::is_empty)) {
-        flags += &format!("\n{flag}");
-    }
-    // Installers write upstream's default into the file, which is no reason to ignore `monitoring`.
-    let is_local = matches!(host.proxy["metricsBindAddress"].as_str(), None | Some("" | "127.0.0.1:10249"));
-    if host.cluster.has_monitoring() && is_local {
-        flags += &format!("\nmetrics-bind-address={}", host.at(10249));
-    }
-    if !host.proxy.is_null() {
-        flags += &format!("\nconfig={CURRENT}/kube-proxy.yaml");
-    }
-    (flags, &[])
+/// Flags override kube-proxy's configuration file, so kubeadm omits those for which the user's file has a value.
+fn proxy(host: &Host) -> (Flags, &[Arg]) {
+    let field = |name: &str| host.proxy[name].as_str().unwrap_or_default();
+    let flags = shared(host).proxy(host.name(), host.address().ip()).without(|flag| match flag {
+        "cluster-cidr" => !field("clusterCIDR").is_empty(),
+        "healthz-bind-address" => !field("healthzBindAddress").is_empty(),
+        // Installers write upstream's default into the file, which is no reason to ignore `monitoring`.
+        "metrics-bind-address" => !matches!(field("metricsBindAddress"), "" | "127.0.0.1:10249"),
+        _ => false,
+    });
+    (flags.with_each("config", (!host.proxy.is_null()).then(|| format!("{CURRENT}/kube-proxy.yaml"))), &[])
 }
 
-fn podnet(host: &Host) -> (String, &[Arg]) {
-    let (name, pods) = (host.name(), &host.cluster.networking.pod_subnet);
-    let mut flags = format!(
-        "kubeconfig={ETC}/kube-podnet.conf\nnode-kubeconfig={ETC}/kubelet.conf\nnode-name={name}\ncluster-cidr={pods}"
-    );
-    if host.cluster.podnet.mode == Some(crate::config::PodnetMode::Vxlan) {
-        flags += "\nmode=vxlan";
-    }
-    (flags + &address_pool(host), &[])
+fn podnet(host: &Host) -> (Flags, &[Arg]) {
+    let mode = (host.cluster.podnet.mode == Some(PodnetMode::Vxlan)).then_some("vxlan");
+    (shared(host).podnet(host.name(), host.address().ip(), mode), &[])
 }
 
-fn load_balancer(host: &Host) -> (String, &[Arg]) {
-    let flags = format!("load-balancer-only\nkubeconfig={ETC}/kube-podnet.conf\nnode-name={}", host.name());
-    (flags + &address_pool(host), &[])
+fn load_balancer(host: &Host) -> (Flags, &[Arg]) {
+    (shared(host).load_balancer(host.name(), host.address().ip()), &[])
 }
 
-/// Nodes announce only the addresses of the pool from which the controller manager assigns them.
-fn address_pool(host: &Host) -> String {
-    host.cluster.address_pool().map(|arg| format!("\n{}={}", arg.name, arg.value)).collect()
+fn dns(host: &Host) -> (Flags, &[Arg]) {
+    (shared(host).dns(), &host.cluster.dns.extra_args)
 }
 
-fn dns(host: &Host) -> (String, &[Arg]) {
-    let (address, domain) = (host.at(53), &host.cluster.networking.dns_domain);
-    // Another network plugin need not keep to the Nodes' pod CIDRs.
-    let pods = &host.cluster.networking.pod_subnet;
-    let flags = format!(
-        "kubeconfig={ETC}/kube-dns.conf
-        bind-address={address}
-        allow-from={pods}
-        cluster-domain={domain}
-        lameduck-seconds=5
-        metrics-bind-address={}",
-        anywhere(host, 9153)
-    );
-    (flags, &host.cluster.dns.extra_args)
-}
-
-fn metrics(host: &Host) -> (String, &[Arg]) {
-    let flags = format!(
-        "kubeconfig={ETC}/kube-metrics.conf
-        bind-address={}
-        tls-cert-file={PKI}/metrics.crt
-        tls-private-key-file={PKI}/metrics.key
-        requestheader-client-ca-file={PKI}/front-proxy-ca.crt
-        requestheader-allowed-names=front-proxy-client",
-        host.address().ip()
-    );
-    (flags, &[])
+fn metrics(host: &Host) -> (Flags, &[Arg]) {
+    (shared(host).metrics(), &[])
 }
 
 #[cfg(test)]

@@ -3,11 +3,9 @@
 use std::net::IpAddr;
 
 use host_setup::certs::canonical;
+pub use host_setup::daemon_flags::PREFERRED_ADDRESS_TYPES as PREFERRED_TYPES;
 use host_setup::rest::each;
 use serde_json::Value;
-
-/// The API server's `--kubelet-preferred-address-types`. IP addresses come first, because names may not resolve.
-pub const PREFERRED_TYPES: &str = "InternalIP,ExternalIP,Hostname,InternalDNS,ExternalDNS";
 
 /// Returns the first IP address of the first of the comma-separated `types` that has one.
 pub fn preferred(node: &Value, types: &str) -> Option<IpAddr> {

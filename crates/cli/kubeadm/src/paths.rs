@@ -6,6 +6,7 @@ pub const ETC: &str = host_setup::rest::KUBECONFIG_DIR;
 pub const PKI: &str = "/etc/kubernetes/pki";
 pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";
+pub const AUDIT_LOG: &str = "/var/log/kubernetes/audit.log";
 /// With whom the store began; of no concern once it has data.
 pub const CONTROLLER_MANAGER: &str = "/var/lib/kube-controller-manager";
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";

@@ -4,13 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use base64::Engine as _;
 use client::kubeconfig::Kubeconfig;
 use host_setup::certs::{self, Renew};
-use host_setup::files::{self, PRIVATE};
 use host_setup::rest::{Api, NodeProbe, Refused};
 use host_setup::system::{self, systemctl, until};
-use host_setup::{cni, dns_pods, monitoring};
+use host_setup::{cni, dns_pods, files, monitoring, security};
 use jiff::Timestamp;
 
 use crate::config::{self, Host, Timeouts};
@@ -311,12 +309,7 @@ fn make_encryption_key() -> anyhow::Result<()> {
          node or a backup",
         paths::ENCRYPTION
     );
-    let key = base64::prelude::BASE64_STANDARD.encode(rand::random::<[u8; 32]>());
-    files::write(
-        paths::ENCRYPTION.as_ref(),
-        &include_str!("../../../../deploy/kubeadm/encryption.yaml").replace("${KEY}", &key),
-        PRIVATE,
-    )
+    security::create_encryption_config(paths::ENCRYPTION.as_ref())
 }
 
 /// New keys would not open what another cluster has left there.
