@@ -27,4 +27,5 @@ prints /opt/coxswain-busybox/bin/busybox on_host 'need_busybox; declare -p COXSW
 
 refuses 'must be a number' "$checkout/hack/up" --nodes=two
 prints usage: "$checkout/hack/up" --ingress --disable podnet,proxy --dns-pods=false --port 8080:80 --disable --help
+prints usage: "$checkout/hack/up" --kubeadm-security --help
 refuses 'unknown built-in' "$checkout/hack/up" --disable kube-proxy

@@ -16,7 +16,7 @@ const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 pub const LEASE_SNAPSHOT: &str = "lease-store-snapshot.db";
 /// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
 /// deletion can be repeated.
-const ENTRIES: [&str; 26] = [
+const ENTRIES: [&str; 27] = [
     "nodes",
     "volumes",
     "images",
@@ -29,6 +29,7 @@ const ENTRIES: [&str; 26] = [
     LEASE_SNAPSHOT,
     "decisions",
     "pki",
+    crate::security::DIR,
     "log",
     "run",
     "kubectl-cache",

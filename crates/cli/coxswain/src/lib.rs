@@ -49,6 +49,7 @@ mod readiness;
 mod redact;
 mod registries;
 pub mod reservation;
+mod security;
 mod shutdown;
 mod start;
 mod status;

@@ -11,7 +11,7 @@ use crate::config::BuiltIn;
 use crate::node_config::{self, Layout};
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
-use crate::{addons, data_dir, deferred, images, migrate, network, preflight, readiness, units};
+use crate::{addons, data_dir, deferred, images, migrate, network, preflight, readiness, security, units};
 
 /// This file exists from the first step until the last, so it remains if `up` is interrupted.
 const UNFINISHED: &str = "run/starting";
@@ -115,6 +115,7 @@ fn control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
         stores.iter().zip(ports.store.iter().map(|[client, ..]| *client)).try_for_each(listening)
     })?;
     steps.step("start kube-apiserver", cluster, std::slice::from_ref(&apiserver.name), || {
+        security::write_policies(cluster)?;
         apiserver.ensure(cluster)?;
         listening((&apiserver, ports.apiserver))?;
         let api = cluster.api()?;

@@ -34,6 +34,8 @@ pub struct Requested {
     pub dns_pods: Option<bool>,
     pub ingress: Option<bool>,
     pub ingress_image: Option<String>,
+    /// Not one of the [`Switches`]: the record's version holds it, because earlier releases must not ignore it.
+    pub kubeadm_security: Option<bool>,
 }
 
 impl Switches {

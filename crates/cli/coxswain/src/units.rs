@@ -9,11 +9,11 @@ use host_setup::daemon_flags;
 
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
 use crate::config::BuiltIn;
-use crate::forward;
 use crate::host::which;
 use crate::node_config::Layout;
 pub use crate::node_programs::runtime_dir;
 use crate::unit::{Place, SUPERVISOR, Unit};
+use crate::{forward, security};
 
 const PRIVATE_NETWORKS: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7";
 
@@ -114,8 +114,10 @@ fn store_urls(cluster: &Cluster) -> Vec<String> {
 }
 
 pub fn apiserver(cluster: &Cluster) -> Unit {
-    let store = daemon_flags::Store::Own(&store_urls(cluster));
-    host_unit(cluster, "kube-apiserver").flags(cluster.flags().apiserver(cluster.ports().apiserver, store, None))
+    let (urls, security) = (store_urls(cluster), security::settings(cluster));
+    let flags =
+        cluster.flags().apiserver(cluster.ports().apiserver, daemon_flags::Store::Own(&urls), security.as_ref());
+    host_unit(cluster, "kube-apiserver").flags(flags)
 }
 
 pub fn controller_manager(cluster: &Cluster) -> Unit {

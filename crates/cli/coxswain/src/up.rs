@@ -9,15 +9,15 @@ use anyhow::{anyhow, bail, ensure};
 #[allow(deprecated)]
 pub use self::compat::{run, run_with};
 use crate::catalog::{Catalog, Selector};
-use crate::cluster::{Cluster, FORMAT_VERSION, Store};
+use crate::cluster::{Cluster, ENCRYPTED_FORMAT_VERSION, FORMAT_VERSION, Store};
 use crate::config::{BuiltIn, Config, File, NodeSettings, Proxy, UpArgs};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
 pub use crate::start::Development;
 use crate::switches::{Requested, Switches};
 use crate::{
-    addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, start, supervisor, unit,
-    units,
+    addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, start, supervisor,
+    unit, units,
 };
 
 /// The settings that are saved beside the cluster's record.
@@ -66,7 +66,8 @@ fn create_or_resume(
     for port in file.iter().flat_map(|file| &file.config.ports).filter(|port| !config.ports.contains(port)) {
         eprintln!("warning: --port replaces the file's ports; to keep this one, add --port {port}");
     }
-    let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config)?;
+    let kubeadm_security = requested.kubeadm_security.or(file.as_ref().and_then(|file| file.switches.kubeadm_security));
+    let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config, kubeadm_security)?;
     if selector.name.is_none() && file.iter().flat_map(|file| &file.name).any(|name| *name != cluster.name) {
         eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
     }
@@ -75,6 +76,7 @@ fn create_or_resume(
     if cluster.is_legacy() || !unit::any_running(&cluster) {
         (cluster.bin, cluster.environment_proxy) = (host::bin_dir()?, Proxy::from_environment());
     }
+    security::check_extra_args(&cluster)?;
     data_dir::check_path(&dir, cluster.has_nodes())?;
     preflight::check_with(&cluster, &extras.nodes)?;
     let _lock = interrupt::catching(|| match &previous {
@@ -132,13 +134,19 @@ fn name(selector: &Selector, dir: &Path) -> String {
 }
 
 /// Computes the record that `config` asks for. Fails if that would change something that is fixed at creation.
-fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) -> anyhow::Result<Cluster> {
+fn plan(
+    previous: Option<&Cluster>,
+    name: &str,
+    dir: &Path,
+    mut config: Config,
+    kubeadm_security: Option<bool>,
+) -> anyhow::Result<Cluster> {
     let store = config.store.take().and_then(|store| store.parse::<Store>().ok());
     let (node_subnet, pod_subnet) = (config.node_subnet.take(), config.pod_subnet.take());
     let (control_plane_only, nodes) = (config.control_plane_only.take(), config.nodes.take());
     let dual_stack = config.dual_stack.take();
     let mut cluster = previous.cloned().unwrap_or_else(|| Cluster {
-        version: Some(FORMAT_VERSION),
+        version: Some(if kubeadm_security == Some(true) { ENCRYPTED_FORMAT_VERSION } else { FORMAT_VERSION }),
         name: name.to_owned(),
         nodes: (control_plane_only != Some(true)).into(),
         store: store.unwrap_or_default(),
@@ -157,6 +165,7 @@ fn plan(previous: Option<&Cluster>, name: &str, dir: &Path, mut config: Config) 
         ("change --node-subnet", node_subnet.is_some_and(|net| net != cluster.subnet())),
         ("change --pod-subnet", pod_subnet.is_some_and(|net| net != cluster.pod_cidr())),
         ("change --dual-stack", dual_stack == Some(!cluster.dual_stack)),
+        ("change --kubeadm-security", kubeadm_security == Some(!cluster.has_kubeadm_security())),
         ("lower --hollow-nodes", hollow_nodes < cluster.hollow_nodes),
     ];
     if let Some((change, _)) = impossible.into_iter().find(|(_, is_requested)| *is_requested) {
@@ -196,7 +205,9 @@ fn create(
     let lock = Cluster::lock(&cluster.dir)?;
     ensure!(Cluster::load(&cluster.dir)?.is_none(), "another command has just created this cluster; run `up` again");
     eprintln!("Cluster {} does not exist, so it is being created.", cluster.name);
-    let allocated = if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) };
+    // The key is written before the record, so that no cluster exists without it.
+    let allocated = security::create_key(cluster)
+        .and_then(|()| if cluster.has_nodes() { Reservations::default().allocate(cluster) } else { Ok(()) });
     let was_allocated = allocated.is_ok();
     let Err(error) = allocated.and_then(|()| cold_start(cluster, extras, development)) else { return Ok(lock) };
     undo(if was_allocated { down::stop(cluster) } else { Ok(()) }.and_then(|()| down::delete(cluster)));
@@ -213,6 +224,7 @@ fn resume(
     development: Option<&Development<'_>>,
 ) -> anyhow::Result<()> {
     data_dir::restrict(cluster)?;
+    security::check_key(cluster)?;
     if cluster.has_nodes() {
         data_dir::check_store(cluster)?;
         for path in cluster.legacy_host_paths.iter().filter(|path| !path.exists()) {
@@ -332,7 +344,8 @@ mod tests {
     use super::*;
 
     fn planned(previous: Option<&Cluster>, json: &str) -> Result<Cluster, String> {
-        plan(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid")).map_err(|e| e.to_string())
+        plan(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid"), None)
+            .map_err(|e| e.to_string())
     }
 
     #[test]
@@ -344,6 +357,21 @@ mod tests {
             assert_eq!(planned(Some(&first), json).as_ref(), Ok(&first));
             assert_eq!(planned(Some(&first), "{}").as_ref(), Ok(&first));
         }
+    }
+
+    #[test]
+    fn kubeadm_security_is_fixed_at_creation() -> anyhow::Result<()> {
+        let plan = |previous: Option<&Cluster>, flag| plan(previous, "dev", "/d".as_ref(), Config::default(), flag);
+        assert_eq!(plan(None, None)?.version, Some(FORMAT_VERSION));
+        for is_on in [false, true] {
+            let first = plan(None, Some(is_on))?;
+            assert_eq!(first.has_kubeadm_security(), is_on);
+            assert_eq!(first.version > Some(FORMAT_VERSION), is_on, "earlier releases refuse only a higher version");
+            assert_eq!([&plan(Some(&first), None)?, &plan(Some(&first), Some(is_on))?], [&first; 2]);
+            let changed = plan(Some(&first), Some(!is_on));
+            assert!(changed.is_err_and(|error| error.to_string().contains("cannot change --kubeadm-security")));
+        }
+        Ok(())
     }
 
     #[test]

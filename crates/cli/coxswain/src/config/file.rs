@@ -46,6 +46,7 @@ struct Native {
     disable: Vec<Disable>,
     ingress: Option<bool>,
     ingress_image: Option<String>,
+    kubeadm_security: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -90,7 +91,13 @@ impl Native {
         let no_proxy = Some(self.disable.contains(&Disable::Proxy));
         let image = self.ingress_image.as_deref().map(host_setup::ingress::parse_image).transpose();
         let ingress_image = image.map_err(|rule| anyhow!("ingressImage {rule}"))?;
-        let switches = Requested { no_proxy, dns_pods: None, ingress: Some(self.ingress == Some(true)), ingress_image };
+        let switches = Requested {
+            no_proxy,
+            dns_pods: None,
+            ingress: Some(self.ingress == Some(true)),
+            ingress_image,
+            kubeadm_security: self.kubeadm_security,
+        };
         let config = Config {
             api_version: None,
             kind: None,

@@ -82,6 +82,10 @@ pub struct UpArgs {
     /// Traefik image for --ingress, for example from a private registry; `default` removes this setting
     #[arg(id = "ingress-image", long = "ingress-image", value_name = "IMAGE", value_parser = parse_image)]
     pub ingress_image: Option<String>,
+    /// Use kubeadm's API server settings: encrypt Secrets at rest, write log/audit/audit.log, limit anonymous requests
+    /// and accept bootstrap tokens. Fixed at creation
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub kubeadm_security: Option<bool>,
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String), &'static str> {
@@ -108,6 +112,7 @@ impl UpArgs {
             dns_pods: self.dns_pods,
             ingress: self.ingress,
             ingress_image: self.ingress_image.clone(),
+            kubeadm_security: self.kubeadm_security,
         }
     }
 
@@ -187,6 +192,7 @@ mod tests {
         assert_eq!(no_proxy, [true, false, false, false].map(Some));
         assert_eq!(["ingress: true", ""].map(|text| parse(text).switches.ingress), [true, false].map(Some));
         assert_eq!(parse("ingressImage: a.test/traefik:1").switches.ingress_image.as_deref(), Some("a.test/traefik:1"));
+        assert_eq!(["kubeadmSecurity: true", ""].map(|text| parse(text).switches.kubeadm_security), [Some(true), None]);
         Ok(())
     }
 }

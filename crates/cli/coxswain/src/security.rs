@@ -1,0 +1,68 @@
+//! `coxswain up --kubeadm-security`: the files of a cluster whose API server has kubeadm's security settings.
+//!
+//! The choice is fixed at creation, because the API server reads either only encrypted Secrets or only plain ones. The
+//! key is generated at that time and never again.
+
+use anyhow::ensure;
+use host_setup::files;
+use host_setup::security::{self, POLICIES, Settings};
+
+use crate::cluster::Cluster;
+
+/// The directory of the key and the policies. It is not in `pki`, which users delete to get new certificates.
+pub const DIR: &str = "kubeadm-security";
+/// The audit log has the command lines of `kubectl exec`, and `logs --export` leaves out subdirectories of `log`.
+const AUDIT_DIR: &str = "log/audit";
+
+/// Returns the locations of the files, or `None` if the cluster was created without the flag.
+pub fn settings(cluster: &Cluster) -> Option<Settings> {
+    let dir = cluster.dir.join(DIR);
+    let mut settings = Settings::new(dir.join("encryption.yaml"), dir, cluster.dir.join(AUDIT_DIR).join("audit.log"));
+    settings.has_anonymous_flag = has_extra_arg(cluster, "--anonymous-auth");
+    cluster.has_kubeadm_security().then_some(settings)
+}
+
+fn has_extra_arg(cluster: &Cluster, flag: &str) -> bool {
+    let mut args = cluster.settings.extra_args.get("kube-apiserver").into_iter().flatten();
+    args.any(|arg| arg.split('=').next() == Some(flag))
+}
+
+/// Fails if an extra argument would make the API server use other keys than the cluster's.
+pub fn check_extra_args(cluster: &Cluster) -> anyhow::Result<()> {
+    let Some(settings) = settings(cluster) else { return Ok(()) };
+    ensure!(
+        !has_extra_arg(cluster, "--encryption-provider-config"),
+        "--encryption-provider-config would replace the key of --kubeadm-security; add your providers to {} instead",
+        settings.encryption_config.display()
+    );
+    Ok(())
+}
+
+/// Generates the key of a new cluster.
+pub fn create_key(cluster: &Cluster) -> anyhow::Result<()> {
+    let Some(settings) = settings(cluster) else { return Ok(()) };
+    files::private_dir(&settings.policy_dir)?;
+    security::create_encryption_config(&settings.encryption_config)
+}
+
+/// Fails if an existing cluster has lost its key.
+pub fn check_key(cluster: &Cluster) -> anyhow::Result<()> {
+    let Some(settings) = settings(cluster) else { return Ok(()) };
+    ensure!(
+        settings.encryption_config.try_exists()?,
+        "{} is missing, and a new key would not decrypt this cluster's Secrets; restore it from a backup, or delete the \
+         cluster with `{}`",
+        settings.encryption_config.display(),
+        cluster.command("down --wipe")
+    );
+    Ok(())
+}
+
+/// Writes this release's policies, and creates the directory of the audit log.
+pub fn write_policies(cluster: &Cluster) -> anyhow::Result<()> {
+    let Some(settings) = settings(cluster) else { return Ok(()) };
+    for (name, text) in POLICIES {
+        files::ensure(&settings.policy_dir.join(name), text, files::PUBLIC)?;
+    }
+    files::private_dir(&cluster.dir.join(AUDIT_DIR))
+}
