@@ -61,6 +61,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--nodes", type=int, choices=[1, 2, 3], help="default: 2, or 3 with --wide")
     add("--proxy-mode", choices=["iptables", "nftables"], default="iptables", help="default: iptables")
     add("--cri-o", type=absolute, metavar="DIR", help="run pods on CRI-O: the directory with crio and pinns")
+    add("--kubeadm-security", action="store_true", help="encrypt Secrets and write an audit log, as kubeadm does")
     add("--images", choices=["auto", "real", "stand-ins"], default="auto", help="auto: real ones if they are reachable")
     add("--extra-arg", action="append", default=[], metavar="COMPONENT=FLAG", help="as for coxswain up")
     add("--time-limit", type=positive, metavar="MINUTES", help="stop after this time, and keep finished results")
@@ -131,6 +132,27 @@ def remove_work(args: argparse.Namespace, logs: Path) -> None:
         link.unlink()
 
 
+def start_cluster(args: argparse.Namespace, cluster: Cluster) -> None:
+    cluster.kubeadm_security = args.kubeadm_security
+    if args.cri_o:
+        cluster.mounts.append(f"{args.cri_o}:{crio.PROGRAMS}:ro")
+    cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.dual_stack, args.extra_arg)
+    if args.cri_o:
+        crio.start(cluster, args.images == "stand-ins", has_capability("CAP_SYS_RESOURCE"))
+    if args.wide:
+        cluster.prepare_wide(args.suite / "manifests")
+
+
+def run_settings(args: argparse.Namespace, version: str) -> dict[str, str]:
+    """The settings that the summary names, and that all parts of a resumed or merged run must share."""
+    settings = {"suite": version, "images": args.images, "proxy mode": args.proxy_mode}
+    if args.cri_o:
+        settings["runtime"] = "CRI-O"
+    if args.kubeadm_security:
+        settings["security"] = "kubeadm"
+    return settings
+
+
 def run_batches(args: argparse.Namespace, batches: list[list[specs.Spec]], journal: Journal) -> None:
     interrupted = threading.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -153,13 +175,7 @@ def run_batches(args: argparse.Namespace, batches: list[list[specs.Spec]], journ
         if args.images == "stand-ins":
             (work / "blobs").mkdir()
             offline.serve(StandIns(args.suite, args.bin / "pause", work / "blobs"))
-        if args.cri_o:
-            cluster.mounts.append(f"{args.cri_o}:{crio.PROGRAMS}:ro")
-        cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.dual_stack, args.extra_arg)
-        if args.cri_o:
-            crio.start(cluster, args.images == "stand-ins", has_capability("CAP_SYS_RESOURCE"))
-        if args.wide:
-            cluster.prepare_wide(args.suite / "manifests")
+        start_cluster(args, cluster)
         print(f"To inspect the cluster: nsenter -n -t {os.getpid()} kubectl --kubeconfig {cluster.kubeconfig} ...")
         for index, batch in enumerate(batches, 1):
             if should_stop():
@@ -210,13 +226,10 @@ def main() -> int:
     except BlockingIOError as error:
         raise RuntimeError(f"another run is using {args.dir}; choose another --dir") from error
     version = subprocess.check_output([args.suite / "e2e.test", "--version"], text=True).splitlines()[-1]
-    settings = {"suite": version, "images": args.images, "proxy mode": args.proxy_mode}
-    if args.cri_o:
-        settings["runtime"] = "CRI-O"
     path, resume = args.dir / "results.json", args.resume or args.retry_failed or bool(args.merge)
     if path.exists() and not resume:
         path.replace(args.dir / "results.previous.json")
-    journal = Journal(path, settings, resume)
+    journal = Journal(path, run_settings(args, version), resume)
     for other in args.merge:
         journal.merge(other / "results.json")
     done = {name for name, result in journal.results.items() if not (args.retry_failed and result.state == "failed")}

@@ -7,10 +7,13 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 from xml.etree import ElementTree
 
 import ginkgo
 import specs
+import suite
+from cluster import Cluster
 from results import Journal, Result, junit, summary
 
 
@@ -75,6 +78,18 @@ class RunnerTest(unittest.TestCase):
         self.assertIn("Passed only on a retry: 1", summary(journal.results))
         self.assertEqual(len(ElementTree.fromstring(junit(journal.results)).findall(".//failure")), 1)
         self.assertRaisesRegex(ValueError, "cannot resume", Journal, path, {"images": "stand-ins"}, True)
+
+    def test_kubeadm_security_reaches_the_cluster_and_the_results(self) -> None:
+        for name in ["e2e.test", "ginkgo"]:
+            (self.dir / name).touch(0o755)
+        command = ["suite.py", *(f"--{flag}={self.dir}" for flag in ["suite", "dir", "bin"])]
+        for flags in [[], ["--kubeadm-security"]]:
+            with mock.patch("sys.argv", command + flags), mock.patch("subprocess.run") as run:
+                args = suite.parse_arguments()
+                args.dual_stack = False
+                suite.start_cluster(args, Cluster(self.dir, self.dir))
+            self.assertEqual("--kubeadm-security" in run.call_args.args[0], bool(flags))
+            self.assertEqual("security" in suite.run_settings(args, "v1.36.0"), bool(flags))
 
     def test_merge_adds_new_results_and_never_hides_a_failure(self) -> None:
         other, passed, failed = self.dir / "other.json", Result("passed"), Result("failed")
