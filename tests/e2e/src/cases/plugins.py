@@ -167,12 +167,12 @@ def beta_claims():
     claims("v1beta1", "dra_v1beta1.proto")
 
 
-def devices():
+def devices(pre_start: bool = True) -> None:
     api, api_grpc = grpc.protos_and_services("deviceplugin.proto")
 
     class Plugin(api_grpc.DevicePluginServicer):
         def GetDevicePluginOptions(self, request, context):
-            return api.DevicePluginOptions(pre_start_required=True, get_preferred_allocation_available=True)
+            return api.DevicePluginOptions(pre_start_required=pre_start, get_preferred_allocation_available=True)
 
         def ListAndWatch(self, request, context):
             ended = queue.Queue()
@@ -210,4 +210,11 @@ def devices():
         server.stop(0).wait()
 
 
-{"volumes": volumes, "ebs": ebs, "claims": claims, "beta-claims": beta_claims, "devices": devices}[kind]()
+{
+    "volumes": volumes,
+    "ebs": ebs,
+    "claims": claims,
+    "beta-claims": beta_claims,
+    "devices": devices,
+    "plain-devices": lambda: devices(pre_start=False),
+}[kind]()
