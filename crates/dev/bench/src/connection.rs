@@ -1,5 +1,5 @@
-//! One HTTP/2 connection with gRPC on it, bare: what is measured are the servers, and what the client takes of a
-//! processor that both share hides how they differ (docs/design/build.md).
+//! A minimal gRPC client on one HTTP/2 connection. The client shares CPUs with the servers under test, so any overhead
+//! of its own pulls their ratio toward one.
 
 use std::future::poll_fn;
 use std::marker::PhantomData;

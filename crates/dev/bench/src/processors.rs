@@ -37,7 +37,11 @@ impl Processors {
     }
 }
 
-/// Until it is dropped this process and whatever it starts run on one processor.
+/// Pins this process and its new children to one CPU, until it is dropped.
+///
+/// Single-client rows use this because, in a VM, waking an idle CPU costs several times as much as a request.
+/// kube-store does not avoid that cost by spinning before it sleeps: that gives no consistent gain and takes CPU from
+/// pods.
 #[derive(Debug)]
 pub struct OnOne {
     before: CpuSet,

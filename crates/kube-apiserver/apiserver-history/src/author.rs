@@ -53,11 +53,12 @@ pub fn is_component(user: &str) -> bool {
     }
 }
 
-/// The body of an author record. This is part of the storage format.
+/// The body of an author record, which reads join to its change by revision. This is part of the storage format.
 #[derive(Deserialize, Serialize)]
 pub struct Author {
     pub user: String,
-    /// The object's UID, if the change created it. A creation has no other record.
+    /// The object's UID, if the change created it. A creation has no other record, because the object's first update or
+    /// its deletion stores the created state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
 }

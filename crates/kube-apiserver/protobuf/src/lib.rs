@@ -3,6 +3,8 @@
 //! Pure. There is no generated code: a table gives each message's tags, the schema model says what shape each field
 //! has in JSON. Go writes every field that is no pointer, also when it is empty; what Go's JSON would leave out is
 //! left out here too, as far as it cannot have been meant.
+//!
+//! Decoding is required because kubectl 1.32 and later send protobuf without falling back to JSON.
 
 mod decode;
 mod encode;

@@ -4,6 +4,8 @@
 //! one's own writes would create the same pods twice. Visible means: the cache holds that version or a later one, or
 //! has moved past it without the object. This needs no counting, so a write whose answer was lost cannot leave a
 //! count behind; what never shows up is given up after a while.
+//!
+//! This relies on `resourceVersion` values of one resource being comparable, which Kubernetes guarantees since v1.35.
 
 use std::collections::HashMap;
 use std::time::Duration;

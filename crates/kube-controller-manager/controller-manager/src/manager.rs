@@ -34,7 +34,8 @@ use crate::namespace::{self, Namespaces};
 use crate::samples::Samples;
 use crate::work::{Clock, Metrics, Runner, Work};
 
-/// The keys of objects that are gone stay in a standby's queues. It begins anew when it has this many more than twice its first.
+/// Keys of deleted objects accumulate in a standby's queues. It rebuilds its state once the queues hold this many keys
+/// more than twice their first count.
 const SPARE_KEYS: usize = 100_000;
 const COUNT_KEYS: Duration = Duration::from_secs(60);
 

@@ -1,8 +1,8 @@
 //! The loop that carries rules into the kernel, one per IP family.
 //!
 //! Changes only mark the model and wake the loop; a sync takes up all that came since the last one, at most one per
-//! minimum sync period, the first at once. After a failure, when a canary is gone, and once an hour, everything is
-//! written anew.
+//! minimum sync period, the first at once. A sync normally writes only what changed in the model. The kernel's rules
+//! can diverge from the model, so a full sync runs hourly, after a failure, and when the check for flushed rules fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,10 +1,13 @@
 //! A frame is one batch on disk: `magic, length, number, checksum, payload`.
 //!
-//! Batches are numbered without a gap through all segments. The checksum covers the segment's
-//! salt, length, number and payload, so a frame that was moved, repeated or half-written does
-//! not pass. The magic is the segment's own, too: what another segment left in the file, or what
-//! somebody hid in a value, does not even look like a frame. A segment's head, which tells the
-//! salt, has none itself.
+//! Batches are numbered without a gap through all segments. An incomplete frame counts as a torn write only if no
+//! intact frame with the same or a higher number follows it. That rule needs one frame per sync: a disk may write the
+//! pages of a batch in any order, so with a frame per record, a crash could look like corruption.
+//!
+//! Each segment has a random salt, which goes into the magic and the checksum of its frames. A recycled segment still
+//! contains old frames and values that clients chose, and neither may parse as a frame. The checksum also covers the
+//! length, number and payload, so it rejects a frame that was moved, repeated or partly written. The first frame of a
+//! segment records the salt, and is itself unsalted.
 
 use bytes::Buf;
 

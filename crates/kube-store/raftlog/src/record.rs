@@ -38,8 +38,8 @@ pub enum Record {
     Entry(Entry),
     /// Heads a segment: the last entry written before it.
     Position(u64),
-    /// Heads a segment: what its later frames are marked and checked with, so that nothing its file held before is taken
-    /// for one, and the size its file has at least.
+    /// The first record of a segment: the salt of its later frames, and the file's initial size, which reveals a
+    /// truncated file.
     Room {
         salt: u64,
         bytes: u64,

@@ -1,8 +1,9 @@
-//! How bytes lie on the disk: in sectors, each with a check of its own.
+//! The layout on disk: the last four bytes of every 512-byte sector are a CRC of the rest.
 //!
-//! A disk writes a sector whole or not at all. So after a crash every sector is as it was written some time, be it now, in an
-//! earlier batch, or while the file was another segment; what has changed since fails its check. That tells a batch that was
-//! never completed, all of whose sectors are intact, from one that was acknowledged and that the disk has damaged.
+//! A disk writes a sector atomically. After a crash, every sector therefore passes its check, whether it holds the last
+//! batch, an earlier one, or data from before the file was recycled. A sector that fails was corrupted after it was
+//! written. This distinguishes a torn write, which was never acknowledged and can be dropped, from damage to an
+//! acknowledged batch, after which the WAL refuses to open.
 
 use bytes::Buf;
 

@@ -1,10 +1,8 @@
-//! Room for segments that the disk has given already.
+//! Spare files, which new segments overwrite in place.
 //!
-//! A sync of bytes that lie where bytes were before writes them and nothing else. Behind the end
-//! of a file, or in room that was only reserved, the file system has to make its own records of
-//! them durable too, which takes twice as long. So a segment is written over a file of zeros,
-//! or over a segment that a checkpoint made superfluous; the zeros are written once, while the
-//! segment before is in use.
+//! Syncing overwritten blocks writes no file system metadata. Syncing an append, or a write to space that was only
+//! reserved, does, and takes about twice as long. A segment therefore overwrites either a segment that a checkpoint
+//! has made obsolete, or a file of zeros that was written while the previous segment was in use.
 
 use std::fs::{self, File};
 use std::io::Write as _;

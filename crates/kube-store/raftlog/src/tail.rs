@@ -1,9 +1,10 @@
 //! The end of the newest segment, where frames are appended.
 //!
-//! Whole blocks are written, past the page cache where the file system lets us: nothing of what
-//! lay there has to be read, and a sync finds nothing else to do. The block in which a frame
-//! ends is written again with the next one; its whole sectors stay byte for byte what they were, and the last one is written
-//! whole or not at all, so a write that is cut short cannot harm it. Behind the last frame its block is zeros.
+//! Whole blocks are written, with `O_DIRECT` where the file system supports it. This avoids read-modify-write cycles,
+//! and a page cache that disagrees with the disk after a failed sync.
+//!
+//! The block in which a frame ends is padded with zeros, and written again with the next frame. A torn write cannot
+//! damage the earlier frame: its full sectors get the same bytes again, and its last one is written atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

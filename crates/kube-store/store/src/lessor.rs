@@ -1,4 +1,17 @@
-//! Leases in the leader's memory: renewed without a log entry, ended through the log.
+//! Tracks lease deadlines in the leader's memory. A renewal writes no log entry, but an expiry does.
+//!
+//! A deposed leader must not renew a lease, because its successor may already have revoked it. etcd 3.5.13 and later
+//! contact a quorum for every renewal. Here, a quorum's confirmation is reused for a third of the election timeout,
+//! counted from when it was requested. This is safe because:
+//!
+//! - No other leader can be elected in that time. Members refuse to vote for one election timeout after hearing from
+//!   a leader, and for half of one after starting, when they have forgotten the leader.
+//! - A membership change invalidates the confirmation, because it changes the quorum: [`Lessor::doubt`].
+//! - A leadership transfer bypasses the refusal to vote, so it disables reuse for the term: [`Lessor::hand_over`].
+//! - The confirmation is not reused while committed entries, which may revoke the lease, are unapplied:
+//!   [`Lessor::set_behind`].
+//!
+//! The argument assumes that the leader's clock keeps running. See "Lease renewal" in `docs/design/store.md`.
 
 use std::time::{Duration, Instant};
 
@@ -33,9 +46,9 @@ pub struct Lessor {
 #[derive(Debug)]
 struct Leading {
     expiry: Expiry,
-    /// A quorum that took this member for the leader, asked so late, will elect no other for a while.
+    /// Confirmations that were requested before this time are ignored.
     sure_from_ms: u64,
-    /// Until when nobody else can have ended a lease.
+    /// No other member can become the leader, and revoke a lease, before this time.
     sure_until_ms: u64,
     /// Others may have applied, and answered, what this member has not applied yet.
     behind: bool,
@@ -81,7 +94,7 @@ impl Lessor {
         *self.leading.lock() = None;
     }
 
-    /// A quorum that was asked at this time took this member for the leader, and knows no other for as long again.
+    /// Records that a quorum confirmed this leader in response to a request made at `asked_ms`.
     pub fn confirm(&self, asked_ms: u64, window_ms: u64) {
         if let Some(leading) = self.leading.lock().as_mut().filter(|leading| leading.sure_from_ms <= asked_ms) {
             leading.sure_until_ms = leading.sure_until_ms.max(asked_ms + window_ms);
@@ -96,12 +109,12 @@ impl Lessor {
         }
     }
 
-    /// Who has been asked so far does not count: the quorum is another one now.
+    /// Invalidates all confirmations requested so far. Called for a membership change.
     pub fn doubt(&self) {
         self.not_sure_before(self.now_ms() + 1);
     }
 
-    /// Another was told to lead and may do so at any time, whatever a quorum has said.
+    /// Disables the reuse of confirmations for this term. The target of a leadership transfer may win at any time.
     pub fn hand_over(&self) {
         self.not_sure_before(u64::MAX);
     }
@@ -143,8 +156,8 @@ impl Lessor {
         }
     }
 
-    /// As [`Lessor::keep_alive`], if nobody else can lead, and nobody else can know of more than is applied here; else
-    /// nothing, and a quorum has to be asked. Whoever calls holds the state, so that nothing is applied meanwhile.
+    /// Like [`Lessor::keep_alive`], if a confirmation can be reused. Otherwise returns `None`, and the caller must
+    /// contact a quorum. The caller must hold the state's lock, so that no entry is applied meanwhile.
     pub fn keep_alive_if_sure(&self, id: i64, ttl_seconds: i64) -> Option<KeptAlive> {
         // Read under the lock: a process that sleeps between the two is not sure any more.
         let mut leading = self.leading.lock();

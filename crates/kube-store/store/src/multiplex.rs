@@ -1,8 +1,8 @@
 //! One task for a connection and all calls on it: docs/design/store.md.
 //!
-//! The streams of an HTTP/2 connection share one lock and one socket. As tasks of their own, calls would meet at that lock
-//! from all processors, and each would wake the connection for its answer alone. Here the two take turns: the connection
-//! reads all that has come, all calls that can go on do, the connection writes all that they have said.
+//! The streams of an HTTP/2 connection share one lock and one socket. As separate tasks, calls would contend for that
+//! lock, and each would wake the connection for a single response. Here the task reads all available requests and polls
+//! the calls that are ready, so a batch's responses leave in one write. This limits a connection to one CPU.
 //!
 //! Invariants
 //! - What a call does here takes about as long as to receive or send its bytes. Anything longer goes [`aside`].

@@ -35,7 +35,7 @@ const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
 const STALLED: Duration = Duration::from_secs(300);
 const REFUSAL: Duration = Duration::from_millis(500);
 const RECONNECT: Duration = Duration::from_secs(1);
-/// The event comes from the shim; the runtime's CRI side takes note a moment later.
+/// The first delay when polling an exited container. containerd's event arrives before CRI shows the exit.
 const SETTLE_FIRST: Duration = Duration::from_millis(2);
 const SETTLE_TRIES: u32 = 10;
 

@@ -144,8 +144,8 @@ impl Controller {
         }
     }
 
-    /// Caches first: a kind in the catalog can be read. The catalog at once: who has read an object by a new schema writes it
-    /// by that one.
+    /// Loads the caches first, so that a kind enters the catalog only once its objects can be read. The catalog follows
+    /// immediately, so that a client that has read an object with a new schema also writes it with that schema.
     async fn publish(&mut self, defined: HashMap<Identity, Arc<CrdKinds>>) -> Result<(), ApiError> {
         let same = |one: &HashMap<Identity, Arc<CrdKinds>>, other: &HashMap<Identity, Arc<CrdKinds>>| {
             one.len() == other.len() && one.keys().all(|key| other.contains_key(key))

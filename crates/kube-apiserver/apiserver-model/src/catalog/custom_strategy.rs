@@ -36,7 +36,8 @@ impl CustomStrategy {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Avoids the cost of `block_in_place` for small, valid objects.
+    /// Validates small objects on the async worker, within a small CEL budget, to avoid the cost of `block_in_place`.
+    /// After an error or beyond that budget, the full validation decides.
     fn validate(&self, new: &Value, old: Option<&Value>) -> ErrorList {
         if self.custom.is_quickly_valid(new, old) { ErrorList::new() } else { apart(|| self.custom.validate(new, old)) }
     }

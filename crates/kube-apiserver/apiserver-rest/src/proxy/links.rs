@@ -1,5 +1,7 @@
-//! Links in pages that are proxied. A page at `/` is shown below the path of its pod or Service, and what it refers to by an
-//! absolute path has to be looked for there, too.
+//! Rewrites the links in HTML pages that are served through `proxy` subresources, as the conformance tests require.
+//!
+//! A backend's `/` appears below the proxy path of its pod or Service, so absolute links need that prefix too. Pages
+//! are requested uncompressed, and rewritten while streaming to bound memory.
 
 use std::sync::Arc;
 

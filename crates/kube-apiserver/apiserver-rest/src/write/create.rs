@@ -195,6 +195,7 @@ async fn charge_and_store(
 /// existing object as the inner error.
 ///
 /// The write depends on the namespace's revision: a namespace deleted during a webhook call may already be emptied.
+/// The namespace controller's five-second wait does not cover slow webhooks.
 async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Result<Bytes, Value>, ApiError> {
     let (kind, dry_run) = (write.kind, write.writer.dry_run);
     let namespace = deps.admission.open_namespace(write, new, false).await?;

@@ -1,4 +1,7 @@
 //! The scheduling cycle of a single pod: run the algorithm, call the extenders, and handle a failure.
+//!
+//! Cycles run one at a time, and a placed pod is counted on its node before the next cycle starts. The snapshot is
+//! therefore never copied, and no capacity is promised twice.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,9 +1,7 @@
-//! The engine's file, written in steps of which the last makes all of them durable at once.
+//! Writes a checkpoint to redb in small non-durable transactions, followed by one durable transaction.
 //!
-//! At the end of a transaction redb reads and writes again each of its pages that did not stay in
-//! the cache: a checkpoint of 20 MB in one transaction wrote 50. So a checkpoint is many
-//! transactions, each of which fits the cache, and only the last is a durable one: until then a
-//! crash leaves the file as it was.
+//! A single large transaction would overflow redb's cache, and redb would then write its pages twice. A crash before
+//! the durable transaction leaves the previous checkpoint intact.
 
 use std::fs::File;
 use std::mem;
@@ -94,8 +92,8 @@ impl Engine {
 }
 
 impl Drop for Engine {
-    /// Closing the file makes every step durable. After a failure between two that would leave half a checkpoint, so
-    /// then the file stays as a crash leaves it.
+    /// Closing the database makes every step durable. After a failure between steps, that would store a partial
+    /// checkpoint, so the database is leaked instead and the file stays as after a crash.
     fn drop(&mut self) {
         if self.halfway {
             mem::forget(self.db.take());

@@ -10,8 +10,7 @@
 //! <dir>/state.redb.new   the next file, incomplete: removed when the checkpoint is opened
 //! ```
 //!
-//! The engine checksums every page and trusts none: opening verifies the whole file, because a
-//! damaged page met later would end the process without a word of what to do.
+//! Opening verifies the checksum of every page, because redb can panic if it reads a damaged page later.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -249,6 +249,8 @@ impl Core {
 
 /// Runs `act` while raft-rs's `persisted` index is set to `index`. raft-rs hands out committed entries only up to that
 /// index, so this is how entries are applied before the local sync.
+///
+/// Replace this with `max_apply_unpersisted_log_limit` once a release of raft-rs has that setting.
 fn with_persisted<T>(node: &mut RawNode<LogView>, index: u64, act: impl FnOnce(&mut RawNode<LogView>) -> T) -> T {
     let persisted = std::mem::replace(&mut node.raft.raft_log.persisted, index);
     let result = act(node);

@@ -1,7 +1,7 @@
 //! `kubelet.sock`, where device plugins announce themselves: the one gRPC call `Register`, served frame by frame.
 //!
-//! Many plugins send the path of the socket as `:authority`, for which the HTTP/2 library resets the stream
-//! (docs/design/node.md). With one method there is nothing in the headers to know, so they are not read.
+//! Go plugins may send the socket path as `:authority`, which `h2` rejects. Reading the frames directly avoids a fork
+//! of `h2`. The headers can be skipped, because the socket has one method and only root can connect to it.
 
 use std::collections::HashMap;
 use std::io;

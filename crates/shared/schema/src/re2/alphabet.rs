@@ -1,5 +1,8 @@
-//! Patterns over few letters. `\pL` is some 650 ranges, an automaton of 45 KB, and `\pL{1,1000}` a thousand of those. But a
-//! pattern cannot tell letters apart that are in all the same classes, so one can stand for them all, in pattern and text.
+//! Rewrites large patterns over a reduced alphabet.
+//!
+//! `regex` builds byte-level automata. `\pL` has about 650 ranges and compiles to 45 KB, and `\pL{1,1000}` repeats that
+//! a thousand times. A pattern cannot distinguish characters that belong to exactly the same classes, so one character
+//! can represent them all, in both the pattern and the text.
 
 use std::collections::{BTreeMap, BTreeSet};
 

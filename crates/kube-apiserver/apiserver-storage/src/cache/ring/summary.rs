@@ -59,7 +59,8 @@ impl Bloom {
     }
 }
 
-/// The revision of the last evicted event for each hash bucket.
+/// The revision of the last evicted event for each hash bucket. With it, a filtered watch can resume from a revision
+/// older than the ring, if none of the evicted events concerned it.
 pub struct Evicted {
     /// Every evicted event after this revision is recorded.
     pub since: u64,
