@@ -1,4 +1,4 @@
-# Who has changed what, and who has read a Secret; never what is in them. Heartbeats, events and what kubelets ask about their clients are left out.
+# Logs the metadata of writes, exec and proxy requests, and reads of Secrets. Leaves out Leases, Events and kubelets' reviews.
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]

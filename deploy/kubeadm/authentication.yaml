@@ -1,4 +1,4 @@
-# Who has no credentials may ask whether the server is well, and what a host needs to join.
+# Anonymous requests may only check health, and read the ConfigMap that a node needs to join.
 apiVersion: apiserver.config.k8s.io/v1
 kind: AuthenticationConfiguration
 anonymous:

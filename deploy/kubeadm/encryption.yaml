@@ -1,4 +1,4 @@
-# The same on every control plane; the API server follows changes. The first key writes, all of them read.
+# Keep this file identical on all control-plane nodes. The API server reloads it, encrypts with the first key, and decrypts with any.
 apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
 resources:

@@ -28,12 +28,19 @@ refuses 'would replace the key' on_cluster up --extra-arg kube-apiserver=--encry
 mv "$key" saved.yaml
 refuses 'a new key would not decrypt' on_cluster up
 test ! -e "$key"
+sed "s|secret: .*|secret: $(head -c 32 /dev/zero | base64)|" saved.yaml >"$key"
+prints 'cannot read its Secrets' on_cluster up
+on_cluster down
 mv saved.yaml "$key"
+echo '# edited' >>'a b/kubeadm-security/audit.yaml'
 
 # A file replaces the saved settings, but not this one.
 echo 'extraArgs: {kube-apiserver: [--anonymous-auth=true]}' | on_cluster up --config -
 on_cluster kubeconfig >"$KUBECONFIG"
 prints open-sesame kubectl get secret db -o 'go-template={{.data.password | base64decode}}'
 [[ $(anonymous /version) == 200 ]]
+prints '# edited' cat 'a b/kubeadm-security/audit.yaml'
+prints '"kubeadmSecurity": true' on_cluster status -o json
+prints 'created with --kubeadm-security' on_cluster status
 on_cluster down --wipe
 test ! -e 'a b'

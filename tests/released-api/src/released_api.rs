@@ -11,6 +11,7 @@ mod api_server;
 mod entry_points;
 mod node;
 mod reexports;
+mod scheduling_cycle;
 
 /// Stands for an argument of the given type.
 fn any<T>() -> T {

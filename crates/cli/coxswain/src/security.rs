@@ -58,11 +58,23 @@ pub fn check_key(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes this release's policies, and creates the directory of the audit log.
+/// Warns if the running API server cannot list Secrets. With a wrong key, it still becomes ready.
+pub fn check_secrets(cluster: &Cluster) {
+    let Some(settings) = settings(cluster) else { return };
+    if let Err(error) = cluster.api().and_then(|api| api.get("/api/v1/secrets?limit=1")) {
+        let key = settings.encryption_config.display();
+        eprintln!("warning: the cluster cannot read its Secrets; check that {key} has the original key: {error:#}");
+    }
+}
+
+/// Writes the policies that are missing, so that a user's edits stay, and creates the directory of the audit log.
 pub fn write_policies(cluster: &Cluster) -> anyhow::Result<()> {
     let Some(settings) = settings(cluster) else { return Ok(()) };
     for (name, text) in POLICIES {
-        files::ensure(&settings.policy_dir.join(name), text, files::PUBLIC)?;
+        let path = settings.policy_dir.join(name);
+        if !path.try_exists()? {
+            files::write(&path, text, files::PUBLIC)?;
+        }
     }
     files::private_dir(&cluster.dir.join(AUDIT_DIR))
 }

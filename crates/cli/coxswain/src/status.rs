@@ -20,6 +20,7 @@ pub enum State {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_excessive_bools, reason = "these are the fields of the JSON output")]
 pub struct Status {
     name: String,
     pub state: State,
@@ -29,6 +30,7 @@ pub struct Status {
     control_plane_only: bool,
     hollow_nodes: u16,
     ingress: bool,
+    kubeadm_security: bool,
     /// Whether admission has refused writes of the last start, which are being retried.
     has_deferred_updates: bool,
     ports: Vec<Port>,
@@ -90,6 +92,7 @@ impl Status {
             control_plane_only: !cluster.has_nodes(),
             hollow_nodes: cluster.hollow_nodes,
             ingress: cluster.has_ingress(),
+            kubeadm_security: cluster.has_kubeadm_security(),
             has_deferred_updates: is_running && deferred::is_pending(cluster),
             ports: cluster.settings.ports.clone(),
             components: components.collect(),
@@ -111,7 +114,9 @@ impl Status {
         let note =
             "Admission has refused updates, which are being retried. For the reason, run: coxswain logs supervisor\n";
         let note = self.has_deferred_updates.then(|| note.to_owned());
-        Vec::from_iter(tables.into_iter().filter(|table| table.lines().count() > 1).chain(note)).join("\n")
+        let security = self.kubeadm_security.then(|| "This cluster was created with --kubeadm-security.\n".to_owned());
+        Vec::from_iter(tables.into_iter().filter(|table| table.lines().count() > 1).chain(security).chain(note))
+            .join("\n")
     }
 }
 

@@ -83,6 +83,7 @@ fn create_or_resume(
         Some(previous) => resume(&mut cluster, previous, extras, development).map(|()| lock),
         None => create(&mut cluster, extras, development).map(Some),
     })?;
+    security::check_secrets(&cluster);
     if flags.no_restart || cluster.is_legacy() {
         down::stop_units(&cluster, |name| name == supervisor::UNIT);
     } else {

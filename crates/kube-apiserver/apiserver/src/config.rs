@@ -31,6 +31,7 @@ use crate::{browser_headers, endpoint_reconciler, etcd_overrides, peers, serving
 const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
 
+// The flags of the first release. Callers can build this struct, so add new flags to `Options`.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kube-apiserver", version = daemon::build_info::version(), args_override_self = true, about = "The Kubernetes API server")]
 #[command(args = upstream_flags::args())]
@@ -283,6 +284,7 @@ impl Options {
     }
 }
 
+/// The validated values that `Api::config` has had since the first release. Add new ones to [`Settings`].
 #[derive(Clone, Debug)]
 pub struct Config {
     pub store: store::Config,

@@ -16,6 +16,7 @@
 //! | `reserve` | `reserve`, `permit`, assuming the pod, and the results of the writes that follow |
 
 pub(crate) mod binder;
+mod compat;
 mod effect;
 mod event_handlers;
 mod preemption;
@@ -32,10 +33,10 @@ use crate::algorithm::Algorithm;
 use crate::cache::PodCache;
 pub use crate::devices::{Claimed, Claiming};
 use crate::extender::ExtenderConfig;
-pub use crate::extender::nodes::{Choice, Consultation};
-pub use crate::extender::victims::{Plea, Victims};
+pub use crate::extender::nodes::{Choice, FilterRequest};
+pub use crate::extender::victims::{PreemptRequest, Victims};
 use crate::metrics::Metrics;
-pub use crate::pod_groups::extender_rounds::Hearing;
+pub use crate::pod_groups::extender_rounds::ExtenderRounds;
 pub use crate::pod_groups::{Groups, SCHEDULED};
 use crate::profiles::Profiles;
 use crate::queue::{Backoff, Order, Place, Queue};
@@ -45,6 +46,8 @@ use crate::volumes::AssumedPvcs;
 pub use crate::volumes::Selection;
 use crate::waiting_pods::WaitingPods;
 use binder::{Binder, ProfileBinders};
+#[allow(deprecated)]
+pub use compat::{Consultation, Hearing, Plea};
 pub use effect::{Binding, Effect, Grouping};
 
 /// The state of the scheduler. See the [module documentation](self).
@@ -111,7 +114,7 @@ impl Core {
     }
 
     /// Whether PodGroups are enabled.
-    pub fn heeds_groups(&self) -> bool {
+    pub fn has_pod_groups(&self) -> bool {
         self.groups.is_some()
     }
 

@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::informers;
 use crate::metrics::Metrics;
 use crate::scheduler::Shared;
-use crate::writer::words;
+use crate::writer::error_message;
 
 /// How long the cluster may take to tell what there is.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ pub async fn explain(
     let client = client::connect(kubeconfig, "kubeadm")?;
     let (file, config) = (config, Config::load(config)?);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let unread = |error| anyhow!("failed to get pod {namespace}/{name}: {}", words(&error));
+    let unread = |error| anyhow!("failed to get pod {namespace}/{name}: {}", error_message(&error));
     let pod = PodInfo::new(&pods.get(name).await.map_err(unread)?);
     let shared =
         Shared::new(Core::new(Config::load(file)?.profiles, config.backoff, 0, Metrics::new(&Registry::default())));

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::go_duration::duration;
-use nodes::{Choice, Consultation};
+use nodes::{Choice, FilterRequest};
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -247,14 +247,14 @@ impl Extenders {
     }
 
     /// Lets all that are interested narrow the nodes down, and weigh what is left.
-    pub async fn choose(&self, asked: &Consultation) -> Choice {
+    pub async fn choose(&self, asked: &FilterRequest) -> Choice {
         match self.weighed(asked).await {
             Ok(choice) => choice,
             Err(error) => Choice::Failed(format!("{error:#}")),
         }
     }
 
-    async fn weighed(&self, asked: &Consultation) -> anyhow::Result<Choice> {
+    async fn weighed(&self, asked: &FilterRequest) -> anyhow::Result<Choice> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &asked.pod.namespace);
         let pod = pods.get(&asked.pod.name).await.context("failed to get the pod for the extender request")?;
         let mut scores: BTreeMap<Arc<str>, i64> = asked.candidates.iter().map(|node| (node.clone(), 0)).collect();

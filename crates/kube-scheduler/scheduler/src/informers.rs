@@ -108,7 +108,7 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
         starter.start::<ResourceSlice>(plain(), slice),
         starter.start::<DeviceClass>(plain(), device_class),
     ];
-    if shared.core.lock().heeds_groups() {
+    if shared.core.lock().has_pod_groups() {
         all.push(starter.start::<PodGroup>(plain(), group));
     }
     Informers(all)

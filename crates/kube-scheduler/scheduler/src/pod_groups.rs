@@ -18,7 +18,7 @@ use scheduling::snapshot::Key;
 
 use crate::cache::PodCache;
 use crate::queue::Queue;
-use extender_rounds::Hearing;
+use extender_rounds::ExtenderRounds;
 
 /// The type of the PodGroup's status condition.
 pub const SCHEDULED: &str = "PodGroupScheduled";
@@ -43,7 +43,7 @@ struct Group {
     /// The scheduler name of each member, by UID. Terminating and finished pods are not members.
     members: BTreeMap<Box<str>, Box<str>>,
     /// The extender responses for the next simulation.
-    extender_rounds: Hearing,
+    extender_rounds: ExtenderRounds,
     /// Whether the true condition was sent since `object` last changed.
     status_sent: bool,
     /// The UIDs of the pods that this scheduler bound before the condition became true. They may have finished since.
@@ -154,7 +154,7 @@ impl Groups {
     }
 
     /// Returns the extender responses that are kept for the next simulation of the pod's group.
-    pub(crate) fn extender_rounds(&mut self, pod: &PodInfo) -> Option<&mut Hearing> {
+    pub(crate) fn extender_rounds(&mut self, pod: &PodInfo) -> Option<&mut ExtenderRounds> {
         self.group_mut(pod).map(|group| &mut group.extender_rounds)
     }
 

@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::core::{Binding, Claiming, Core, Effect, Grouping, Hearing};
+use crate::core::{Binding, Claiming, Core, Effect, ExtenderRounds, Grouping};
 use crate::slots::{Held, Slots};
 use crate::writer::{Bound, Writer};
 
@@ -90,8 +90,8 @@ fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> Held {
         Effect::Tell(selection) => &selection.pod,
         Effect::Claim(claiming) => &claiming.pod,
         Effect::Consult(asked) => &asked.pod,
-        Effect::Plead(plea) => &plea.pod,
-        Effect::Hear(hearing) => &hearing.members.first().expect("somebody is heard").pod,
+        Effect::Plead(request) => &request.pod,
+        Effect::Hear(exchange) => &exchange.members.first().expect("a group has members").pod,
         Effect::Group(Grouping { group, effects, .. }) => {
             let namespace = group.metadata.namespace.as_deref().unwrap_or_default();
             return slots.take(namespace, effects.len().clamp(1, MEMBERS_AT_ONCE), now);
@@ -145,8 +145,8 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             }
         }
         Effect::Tell(selection) => {
-            let Err(why) = writer.tell(&selection).await else { return };
-            let report = shared.core.lock().not_told(&selection, &why, now());
+            let Err(why) = writer.bind_volumes(&selection).await else { return };
+            let report = shared.core.lock().volume_binding_failed(&selection, &why, now());
             shared.wake.notify_one();
             if let Some(report) = report {
                 writer.report(&report).await;
@@ -167,7 +167,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
         }
         Effect::Scheduled(group) => {
             if !writer.tell_group(&group, None).await {
-                shared.core.lock().group_not_told(&group, now());
+                shared.core.lock().group_status_failed(&group, now());
             }
         }
         Effect::Claim(claiming) => {
@@ -175,9 +175,9 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             shared.core.lock().claimed(&claiming, outcomes, now());
             shared.wake.notify_one();
         }
-        Effect::Plead(plea) => {
-            let granted = writer.extenders.plead(&plea).await.map_err(|error| format!("{error:#}"));
-            let report = shared.core.lock().pleaded(plea, granted, now());
+        Effect::Plead(request) => {
+            let response = writer.extenders.process_preemption(&request).await.map_err(|error| format!("{error:#}"));
+            let report = shared.core.lock().handle_preempt_response(request, response, now());
             shared.wake.notify_one();
             if let Some(report) = report {
                 carry_out_boxed(shared, writer, Effect::Report(report)).await;
@@ -191,7 +191,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 carry_out_boxed(shared, writer, effect).await;
             }
         }
-        Effect::Hear(hearing) => hear(shared, writer, hearing).await,
+        Effect::Hear(exchange) => call_extenders_for_group(shared, writer, exchange).await,
         Effect::Bind(binding) => bind(shared, writer, binding).await,
     }
 }
@@ -207,16 +207,16 @@ async fn bind(shared: &Shared, writer: &Writer, binding: Binding) {
     shared.wake.notify_one();
 }
 
-async fn hear(shared: &Shared, writer: &Writer, hearing: Hearing) {
+async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: ExtenderRounds) {
     let mut choices = Vec::new();
-    for some in hearing.questions.chunks(MEMBERS_AT_ONCE) {
+    for some in exchange.questions.chunks(MEMBERS_AT_ONCE) {
         choices.extend(futures::future::join_all(some.iter().map(|asked| writer.extenders.choose(asked))).await);
     }
-    let mut grants = Vec::new();
-    for plea in &hearing.pleas {
-        grants.push(writer.extenders.plead(plea).await.map_err(|error| format!("{error:#}")));
+    let mut victims = Vec::new();
+    for request in &exchange.pleas {
+        victims.push(writer.extenders.process_preemption(request).await.map_err(|error| format!("{error:#}")));
     }
-    shared.core.lock().heard(hearing, choices, grants, now());
+    shared.core.lock().handle_group_responses(exchange, choices, victims, now());
     shared.wake.notify_one();
 }
 

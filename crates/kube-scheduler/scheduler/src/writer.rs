@@ -1,4 +1,4 @@
-//! Carries out what was decided: conditions, evictions and events. Bindings are in `binding_cycle`.
+//! Sends the scheduler's API requests: conditions, evictions and events. Pods are bound in `binding_cycle`.
 
 mod devices;
 mod groups;
@@ -23,7 +23,7 @@ use crate::extender::Extenders;
 use crate::report::Report;
 use crate::volumes::Selection;
 
-/// What events.k8s.io allows in a note.
+/// The longest note that events.k8s.io accepts.
 const MAX_EVENT_NOTE: usize = 1024;
 
 pub struct Writer {
@@ -33,11 +33,11 @@ pub struct Writer {
     pub extenders: Extenders,
 }
 
-/// What came of a binding.
+/// The result of a binding.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Bound {
     Yes,
-    /// The pod is gone or belongs to somebody else by now: nothing to retry.
+    /// The pod was deleted or is already bound, so there is nothing to retry.
     Gone,
     No,
 }
@@ -70,7 +70,8 @@ impl Writer {
         self.client.request_text(request).await.map(drop)
     }
 
-    pub(crate) async fn turn(&self) {
+    /// Waits for the client rate limit, if there is one.
+    pub(crate) async fn throttle(&self) {
         if let Some(rate) = &self.rate {
             rate.turn().await;
         }
@@ -87,46 +88,48 @@ impl Writer {
         }
     }
 
-    /// Where a pod waits to be bound, so that no autoscaler removes that node or adds another (KEP-5278).
-    async fn tell_node(&self, pod: &PodInfo, node: &str) {
+    /// Publishes the node of a pod that waits to be bound, so that no autoscaler removes it or adds another (KEP-5278).
+    async fn set_nominated_node(&self, pod: &PodInfo, node: &str) {
         if *pod.nominated_node != *node {
             self.patch_status(pod, json!({"nominatedNodeName": node})).await;
         }
     }
 
-    /// Tells volumes whose they are, and claims on which node new ones are wanted.
-    pub async fn tell(&self, selection: &Selection) -> Result<(), String> {
+    /// Sets `claimRef` on the chosen PVs, and the selected node on the PVCs that need provisioning.
+    pub async fn bind_volumes(&self, selection: &Selection) -> Result<(), String> {
         for (_, volume) in &selection.volumes {
             let core::PersistentVolume { metadata, spec, .. } = &**volume;
             let (name, claim) =
                 (metadata.name.as_deref().unwrap_or_default(), spec.as_ref().map(|spec| &spec.claim_ref));
             let metadata = json!({"resourceVersion": metadata.resource_version, "annotations": {BY_CONTROLLER: "yes"}});
             let patch = Patch::Merge(json!({"metadata": metadata, "spec": {"claimRef": claim}}));
-            self.turn().await;
+            self.throttle().await;
             let volumes = Api::<core::PersistentVolume>::all(self.client.clone());
             if let Err(error) = volumes.patch(name, &PatchParams::default(), &patch).await {
                 tracing::warn!(
                     pod = selection.pod.key(), volume = name, %error,
                     "failed to set claimRef on PersistentVolume"
                 );
-                return Err(words(&error));
+                return Err(error_message(&error));
             }
         }
         let claims = Api::<core::PersistentVolumeClaim>::namespaced(self.client.clone(), &selection.pod.namespace);
         for (claim, version) in selection.claims.iter().zip(&selection.versions) {
             let metadata = json!({"resourceVersion": version, "annotations": {SELECTED_NODE: &*selection.node}});
             let patch = Patch::Merge(json!({"metadata": metadata}));
-            self.turn().await;
+            self.throttle().await;
             if let Err(error) = claims.patch(claim, &PatchParams::default(), &patch).await {
                 tracing::warn!(pod = selection.pod.key(), %claim, %error, "failed to set selected node on PVC");
-                return Err(words(&error));
+                return Err(error_message(&error));
             }
         }
-        self.tell_node(&selection.pod, &selection.node).await;
+        self.set_nominated_node(&selection.pod, &selection.node).await;
         Ok(())
     }
 
-    /// Tells why a pod waits, evicts for it, and tells who lost a promised node. False if a victim lives on.
+    /// Reports a failed attempt, evicts its victims, and clears the nominated node of the pods that lose theirs.
+    ///
+    /// Returns false if an eviction failed.
     pub async fn report(&self, report: &Report) -> bool {
         let (pod, mut evicted) = (&report.pod, true);
         self.event(pod, pod, Type::Warning, "FailedScheduling", report.message.clone());
@@ -144,6 +147,7 @@ impl Writer {
         evicted
     }
 
+    /// Marks the victim with DisruptionTarget and deletes it. Returns false if that must be retried.
     async fn evict(&self, preemptor: &PodInfo, victim: &PodInfo, node: &str) -> bool {
         if victim.terminating {
             return true;
@@ -153,11 +157,11 @@ impl Writer {
             "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler", "message": message,
             "lastTransitionTime": Time(Timestamp::now()), "observedGeneration": victim.generation,
         });
-        // Without the condition its Job would take the end for a failure of its own.
+        // A Job's pod failure policy needs the condition to tell preemption from a failure of the workload.
         if !self.patch_status(victim, json!({"conditions": [condition]})).await {
             return false;
         }
-        self.turn().await;
+        self.throttle().await;
         let preconditions = Preconditions { uid: Some(victim.uid.to_string()), resource_version: None };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         match self.send(victim, |pods| pods.delete(&victim.name, &params)).await {
@@ -175,9 +179,9 @@ impl Writer {
         true
     }
 
-    /// The uid makes sure that a namesake created meanwhile is left alone. False if it is still to be written.
+    /// Returns false if the patch must be retried. The UID protects a newer pod of the same name.
     async fn patch_status(&self, pod: &PodInfo, status: Value) -> bool {
-        self.turn().await;
+        self.throttle().await;
         let patch = json!({"metadata": {"uid": &*pod.uid}, "status": status});
         let result = self
             .send(pod, |pods| {
@@ -196,14 +200,14 @@ impl Writer {
     }
 }
 
-pub(crate) fn words(error: &kube::Error) -> String {
+pub(crate) fn error_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
     }
 }
 
-/// What to change in the pod's status; `None` when it says so already.
+/// Returns the status patch for a pod that was not scheduled, or `None` if its status is up to date.
 fn waiting_patch(report: &Report, now: Timestamp) -> Option<Value> {
     let pod = &report.pod;
     let nomination = match &report.nomination {

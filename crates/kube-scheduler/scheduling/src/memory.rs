@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, vec_deque};
 use std::sync::Arc;
 
 use crate::pod::PodInfo;
-use crate::post_filter::Room;
+use crate::post_filter::Candidate;
 use crate::rejection::Rejection;
 use crate::snapshot::{Move, Snapshot};
 
@@ -92,7 +92,7 @@ pub(crate) struct Class {
     /// Scores of the plugins that look at one node, before normalization.
     pub scores: BTreeMap<&'static str, ByNode<u64, i64>>,
     /// Preemption candidates by node, used only if every filter looks at one node.
-    pub rooms: ByNode<(u64, u64), Result<Arc<Room>, Arc<Rejection>>>,
+    pub candidates: ByNode<(u64, u64), Result<Arc<Candidate>, Arc<Rejection>>>,
     rejections: Vec<Arc<Rejection>>,
 }
 

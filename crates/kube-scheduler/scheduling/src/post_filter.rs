@@ -19,7 +19,7 @@ pub struct PostFilter {
     /// The pods to evict from the nominated node.
     pub victims: Vec<Arc<PodInfo>>,
     /// All preemption candidates, in no particular order. Extenders choose among them.
-    pub rooms: Vec<Arc<Room>>,
+    pub rooms: Vec<Arc<Candidate>>,
     /// A ResourceClaim to deallocate.
     pub release: Option<Step>,
     /// Whether this counts in `scheduler_preemption_attempts_total`.
@@ -37,7 +37,7 @@ pub enum Nomination {
 
 /// A preemption candidate: a node, and the victims whose eviction makes the pod fit there.
 #[derive(Debug)]
-pub struct Room {
+pub struct Candidate {
     pub node: Arc<str>,
     /// The most important first.
     pub victims: Vec<Arc<PodInfo>>,
@@ -55,7 +55,7 @@ struct Cost {
     earliest_start: Reverse<Timestamp>,
 }
 
-impl Room {
+impl Candidate {
     /// `violations` is the number of victims whose eviction violates a PodDisruptionBudget.
     pub fn new(node: Arc<str>, mut victims: Vec<Arc<PodInfo>>, violations: usize) -> Self {
         victims.sort_by(more_important_first);
@@ -67,7 +67,7 @@ impl Room {
             victims: victims.len(),
             earliest_start: Reverse(victims.first().and_then(|v| v.started).unwrap_or(Timestamp::MAX)),
         };
-        Room { node, victims, cost }
+        Candidate { node, victims, cost }
     }
 
     /// The number of victims whose eviction violates a PodDisruptionBudget.
@@ -76,7 +76,7 @@ impl Room {
     }
 
     /// Names the first criterion by which this candidate is worse than `best`.
-    pub(crate) fn drawback(&self, best: &Room) -> &'static str {
+    pub(crate) fn drawback(&self, best: &Candidate) -> &'static str {
         let (own, best) = (self.cost, best.cost);
         let counts = [
             (own.pdb_violations > best.pdb_violations, "which violates more PodDisruptionBudgets"),
@@ -96,8 +96,8 @@ impl Room {
 }
 
 /// Picks the candidate with the lowest cost, or the first of equals. Upstream calls this `pickOneNodeForPreemption`.
-pub fn best(rooms: &[Arc<Room>]) -> Option<Arc<Room>> {
-    rooms.iter().min_by_key(|room| &room.cost).cloned()
+pub fn best(candidates: &[Arc<Candidate>]) -> Option<Arc<Candidate>> {
+    candidates.iter().min_by_key(|candidate| &candidate.cost).cloned()
 }
 
 /// Orders pods by descending priority, then by start time. Pods that have not started come last.
@@ -111,9 +111,9 @@ mod tests {
     use super::*;
 
     /// A candidate whose victims have these priorities.
-    fn candidate(node: &str, priorities: &[i32], pdb_violations: usize) -> Arc<Room> {
+    fn candidate(node: &str, priorities: &[i32], pdb_violations: usize) -> Arc<Candidate> {
         let victims = priorities.iter().map(|&priority| Arc::new(PodInfo { priority, ..PodInfo::default() }));
-        Arc::new(Room::new(node.into(), victims.collect(), pdb_violations))
+        Arc::new(Candidate::new(node.into(), victims.collect(), pdb_violations))
     }
 
     #[test]

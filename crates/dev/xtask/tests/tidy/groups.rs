@@ -16,6 +16,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ("kubelet", &["kube-scheduler/scheduling"]),
     ("addons", &["kube-controller-manager/controllers"]),
     ("diagnostics", &["addons/netpolicy", "kube-controller-manager/controllers", "kube-scheduler/scheduling"]),
+    // These tools validate the daemons' configuration with the daemons' own code.
     (
         "cli",
         &[

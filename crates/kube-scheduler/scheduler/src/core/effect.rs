@@ -9,34 +9,36 @@ use scheduling::PodInfo;
 
 use super::binder::Binders;
 use crate::devices::Claiming;
-use crate::extender::nodes::Consultation;
-use crate::extender::victims::Plea;
-use crate::pod_groups::extender_rounds::Hearing;
+use crate::extender::nodes::FilterRequest;
+use crate::extender::victims::PreemptRequest;
+use crate::pod_groups::extender_rounds::ExtenderRounds;
 use crate::queue::Taken;
 use crate::report::Report;
 use crate::volumes::Selection;
 
 /// Requests to the API server or to extenders. Each variant names the method of [`Core`](super::Core) for its result.
+///
+/// The names of the variants are released, and Rust has no aliases for variants.
 #[derive(Debug)]
 pub enum Effect {
     /// Run the binding cycle, then call `bound` or `not_bound`.
     Bind(Binding),
     /// Report a failed attempt and evict its victims. Call `back_off` if an eviction fails.
     Report(Report),
-    /// Write PV bindings, selected nodes and the pod's nominated node. Call `not_told` if that fails.
+    /// Write PV bindings, selected nodes and the pod's nominated node. Call `volume_binding_failed` if that fails.
     Tell(Selection),
     /// Write ResourceClaims, then call `claimed`.
     Claim(Claiming),
     /// Send the extenders' `filter` and `prioritize` requests, then call `chosen`.
-    Consult(Consultation),
-    /// Send the extenders' `preempt` requests, then call `pleaded`.
-    Plead(Plea),
+    Consult(FilterRequest),
+    /// Send the extenders' `preempt` requests, then call `handle_preempt_response`.
+    Plead(PreemptRequest),
     /// Carry out the effects for the members of a pod group.
     Group(Grouping),
-    /// Set the PodGroupScheduled condition to true. Call `group_not_told` if that fails.
+    /// Set the PodGroupScheduled condition to true. Call `group_status_failed` if that fails.
     Scheduled(Arc<PodGroup>),
-    /// Send the extender requests of a pod group, then call `heard`.
-    Hear(Hearing),
+    /// Send the extender requests of a pod group, then call `handle_group_responses`.
+    Hear(ExtenderRounds),
 }
 
 /// An assumed pod, with everything that its binding cycle needs.

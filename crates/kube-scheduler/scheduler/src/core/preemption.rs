@@ -2,8 +2,8 @@
 //!
 //! 1. When no node fits, [`scheduling::plugins::default_preemption`] **chooses the victims** on each candidate node
 //!    (`select_victims`) and picks the best node (`best`).
-//! 2. If an extender has a `preemptVerb`, it may drop candidates or change their victims. [`Core::pleaded`] then picks
-//!    the best remaining node.
+//! 2. If an extender has a `preemptVerb`, it may drop candidates or change their victims.
+//!    [`Core::handle_preempt_response`] then picks the best remaining node.
 //! 3. [`Core::nominate`] nominates the preemptor, so that pods of equal or lower priority leave room for it.
 //! 4. `Writer::report` deletes the victims and sets `status.nominatedNodeName`.
 //! 5. [`Core::requeue`] retries the preemptor when its last victim is gone. The nominated node is filtered first.
@@ -17,7 +17,7 @@ use std::time::Instant;
 use scheduling::schedule::Nomination;
 use scheduling::{Event, Outcome, PodInfo};
 
-use super::{Core, Plea, Report, Victims};
+use super::{Core, PreemptRequest, Report, Victims};
 use crate::extender::victims::select_candidate;
 use crate::pod_groups;
 use crate::queue::{Failure, Place};
@@ -26,12 +26,17 @@ impl Core {
     /// Continues a preemption with the extenders' response to [`Effect::Plead`](super::Effect::Plead).
     ///
     /// Returns `None` if the pod was deleted.
-    pub fn pleaded(&mut self, plea: Plea, granted: Result<Victims, String>, now: Instant) -> Option<Report> {
-        let Plea { pod, diagnosis, clock, .. } = plea;
+    pub fn handle_preempt_response(
+        &mut self,
+        request: PreemptRequest,
+        response: Result<Victims, String>,
+        now: Instant,
+    ) -> Option<Report> {
+        let PreemptRequest { pod, diagnosis, clock, .. } = request;
         if self.queue.place(&pod.uid) != Some(Place::InFlight) {
             return None;
         }
-        let post = match granted {
+        let post = match response {
             Ok(victims) => select_candidate(&self.snapshot, &victims),
             Err(error) => {
                 self.queue.fail(&pod.uid, Failure::Error, now);

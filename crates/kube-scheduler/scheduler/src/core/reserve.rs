@@ -118,7 +118,7 @@ impl Core {
     /// Handles a failed [`Effect::Tell`] by reverting the assumed PVs and PVCs.
     ///
     /// Returns `None` if the pod was deleted or is already in another scheduling cycle.
-    pub fn not_told(&mut self, selection: &Selection, why: &str, now: Instant) -> Option<Report> {
+    pub fn volume_binding_failed(&mut self, selection: &Selection, why: &str, now: Instant) -> Option<Report> {
         if !selection.volumes.is_empty() {
             self.volumes_changed(|storage| volumes::revert_pvs(storage, &selection.volumes), now);
         }

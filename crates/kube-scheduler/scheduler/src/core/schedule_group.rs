@@ -12,7 +12,7 @@ use scheduling::schedule::{Nomination, PostFilter};
 use scheduling::storage::Claims;
 use scheduling::{Outcome, PodInfo};
 
-use super::{Choice, Core, Effect, Grouping, Hearing, Report, Victims};
+use super::{Choice, Core, Effect, ExtenderRounds, Grouping, Report, Victims};
 use crate::pod_groups::PendingGroup;
 use crate::pod_groups::simulation::{Placement, Simulation};
 use crate::queue::{Failure, Taken};
@@ -173,18 +173,18 @@ impl Core {
     }
 
     /// Stores the extenders' responses to [`Effect::Hear`], and returns the members to the active queue.
-    pub fn heard(
+    pub fn handle_group_responses(
         &mut self,
-        mut hearing: Hearing,
+        mut exchange: ExtenderRounds,
         choices: Vec<Choice>,
-        grants: Vec<Result<Victims, String>>,
+        victims: Vec<Result<Victims, String>>,
         now: Instant,
     ) {
-        hearing.record_responses(choices, grants);
-        let members = std::mem::take(&mut hearing.members);
+        exchange.record_responses(choices, victims);
+        let members = std::mem::take(&mut exchange.members);
         members.iter().for_each(|taken| self.queue.resume(&taken.pod.uid, now));
         if let Some(rounds) = members.first().and_then(|taken| self.groups.as_mut()?.extender_rounds(&taken.pod)) {
-            *rounds = hearing;
+            *rounds = exchange;
         }
     }
 
@@ -198,7 +198,7 @@ impl Core {
     }
 
     /// Handles a failed [`Effect::Scheduled`] by retrying it later.
-    pub fn group_not_told(&mut self, group: &PodGroup, now: Instant) {
+    pub fn group_status_failed(&mut self, group: &PodGroup, now: Instant) {
         if let Some(groups) = &mut self.groups {
             groups.retry_status(group, now);
         }

@@ -10,7 +10,7 @@ use scheduling::framework::Cycle;
 use scheduling::schedule::PostFilter;
 use scheduling::{Outcome, PodInfo};
 
-use super::{Choice, Consultation, Core, Effect, Plea, Report};
+use super::{Choice, Core, Effect, FilterRequest, PreemptRequest, Report};
 use crate::extender;
 use crate::queue::{Failure, Place, Taken};
 
@@ -35,7 +35,7 @@ impl Core {
             Outcome::Bind(node) => self.reserve_and_permit(node, taken, started, now),
             Outcome::Candidates(nodes) => {
                 let (candidates, clock) = (nodes.into_iter().map(|(node, _)| node).collect(), self.snapshot.clock());
-                Effect::Consult(Consultation { pod, candidates, taken, started, seed, clock })
+                Effect::Consult(FilterRequest { pod, candidates, taken, started, seed, clock })
             }
             outcome => {
                 let result = if outcome.is_error() { "error" } else { "unschedulable" };
@@ -48,7 +48,7 @@ impl Core {
     /// Continues a scheduling cycle with the extenders' response to [`Effect::Consult`].
     ///
     /// Returns `None` if the pod was deleted, or if the accepted nodes no longer fit and the pod will be retried.
-    pub fn chosen(&mut self, asked: Consultation, choice: Choice, now: Instant) -> Option<Effect> {
+    pub fn chosen(&mut self, asked: FilterRequest, choice: Choice, now: Instant) -> Option<Effect> {
         let (pod, elapsed) = (asked.pod.clone(), asked.started.elapsed());
         if self.queue.place(&pod.uid) != Some(Place::InFlight) {
             return None;
@@ -74,7 +74,7 @@ impl Core {
         Some(effect)
     }
 
-    fn handle_extender_rejection(&mut self, request: &Consultation, choice: &Choice, now: Instant) -> Effect {
+    fn handle_extender_rejection(&mut self, request: &FilterRequest, choice: &Choice, now: Instant) -> Effect {
         let pod = request.pod.clone();
         // A nominated node that fits is the only candidate. Clear the nomination, so that the retry tries other nodes.
         if self.snapshot.nomination(&pod.uid).is_some_and(|node| request.candidates.contains(&node.into())) {
@@ -98,7 +98,7 @@ impl Core {
             Outcome::Unfit(diagnosis, PostFilter { rooms, .. })
                 if !rooms.is_empty() && extender::any_preempts_for(&self.extenders, &pod) =>
             {
-                Effect::Plead(Plea { pod, rooms, diagnosis, clock: self.snapshot.clock() })
+                Effect::Plead(PreemptRequest { pod, rooms, diagnosis, clock: self.snapshot.clock() })
             }
             outcome => Effect::Report(self.handle_scheduling_failure(pod, outcome, now)),
         }

@@ -12,7 +12,7 @@ use crate::queue::Taken;
 
 /// A request to the extenders to filter and prioritize the feasible nodes of a pod.
 #[derive(Debug)]
-pub struct Consultation {
+pub struct FilterRequest {
     pub pod: Arc<PodInfo>,
     /// The nodes that passed the filter plugins.
     pub candidates: Vec<Arc<str>>,
@@ -24,7 +24,7 @@ pub struct Consultation {
     pub(crate) clock: u64,
 }
 
-/// The combined response of the extenders to a [`Consultation`].
+/// The combined response of the extenders to a [`FilterRequest`].
 #[derive(Debug)]
 pub enum Choice {
     /// The nodes that passed, each with the score to add to that of the plugins.
@@ -45,7 +45,7 @@ impl Choice {
     }
 
     /// Finishes a cycle in which the extenders accepted no feasible node. Preemption may still free another node.
-    pub(crate) fn unschedulable(&self, request: &Consultation, profile: &Profile, cycle: Cycle<'_>) -> Outcome {
+    pub(crate) fn unschedulable(&self, request: &FilterRequest, profile: &Profile, cycle: Cycle<'_>) -> Outcome {
         let rejection = |node: &str| match self {
             // An extender error must not cause preemption.
             Self::Failed(_) => None,

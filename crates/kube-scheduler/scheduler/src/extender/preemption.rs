@@ -7,7 +7,7 @@ use kube::api::ListParams;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::victims::{Plea, Victims};
+use super::victims::{PreemptRequest, Victims};
 use super::{ExtenderConfig, Extenders, folded, post};
 
 #[derive(Deserialize)]
@@ -24,15 +24,16 @@ struct OnNode {
 }
 
 impl Extenders {
-    pub async fn plead(&self, plea: &Plea) -> anyhow::Result<Victims> {
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &plea.pod.namespace);
-        let pod = pods.get(&plea.pod.name).await.context("failed to get the pod for the extender request")?;
+    /// Sends the candidates to each extender that has a `preemptVerb`, and returns the victims that remain.
+    pub async fn process_preemption(&self, request: &PreemptRequest) -> anyhow::Result<Victims> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &request.pod.namespace);
+        let pod = pods.get(&request.pod.name).await.context("failed to get the pod for the extender request")?;
         let mut victims = Victims::new();
-        for room in &plea.rooms {
-            let uids = room.victims.iter().map(|victim| victim.uid.to_string()).collect();
-            victims.insert(room.node.to_string(), (uids, room.violations()));
+        for candidate in &request.rooms {
+            let uids = candidate.victims.iter().map(|victim| victim.uid.to_string()).collect();
+            victims.insert(candidate.node.to_string(), (uids, candidate.violations()));
         }
-        for (config, client) in self.all.iter().filter(|(config, _)| config.preempts_for(&plea.pod)) {
+        for (config, client) in self.all.iter().filter(|(config, _)| config.preempts_for(&request.pod)) {
             let body = self.shown(config, &pod, &victims).await?;
             match post(config, client, &config.preempt_verb, &body).await.and_then(granted) {
                 Ok(granted) => victims = granted,

@@ -5,17 +5,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scheduling::plugins::default_preemption::{Room, best};
+use scheduling::plugins::default_preemption::{Candidate, best};
 use scheduling::schedule::{Nomination, PostFilter};
 use scheduling::{Diagnosis, PodInfo, Snapshot};
 
 /// A request to the extenders to process preemption candidates (upstream's `ProcessPreemption`).
 #[derive(Debug)]
-pub struct Plea {
+pub struct PreemptRequest {
     /// The preemptor.
     pub pod: Arc<PodInfo>,
     /// The candidate nodes, each with its victims.
-    pub rooms: Vec<Arc<Room>>,
+    pub rooms: Vec<Arc<Candidate>>,
     pub(crate) diagnosis: Box<Diagnosis>,
     /// The snapshot's clock when the candidates were found.
     pub(crate) clock: u64,
@@ -29,7 +29,7 @@ pub(crate) fn select_candidate(snapshot: &Snapshot, returned: &Victims) -> PostF
     let candidate = |(node, (uids, violations)): (&String, &(Vec<String>, usize))| {
         let node = snapshot.node(node).filter(|_| !uids.is_empty())?;
         let victims = node.pods.iter().filter(|pod| uids.iter().any(|uid| **uid == *pod.uid));
-        Some(Arc::new(Room::new(node.name.clone(), victims.cloned().collect(), *violations)))
+        Some(Arc::new(Candidate::new(node.name.clone(), victims.cloned().collect(), *violations)))
     };
     let candidates = Vec::from_iter(returned.iter().filter_map(candidate));
     let mut post = PostFilter { attempted: true, nomination: Nomination::Clear, ..PostFilter::default() };

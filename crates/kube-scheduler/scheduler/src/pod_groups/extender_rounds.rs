@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use scheduling::framework::Cycle;
-use scheduling::plugins::default_preemption::Room;
+use scheduling::plugins::default_preemption::Candidate;
 use scheduling::schedule::{PostFilter, select};
 use scheduling::{Diagnosis, Outcome, PodInfo, Profile, Snapshot};
 
-use crate::extender::nodes::{Choice, Consultation};
-use crate::extender::victims::{Plea, Victims, select_candidate};
+use crate::extender::nodes::{Choice, FilterRequest};
+use crate::extender::victims::{PreemptRequest, Victims, select_candidate};
 use crate::queue::Taken;
 
 /// The rounds allowed beyond one per member. They are needed only while the cluster keeps changing.
@@ -21,23 +21,23 @@ const SPARE_ROUNDS: usize = 8;
 
 /// The extender requests of a pod group's scheduling cycle, and the responses of its earlier rounds.
 #[derive(Debug, Default)]
-pub struct Hearing {
+pub struct ExtenderRounds {
     /// The `filter` and `prioritize` requests to send.
-    pub questions: Vec<Consultation>,
+    pub questions: Vec<FilterRequest>,
     /// The `preempt` requests to send.
-    pub pleas: Vec<Plea>,
+    pub pleas: Vec<PreemptRequest>,
     /// The members of the group. They stay in flight until the responses arrive.
     pub members: Vec<Taken>,
     /// The last request and response of each pod, by UID.
-    node_responses: HashMap<Box<str>, (Consultation, Choice)>,
-    preempt_responses: HashMap<Box<str>, (Plea, Result<Victims, String>)>,
+    node_responses: HashMap<Box<str>, (FilterRequest, Choice)>,
+    preempt_responses: HashMap<Box<str>, (PreemptRequest, Result<Victims, String>)>,
     /// The seed of each pod's first round. In a large cluster, another seed would find other feasible nodes.
     seeds: HashMap<Box<str>, u64>,
     rounds: usize,
     inconclusive: bool,
 }
 
-impl Hearing {
+impl ExtenderRounds {
     pub(crate) fn has_requests(&self) -> bool {
         !self.questions.is_empty() || !self.pleas.is_empty()
     }
@@ -87,7 +87,7 @@ impl Hearing {
         let (candidates, scores): (Vec<_>, Vec<_>) = feasible.into_iter().unzip();
         let best = select(&candidates, &scores, seed).clone();
         let (pod, taken, started, clock) = (pod.clone(), taken.clone(), Instant::now(), snapshot.clock());
-        self.questions.push(Consultation { pod, candidates, taken, started, seed, clock });
+        self.questions.push(FilterRequest { pod, candidates, taken, started, seed, clock });
         Outcome::Bind(best)
     }
 
@@ -114,7 +114,7 @@ impl Hearing {
             }
         }
         let (rooms, diagnosis) = (post.rooms.clone(), Box::new(diagnosis.clone()));
-        self.pleas.push(Plea { pod: pod.clone(), rooms, diagnosis, clock: snapshot.clock() });
+        self.pleas.push(PreemptRequest { pod: pod.clone(), rooms, diagnosis, clock: snapshot.clock() });
     }
 
     fn is_out_of_rounds(&self) -> bool {
@@ -122,7 +122,7 @@ impl Hearing {
     }
 }
 
-fn is_same(one: &Room, other: &Room) -> bool {
+fn is_same(one: &Candidate, other: &Candidate) -> bool {
     one.node == other.node && one.victims.iter().map(|pod| &pod.uid).eq(other.victims.iter().map(|pod| &pod.uid))
 }
 
@@ -132,7 +132,7 @@ mod tests {
     use crate::testing::{cluster, pod};
 
     /// Runs one round for a pod that fits on `nodes`, of which the first has the best score.
-    fn round(rounds: &mut Hearing, nodes: &[&str]) -> Option<String> {
+    fn round(rounds: &mut ExtenderRounds, nodes: &[&str]) -> Option<String> {
         let taken = Taken { pod: pod("p", 100, 0), attempts: 1, since: Instant::now(), is_flushed: false };
         let feasible = nodes.iter().zip([2, 1]).map(|(node, score)| ((*node).into(), score)).collect();
         match rounds.select_node(&taken, feasible, 0, &Profile::default(), &cluster(nodes)) {
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn the_first_round_guesses_and_the_second_uses_the_response() {
-        let mut rounds = Hearing::default();
+        let mut rounds = ExtenderRounds::default();
         assert_eq!((round(&mut rounds, &["a", "b"]).as_deref(), rounds.has_requests()), (Some("a"), true));
         rounds.record_responses(vec![Choice::Nodes([("b".into(), 0)].into())], Vec::new());
         assert_eq!((round(&mut rounds, &["a", "b"]).as_deref(), rounds.has_requests()), (Some("b"), false));
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn new_nodes_cause_new_requests_until_the_rounds_run_out() {
-        let mut rounds = Hearing::default();
+        let mut rounds = ExtenderRounds::default();
         for n in 0..SPARE_ROUNDS {
             assert!(round(&mut rounds, &[&format!("node-{n}")]).is_some() && rounds.has_requests());
             rounds.record_responses(vec![Choice::Unfit([].into())], Vec::new());

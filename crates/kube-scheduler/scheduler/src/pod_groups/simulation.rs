@@ -9,7 +9,7 @@ use scheduling::devices::Step;
 use scheduling::schedule::Nomination;
 use scheduling::{Outcome, PodInfo, Snapshot};
 
-use super::extender_rounds::Hearing;
+use super::extender_rounds::ExtenderRounds;
 use crate::algorithm::Algorithm;
 use crate::devices;
 use crate::extender::{self, ExtenderConfig};
@@ -62,7 +62,7 @@ pub(crate) struct Simulation<'a> {
     algorithm: &'a mut Algorithm,
     profiles: &'a Profiles,
     extenders: &'a [ExtenderConfig],
-    extender_rounds: &'a mut Hearing,
+    extender_rounds: &'a mut ExtenderRounds,
     metrics: &'a Metrics,
     undo_log: Vec<SimulatedPod>,
 }
@@ -83,7 +83,7 @@ impl<'a> Simulation<'a> {
         algorithm: &'a mut Algorithm,
         profiles: &'a Profiles,
         extenders: &'a [ExtenderConfig],
-        extender_rounds: &'a mut Hearing,
+        extender_rounds: &'a mut ExtenderRounds,
         metrics: &'a Metrics,
     ) -> Self {
         Self { snapshot, algorithm, profiles, extenders, extender_rounds, metrics, undo_log: Vec::new() }
@@ -212,7 +212,7 @@ mod tests {
             |pod: &Arc<PodInfo>| Taken { pod: pod.clone(), attempts: 1, since: Instant::now(), is_flushed: false };
         let members = Vec::from_iter(members.iter().map(take));
         let (mut algorithm, mut rounds, profiles, metrics) =
-            (Algorithm::new(0), Hearing::default(), profiles(), metrics());
+            (Algorithm::new(0), ExtenderRounds::default(), profiles(), metrics());
         let simulation = Simulation::new(snapshot, &mut algorithm, &profiles, &[], &mut rounds, &metrics);
         simulation.run(&members, needed, &WaitingPods::default())
     }

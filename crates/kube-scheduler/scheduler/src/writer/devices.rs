@@ -15,7 +15,7 @@ use scheduling::devices::Step;
 use scheduling::schedule::Nomination;
 use serde_json::json;
 
-use super::{Writer, words};
+use super::{Writer, error_message};
 use crate::devices::{Claimed, Claiming};
 use crate::report::Report;
 
@@ -32,7 +32,7 @@ impl Writer {
         if let Some(node) = waits_on.as_ref().filter(|_| has_conditions) {
             let note = format!("waiting for binding conditions for device on node {node}");
             self.event(pod, pod, Type::Normal, "BindingConditionsPending", note);
-            self.tell_node(pod, node).await;
+            self.set_nominated_node(pod, node).await;
         }
         let mut outcomes: Vec<Claimed> = Vec::new();
         for step in steps {
@@ -65,7 +65,7 @@ impl Writer {
         let is_stale = has_changed
             && step.claim().metadata.uid.is_some()
             && matches!(&error, kube::Error::Api(status) if status.code == 409);
-        Claimed { claim, error: (!is_stale).then(|| words(&error)) }
+        Claimed { claim, error: (!is_stale).then(|| error_message(&error)) }
     }
 
     async fn allocate(
@@ -76,7 +76,7 @@ impl Writer {
         pod: &PodInfo,
     ) -> kube::Result<ResourceClaim> {
         if claim.metadata.uid.is_none() {
-            self.turn().await;
+            self.throttle().await;
             claim = claims.create(&PostParams::default(), &claim).await?;
         }
         let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
@@ -84,7 +84,7 @@ impl Writer {
             finalizers.push(FINALIZER.to_owned());
             let patch =
                 json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": finalizers}});
-            self.turn().await;
+            self.throttle().await;
             claim = claims.patch(name(&claim), &PatchParams::default(), &Patch::Merge(patch)).await?;
         }
         let allocation = AllocationResult { allocation_timestamp: Some(Time(Timestamp::now())), ..allocation.clone() };
@@ -96,15 +96,15 @@ impl Writer {
     async fn discard(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> Claimed {
         let (uid, resource_version) = (claim.metadata.uid.clone(), claim.metadata.resource_version.clone());
         let params = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
-        self.turn().await;
+        self.throttle().await;
         let error = claims.delete(name(claim), &params).await.err();
         let error =
             error.filter(|error| !matches!(error, kube::Error::Api(status) if matches!(status.code, 404 | 409)));
-        Claimed { claim: None, error: error.as_ref().map(words) }
+        Claimed { claim: None, error: error.as_ref().map(error_message) }
     }
 
     async fn put_status(&self, claims: &Api<ResourceClaim>, claim: ResourceClaim) -> kube::Result<ResourceClaim> {
-        self.turn().await;
+        self.throttle().await;
         claims.replace_status(name(&claim), &PostParams::default(), &claim).await
     }
 }

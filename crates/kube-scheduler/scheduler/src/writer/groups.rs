@@ -32,7 +32,7 @@ impl Writer {
         }
         let [namespace, name] =
             [&group.metadata.namespace, &group.metadata.name].map(|of| of.as_deref().unwrap_or_default());
-        self.turn().await;
+        self.throttle().await;
         let groups = Api::<PodGroup>::namespaced(self.client.clone(), namespace);
         match groups.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await {
             Ok(_) => true,

@@ -7,7 +7,7 @@ use crate::diagnosis::Diagnosis;
 use crate::memory::Class;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::post_filter::Room;
+use crate::post_filter::Candidate;
 use crate::rejection::Rejection;
 
 /// A scheduling cycle in progress. `diagnosis` collects the reason for every rejected node.
@@ -106,21 +106,21 @@ impl<'a> Attempt<'a> {
     }
 
     /// Returns the preemption candidate for a node, from the cache or by calling `find`.
-    pub(crate) fn room(
+    pub(crate) fn candidate(
         &mut self,
         at: usize,
-        find: impl FnOnce(&mut Self, &NodeInfo) -> Result<Room, Rejection>,
-    ) -> Result<Arc<Room>, Arc<Rejection>> {
+        find: impl FnOnce(&mut Self, &NodeInfo) -> Result<Candidate, Rejection>,
+    ) -> Result<Arc<Candidate>, Arc<Rejection>> {
         let snapshot = self.cycle.snapshot;
         let version = (snapshot.version(at), snapshot.budgets_version());
         if self.local < self.filters.len() {
             return find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.share(why));
         }
-        let known = self.class_for(at).and_then(|class| class.rooms.get(at, version).cloned());
+        let known = self.class_for(at).and_then(|class| class.candidates.get(at, version).cloned());
         known.unwrap_or_else(|| {
             let found = find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.share(why));
             if let Some(class) = self.class_for(at) {
-                class.rooms.put(at, version, found.clone());
+                class.candidates.put(at, version, found.clone());
             }
             found
         })

@@ -20,10 +20,13 @@ use crate::framework::attempt::Attempt;
 use crate::framework::{Plugin, Rejection};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+pub use crate::post_filter::{Candidate, best};
 use crate::post_filter::{Nomination, PostFilter, more_important_first};
-pub use crate::post_filter::{Room, best};
 use crate::seed::mix;
 use crate::snapshot::{Budget, Snapshot};
+
+#[deprecated(note = "renamed to `Candidate`")]
+pub type Room = Candidate;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -77,12 +80,12 @@ impl DefaultPreemption {
             return PostFilter { message: message.into(), ..PostFilter::default() };
         }
         let nodes = helpful_nodes(attempt);
-        let (rooms, diagnosis) = self.dry_run(attempt, &nodes);
-        match best(&rooms) {
-            Some(room) => PostFilter {
-                nomination: Nomination::Set(room.node.clone()),
-                victims: room.victims.clone(),
-                rooms,
+        let (candidates, diagnosis) = self.dry_run(attempt, &nodes);
+        match best(&candidates) {
+            Some(candidate) => PostFilter {
+                nomination: Nomination::Set(candidate.node.clone()),
+                victims: candidate.victims.clone(),
+                rooms: candidates,
                 ..PostFilter::default()
             },
             None => PostFilter { message: diagnosis.message(), nomination: Nomination::Clear, ..PostFilter::default() },
@@ -91,7 +94,7 @@ impl DefaultPreemption {
 
     /// Selects victims node by node, from an offset that the seed determines. Stops once there are enough candidates
     /// and at least one of them violates no PodDisruptionBudget.
-    fn dry_run(&self, attempt: &mut Attempt<'_>, nodes: &[u32]) -> (Vec<Arc<Room>>, Diagnosis) {
+    fn dry_run(&self, attempt: &mut Attempt<'_>, nodes: &[u32]) -> (Vec<Arc<Candidate>>, Diagnosis) {
         let unhelpful = Rejection::unresolvable("Preemption is not helpful for scheduling");
         let mut diagnosis = Diagnosis::new(attempt.diagnosis.all_nodes);
         diagnosis.absent = Some(unhelpful);
@@ -100,12 +103,12 @@ impl DefaultPreemption {
         let start = if nodes.is_empty() { 0 } else { mix(attempt.seed) as usize % nodes.len() };
         let (mut candidates, mut harmless) = (Vec::new(), false);
         for at in nodes[start..].iter().chain(&nodes[..start]) {
-            match attempt.room(*at as usize, select_victims) {
+            match attempt.candidate(*at as usize, select_victims) {
                 // The pod fits without victims, so only an extender rejected this node.
-                Ok(room) if room.victims.is_empty() => {}
-                Ok(room) => {
-                    harmless |= room.violations() == 0;
-                    candidates.push(room);
+                Ok(candidate) if candidate.victims.is_empty() => {}
+                Ok(candidate) => {
+                    harmless |= candidate.violations() == 0;
+                    candidates.push(candidate);
                 }
                 Err(rejection) => diagnosis.reject(*at as usize, NAME, &rejection),
             }
@@ -146,7 +149,7 @@ fn helpful_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
 ///
 /// Removes every pod of lower priority from a copy of the node. If the preemptor then fits, [`reprieve`] adds back as
 /// many as possible, and the rest are the victims. The filters' state is restored before returning.
-fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Room, Rejection> {
+fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Candidate, Rejection> {
     let priority = attempt.cycle.pod.priority;
     let mut potential: Vec<Arc<PodInfo>> = node.pods.iter().filter(|p| p.priority < priority).cloned().collect();
     if potential.is_empty() {
@@ -165,7 +168,7 @@ fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Room, Re
     };
     restore(attempt, &mut emptied, &potential);
     let (victims, violations) = result?;
-    Ok(Room::new(node.name.clone(), victims, violations))
+    Ok(Candidate::new(node.name.clone(), victims, violations))
 }
 
 /// Adds the potential victims back one at a time, and keeps each one with which the preemptor still fits. Pods that a
@@ -228,14 +231,14 @@ pub(crate) fn account(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<Strin
     let mut said = vec!["preemption would not help".to_owned(); nodes.len()];
     for at in helpful_nodes(attempt).into_iter().map(|at| at as usize) {
         said[at] = match select_victims(attempt, &nodes[at]) {
-            Ok(room) => {
-                let is_weighed = post.rooms.iter().any(|weighed| weighed.node == room.node);
-                let victims = Vec::from_iter(room.victims.iter().map(|victim| victim.key())).join(", ");
+            Ok(candidate) => {
+                let is_weighed = post.rooms.iter().any(|weighed| weighed.node == candidate.node);
+                let victims = Vec::from_iter(candidate.victims.iter().map(|victim| victim.key())).join(", ");
                 match chosen.as_ref().filter(|_| is_weighed) {
-                    Some(chosen) if chosen.node == room.node => {
+                    Some(chosen) if chosen.node == candidate.node => {
                         format!("would evict {victims}, which is the least disruptive option")
                     }
-                    Some(chosen) => format!("would evict {victims}, {}", room.drawback(chosen)),
+                    Some(chosen) => format!("would evict {victims}, {}", candidate.drawback(chosen)),
                     None => format!("would evict {victims}, but enough candidate nodes were already found"),
                 }
             }

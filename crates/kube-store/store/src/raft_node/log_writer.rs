@@ -1,4 +1,4 @@
-//! The log thread: writes what Raft wants durable, one sync for all that waits.
+//! The log thread: appends Raft's entries and hard state to the WAL, with one sync for all queued writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,11 +15,11 @@ use super::effects::Write;
 use super::input::Input;
 use crate::metrics::Gauges;
 
-/// A batch is not made larger than this by what waits behind it.
+/// No more queued writes are added to a batch of this size.
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// A sync that takes longer is said in the log.
+/// A slower sync is logged.
 const SLOW_SYNC_MS: u128 = 1_000;
-/// One that takes longer is by a disk that hangs, until it ends.
+/// While a sync takes longer than this, the disk counts as hung.
 const MAY_TAKE: Duration = Duration::from_secs(2);
 
 /// The log, which the Raft thread may also append to while the log thread is idle.
@@ -40,7 +40,7 @@ impl LogWriter {
     /// Runs until the raft thread is gone, or the disk fails.
     pub fn run(self) {
         if let Err(error) = self.write_all() {
-            // The receiver may be gone already; then nobody is left to tell.
+            // This fails only if the Raft thread has already exited.
             let _ = self.inputs.send(Input::Failed(error.into()));
         }
     }
@@ -61,7 +61,7 @@ impl LogWriter {
                         records.extend(entries.into_iter().map(entry_record));
                         newest = Some((number, hard_state));
                     }
-                    // Both end the batch: they speak of what was written before them.
+                    // Both refer to earlier entries, so those are synced first.
                     Write::Cut(_) | Write::Jump(_) => {
                         last = Some(write);
                         break;
@@ -70,10 +70,10 @@ impl LogWriter {
                 next = (bytes < MAX_BATCH_BYTES).then(|| self.writes.try_recv().ok()).flatten();
             }
             if let Some((number, hard_state)) = newest {
-                // Of several only the last counts: the batch is kept whole or not at all.
+                // A batch is atomic, so only its last hard state is needed.
                 records.push(state_record(&hard_state));
                 log.append(&records)?;
-                // Without a raft thread the next `recv` ends this one.
+                // If the Raft thread has exited, the next `recv` fails and this thread exits too.
                 let _ = self.inputs.send(Input::Persisted { number });
             }
             match last {
@@ -99,6 +99,7 @@ impl Log {
         self.append(&Vec::from_iter(entries.into_iter().map(entry_record).chain([state_record(hard_state)])))
     }
 
+    /// Returns once the records are on disk: [`Wal::append`] ends with `fdatasync`.
     fn append(&self, records: &[Record]) -> Result<(), raftlog::Error> {
         let mut wal = self.wal.lock();
         let start = Instant::now();

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 
 use super::{Binder, Requests};
 use crate::core::Binding;
-use crate::writer::{Bound, Writer, words};
+use crate::writer::{Bound, Writer, error_message};
 
 #[derive(Debug)]
 pub struct DefaultBinder;
@@ -24,7 +24,7 @@ impl Binder for DefaultBinder {
 }
 
 async fn bind(writer: &Writer, Binding { pod, node, .. }: &Binding) -> Result<Bound, String> {
-    writer.turn().await;
+    writer.throttle().await;
     let body = core::Binding {
         metadata: ObjectMeta {
             name: Some(pod.name.to_string()),
@@ -43,7 +43,7 @@ async fn bind(writer: &Writer, Binding { pod, node, .. }: &Binding) -> Result<Bo
     match result {
         Ok(_) => Ok(Bound::Yes),
         Err(kube::Error::Api(status)) if status.code == 404 && about_pod(&status, &pod.name) => Ok(Bound::Gone),
-        Err(error) => Err(words(&error)),
+        Err(error) => Err(error_message(&error)),
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{Binder, Requests};
 use crate::core::{Binding, Core, Effect};
 use crate::devices::{self, Claiming};
-use crate::writer::{Writer, words};
+use crate::writer::{Writer, error_message};
 
 #[derive(Debug)]
 pub struct DynamicResources;
@@ -51,9 +51,9 @@ impl Binder for DynamicResources {
         let status = json!({"extendedResourceClaimStatus": extended.as_ref()?});
         let patch = Patch::Merge(json!({"metadata": {"uid": &*pod.uid}, "status": status}));
         Some(Box::pin(async move {
-            writer.turn().await;
+            writer.throttle().await;
             let patched = writer.pods(pod).patch_status(&pod.name, &PatchParams::default(), &patch).await;
-            patched.map(drop).map_err(|error| words(&error))
+            patched.map(drop).map_err(|error| error_message(&error))
         }))
     }
 }

@@ -13,7 +13,7 @@ use scheduling::storage::Claims;
 use super::{Binder, Requests};
 use crate::core::{Binding, Core, Effect};
 use crate::volumes;
-use crate::writer::{Writer, words};
+use crate::writer::{Writer, error_message};
 
 #[derive(Debug)]
 pub struct VolumeBinding;
@@ -52,8 +52,8 @@ impl Binder for VolumeBinding {
 async fn check_claims(writer: &Writer, Binding { pod, volumes, .. }: &Binding) -> Result<(), String> {
     let claims = Api::<PersistentVolumeClaim>::namespaced(writer.client.clone(), &pod.namespace);
     for (name, volume) in volumes {
-        writer.turn().await;
-        let live = claims.get(name).await.map_err(|error| words(&error))?;
+        writer.throttle().await;
+        let live = claims.get(name).await.map_err(|error| error_message(&error))?;
         if volume_name(&live) != volume || live.metadata.deletion_timestamp.is_some() {
             return Err(format!("persistentvolumeclaim {name:?} was rebound or deleted during scheduling"));
         }

@@ -187,8 +187,8 @@ fn nobody_is_bound_unless_extenders_take_enough() {
         let mut rig = rig(&["a", "b", "c"], 2);
         rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 100)));
-        let Some(Effect::Hear(hearing)) = rig.step() else { panic!("extenders are asked") };
-        rig.core.heard(hearing, vec![only("c"), second], Vec::new(), rig.now);
+        let Some(Effect::Hear(exchange)) = rig.step() else { panic!("extenders are asked") };
+        rig.core.handle_group_responses(exchange, vec![only("c"), second], Vec::new(), rig.now);
         (String::from_iter(grouping(&mut rig).0.iter().map(|binding| &*binding.node)), rig.core.waiting(Place::Backoff))
     };
     assert_eq!(bound_after(only("c")), ("cc".into(), 0));
@@ -211,13 +211,13 @@ fn extenders_are_shown_the_node_that_another_member_has_left_free() {
         let mut rig = rig(&["a", "b"], 2);
         rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 600)));
-        let pin = |asked: &Consultation| {
+        let pin = |asked: &FilterRequest| {
             let own = asked.candidates.iter().filter(|node| ***node == *wanted[usize::from(&*asked.pod.name == "y")]);
             Choice::Nodes(own.map(|node| (node.clone(), 0)).collect())
         };
-        while let Some(Effect::Hear(hearing)) = rig.step() {
-            let choices = hearing.questions.iter().map(pin).collect();
-            rig.core.heard(hearing, choices, Vec::new(), rig.now);
+        while let Some(Effect::Hear(exchange)) = rig.step() {
+            let choices = exchange.questions.iter().map(pin).collect();
+            rig.core.handle_group_responses(exchange, choices, Vec::new(), rig.now);
         }
         assert_eq!(wanted.map(|node| rig.milli_cpu(node)), [600; 2]);
     }
@@ -229,8 +229,8 @@ fn an_extender_may_spare_the_victims_of_a_gang() {
         let mut rig = rig(&["a"], 1);
         rig.core.extenders = vec![serde_json::from_value(json!({"preemptVerb": "preempt"})).expect("an extender")];
         [on(&pod("low", 900, 0), "a"), member("x", 600)].iter().for_each(|pod| rig.pod(pod));
-        let Some(Effect::Hear(hearing)) = rig.step() else { panic!("extenders are asked") };
-        rig.core.heard(hearing, Vec::new(), vec![Ok(granted.clone())], rig.now);
+        let Some(Effect::Hear(exchange)) = rig.step() else { panic!("extenders are asked") };
+        rig.core.handle_group_responses(exchange, Vec::new(), vec![Ok(granted.clone())], rig.now);
         assert_eq!(grouping(&mut rig).1[0].victims.len(), granted.len());
     }
 }
@@ -329,7 +329,7 @@ fn a_group_is_told_when_enough_are_bound_and_until_it_has_heard() {
         rig.core.bound(&binding, rig.now);
     }
     let Some(Effect::Scheduled(group)) = rig.step() else { panic!("expected the group to be told") };
-    rig.core.group_not_told(&group, rig.now);
+    rig.core.group_status_failed(&group, rig.now);
     assert!(rig.step().is_none());
     rig.now = rig.core.deadline().expect("it is tried again");
     assert!(matches!(rig.step(), Some(Effect::Scheduled(_))) && rig.step().is_none());

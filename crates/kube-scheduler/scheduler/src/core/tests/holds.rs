@@ -117,7 +117,11 @@ fn a_pod_whose_claim_is_gone_or_cannot_be_written_lets_go() {
     let mut rig = rig();
     replica(&mut rig, "x");
     let Some(Effect::Tell(selection)) = rig.step() else { panic!("expected a selection") };
-    assert!(rig.core.not_told(&selection, "denied", rig.now).is_some_and(|report| report.message.ends_with("denied")));
+    assert!(
+        rig.core
+            .volume_binding_failed(&selection, "denied", rig.now)
+            .is_some_and(|report| report.message.ends_with("denied"))
+    );
     assert!(rig.step().is_none() && rig.milli_cpu(&selection.node) == 0);
     rig.now += 10 * SECOND;
     let node = told(&mut rig);
