@@ -6,13 +6,15 @@ usage="usage: install.sh [--prefix DIR] [--sha256 CHECKSUM] [--node] [--images D
        install.sh [--prefix DIR] --uninstall
 
   TARBALL            Path or URL of coxswain-VERSION-linux-ARCH.tar.gz or .tar.xz (default: the files beside this script)
-  init, join         Install as with --node, then run that kubeadm command
+  init, join         Install as with --node, then run that kubeadm command. On a node that runs
+                     an older release, run 'kubeadm upgrade apply' instead
   --node             Also install kubeadm, the systemd units and, with apt or dnf, missing prerequisites
   --images DIR       Copy the image archives in DIR to /var/lib/kubeadm/images, from which kubeadm imports them
   --prefix DIR       Install into DIR/lib/coxswain and link DIR/bin/coxswain (default: \$PREFIX, or /usr/local)
   --sha256 CHECKSUM  Expected checksum of the tarball (default: the one in TARBALL.sha256, or in SHA256SUMS beside it)
   --uninstall        Remove the installed files. Cluster data is kept"
 
+releases=/opt/coxswain
 units=/etc/systemd/system
 modules=/etc/modules-load.d/coxswain.conf
 share=/usr/share/coxswain
@@ -225,6 +227,21 @@ copy_images() {
     [ -n "$copied" ] || die "$images has no image archives: write one with 'docker save -o NAME.tar IMAGE'"
 }
 
+# needs_upgrade: whether this host is a node whose daemons do not all run the staged release. Refuses a downgrade.
+needs_upgrade() {
+    current="$(readlink "$releases/current")" || return 1
+    running="${current%-*}" staged="$(cat "$work/new/version")"
+    if [ "$running" = "$staged" ]; then
+        real="$(realpath "$releases")"
+        [ -L "$releases/left" ] || readlink /proc/[0-9]*/exe 2>/dev/null | grep -F "$real/" | grep -qvF "$real/$current/"
+    else
+        # A pre-release sorts before its release if it has a tilde.
+        printf '%s\n' "$running" "$staged" | tr - '~' | sort -C -V ||
+            die "this node runs $running, which is newer than $staged. To go back, read 'Roll back' in" \
+                "$dir/docs/upgrade.md, install the tarball without init or join, and run 'kubeadm upgrade apply'"
+    fi
+}
+
 install_files() {
     [ -z "$node" ] || check_node
     for program in coxswain ${node:+kubeadm}; do
@@ -240,6 +257,8 @@ install_files() {
     trap 'die "the installation was interrupted: run this command again"' HUP INT TERM
     mkdir -m 700 "$work"
     stage
+    upgrade=''
+    if [ $# -gt 0 ] && needs_upgrade; then upgrade=1; fi
     if [ -n "$node" ]; then
         install_prerequisites
         start_containerd
@@ -249,15 +268,19 @@ install_files() {
     for program in coxswain ${node:+kubeadm}; do ln -sfn "$dir/$program" "$prefix/bin/$program"; done
     [ -z "$node" ] || install_units
     echo "Installed $(echo "$version" | head -n 1) as $link. The manual is in $dir/docs."
-    if [ $# -gt 0 ]; then
+    if [ -n "$upgrade" ]; then
+        echo "This host is already a node, so it is upgraded. The arguments of $1 are ignored."
+        "$dir/kubeadm" upgrade apply 9<&- || die "kubeadm upgrade failed: fix the cause above, then run this command" \
+            "again. If the first $1 never finished, run 'kubeadm reset' before that"
+    elif [ $# -gt 0 ]; then
         "$dir/kubeadm" "$@" 9<&- || die "kubeadm $1 failed: fix the cause above, then run this command again"
-    elif [ -n "$node" ] && [ -e /opt/coxswain/current ]; then
+    elif [ -n "$node" ] && [ -e "$releases/current" ]; then
         echo "This node keeps running its current release until you run 'kubeadm upgrade apply'."
     fi
 }
 
 remove_units() {
-    [ ! -e /opt/coxswain/current ] || die "this host is part of a cluster: run 'kubeadm reset' first"
+    [ ! -e "$releases/current" ] || die "this host is part of a cluster: run 'kubeadm reset' first"
     systemctl --quiet disable --now kube-dashboard.service || true
     grep -slxF "$marker" "$units"/kube* "$modules" | xargs -r rm
     [ "$(readlink "$share")" != "$dir/share" ] || rm "$share"

@@ -49,6 +49,16 @@ pub fn arguments(unit: &str) -> Option<Vec<String>> {
     Some(line.split_terminator('\0').map(str::to_owned).collect())
 }
 
+/// The name of the directory in `parent` from which a unit's program was started. `None` if it does not run from there.
+pub fn running_directory(unit: &str, parent: &Path) -> Option<String> {
+    directory_in(&parent.canonicalize().ok()?, &std::fs::read_link(process(unit)?.join("exe")).ok()?)
+}
+
+fn directory_in(parent: &Path, program: &Path) -> Option<String> {
+    let directory = program.parent().filter(|directory| directory.parent() == Some(parent))?;
+    Some(directory.file_name()?.to_str()?.to_owned())
+}
+
 /// Its directory in `/proc`, which is there only while it runs.
 pub(crate) fn process(unit: &str) -> Option<PathBuf> {
     Some(Path::new("/proc").join(systemctl("show --value --property=MainPID", &[unit]).ok()?.trim()))
@@ -146,6 +156,14 @@ fn unescaped(point: &[u8]) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_program_one_level_below_the_parent_has_a_directory_there() {
+        let of = |program: &str| directory_in("/opt/x".as_ref(), program.as_ref());
+        assert_eq!(of("/opt/x/1-ab/kubelet").as_deref(), Some("1-ab"));
+        assert_eq!(of("/opt/x/1-ab/kubelet (deleted)").as_deref(), Some("1-ab"));
+        assert_eq!(["/usr/bin/kubelet", "/opt/x/kubelet", "/opt/x/a/b/kubelet"].map(of), [None, None, None]);
+    }
 
     #[test]
     fn escapes_of_the_mount_table() {

@@ -357,12 +357,12 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
     none_of(daemons::of(host).filter_map(|daemon| state(daemon.name)), format!("{} active", daemons::of(host).count()))
 }
 
-fn release(_: &Host) -> anyhow::Result<String> {
+fn release(host: &Host) -> anyhow::Result<String> {
     let current = release::behind(paths::CURRENT).unwrap_or_default();
-    none_of(
-        release::left().map(|left| format!("the upgrade or rollback from {left} to {current} was interrupted")),
-        current.clone(),
-    )
+    let left = release::left().map(|left| format!("the upgrade or rollback from {left} to {current} was interrupted"));
+    let stale =
+        || release::stale(host).map(|old| format!("the upgrade to {current} is not applied: daemons run {old}"));
+    none_of(left.or_else(stale), current.clone())
 }
 
 fn enabled(host: &Host) -> anyhow::Result<String> {

@@ -57,6 +57,14 @@ impl Plan {
         Ok(self)
     }
 
+    /// The release that the plan makes the current one.
+    pub fn release(&self) -> Option<&str> {
+        self.0.iter().flat_map(|(_, steps)| steps).find_map(|step| match step {
+            Step::Link(CURRENT, name) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
     pub fn run(&self, host: &Host, dry_run: bool) -> anyhow::Result<()> {
         self.run_within(&Timeouts::default(), host, dry_run)
     }
@@ -291,7 +299,8 @@ mod tests {
             ("control-plane/all", "install control-plane"),
             ("kubelet-start", "install kubelet-start"),
         ] {
-            assert_eq!(phases(&init(&host(true)).only(named).expect("a phase")), expected);
+            let plan = init(&host(true)).only(named).expect("a phase");
+            assert_eq!((&*phases(&plan), plan.release().is_some()), (expected, expected.contains("install")));
         }
     }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use host_setup::files::{self, PRIVATE};
+use host_setup::system;
 
 use crate::config::Host;
 use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
@@ -98,6 +99,22 @@ pub fn behind(link: &str) -> Option<String> {
 /// The release that some daemons may still run, because an upgrade or a rollback has not come to its end.
 pub fn left() -> Option<String> {
     behind(LEFT).filter(|left| Some(left) != behind(CURRENT).as_ref())
+}
+
+/// A release other than the current one that a daemon runs. A repeated `init` or `join` used to only move the link.
+pub fn stale(host: &Host) -> Option<String> {
+    let current = behind(CURRENT)?;
+    let mut running = daemons::of(host).filter_map(|daemon| system::running_directory(daemon.name, RELEASES.as_ref()));
+    running.find(|name| *name != current)
+}
+
+/// Fails if the host is set up with another release. Only `upgrade` may replace that, because it restarts the daemons.
+pub fn check_unchanged(name: &str) -> anyhow::Result<()> {
+    let Some(current) = behind(CURRENT).filter(|current| current != name) else { return Ok(()) };
+    anyhow::bail!(
+        "this host is set up with release {current}, not {name}: run `kubeadm upgrade apply`, or `kubeadm reset` if \
+         the setup never finished"
+    )
 }
 
 /// The host as a release that is installed has it.

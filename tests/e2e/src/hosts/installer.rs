@@ -56,6 +56,50 @@ pub fn installer_makes_two_nodes_offline(h: &Hosts) -> anyhow::Result<()> {
     contains(&output, &["failed to import /var/lib/kubeadm/images/a.tar", "imported /var/lib/kubeadm/images/web"])
 }
 
+/// Copies of the tarball's files, in directories named after the versions that they claim.
+const OTHER_VERSIONS: &str = r#"cd /mnt/shared; mkdir v2; tar -xf coxswain-1-linux-*.tar.gz --strip-components=1 -C v2
+cp -al v2 v3
+for version in 2 3; do (
+    cd v$version; rm version; echo $version >version; sed -i "s/^.*  version$/$(sha256sum version)/" SHA256SUMS
+) done"#;
+/// Prints the versions that the daemons run.
+const RUNNING: &str = r#"for unit in $(basename -s .env /opt/coxswain/current/*.env); do
+    readlink /proc/$(systemctl show --value -p MainPID $unit)/exe
+done | cut -d / -f 4 | cut -d - -f 1 | sort -u"#;
+
+pub fn installer_upgrades_when_it_is_run_again(h: &Hosts) -> anyhow::Result<()> {
+    let runs = |host: &str, version: &str| {
+        let running = h.sh(host, RUNNING)?;
+        ensure!(running.trim() == version, "{host} runs {running}");
+        contains(&h.sh(host, "kubeadm upgrade plan")?, &[&format!("CURRENT  {version}-"), "up to date"])
+    };
+    h.sh("cp-1", OTHER_VERSIONS)?;
+    let join = h.sh("cp-1", "kubeadm token create --print-join-command")?.trim().replacen("kubeadm ", "", 1);
+    for (host, command) in [("cp-1", INIT), ("node-1", &*join)] {
+        h.sh(host, "sh /mnt/shared/v2/install.sh")?;
+        contains(&h.refused(host, &format!("kubeadm {command}"))?, &["run `kubeadm upgrade apply`"])?;
+        h.sh(host, "readlink /opt/coxswain/current | grep ^1-")?;
+        h.sh(host, &format!("sh /mnt/shared/v2/install.sh {command}"))?;
+        runs(host, "2")?;
+        contains(&h.refused(host, &format!("{INSTALL} {command}"))?, &["which is newer than 1"])?;
+    }
+    let again = h.sh("node-1", &format!("sh /mnt/shared/v2/install.sh {join}"))?;
+    contains(&again, &["This node has joined"])?;
+
+    // Earlier releases installed the new release and moved the link, but restarted nothing.
+    h.sh(
+        "node-1",
+        "sh /mnt/shared/v3/install.sh; cd /opt/coxswain; old=$(readlink current)
+        cp -al $old 3-${old#2-}; ln -sfn 3-${old#2-} current",
+    )?;
+    contains(&h.sh("node-1", "kubeadm upgrade plan")?, &["Components still run 2-"])?;
+    contains(&h.refused("node-1", "kubeadm doctor")?, &["FAIL  Release", "daemons run 2-"])?;
+    h.sh("node-1", &format!("sh /mnt/shared/v3/install.sh {join}; readlink /opt/coxswain/previous | grep ^2-"))?;
+    runs("node-1", "3")?;
+    h.awaits("cp-1", &format!("{SERVES}; test $(kubectl get pods -l app=kept -o jsonpath='{{..restartCount}}') = 0"))
+        .map(drop)
+}
+
 pub fn installer_upgrades_and_uninstalls_a_node(h: &Hosts) -> anyhow::Result<()> {
     const UNINSTALL: &str = "/usr/local/lib/coxswain/install.sh --uninstall";
     let output = h.sh("node-1", &format!("rm /etc/systemd/system/kube-proxy.service; {INSTALL}"))?;

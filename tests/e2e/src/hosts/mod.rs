@@ -97,6 +97,7 @@ pub const ALL: &[Case] = cases![
     kubespray::kubespray_settings_create_upgrade_and_reset_a_cluster,
     installer::installer_names_missing_prerequisites,
     installer::installer_makes_two_nodes_offline,
+    installer::installer_upgrades_when_it_is_run_again,
     installer::installer_upgrades_and_uninstalls_a_node,
     virtual_ip::virtual_ip_survives_a_power_cut,
     virtual_ip::virtual_ip_follows_the_api_server_and_the_configuration,

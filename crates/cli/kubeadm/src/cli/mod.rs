@@ -160,6 +160,7 @@ fn carry_out(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow:
         Some(phase) => plan.only(phase)?,
         None => plan.without(&run.skip_phases)?,
     };
+    plan.release().map_or(Ok(()), crate::release::check_unchanged)?;
     plan.run_within(&run.timeouts, host, run.dry_run)
 }
 

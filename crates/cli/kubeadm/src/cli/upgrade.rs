@@ -168,15 +168,16 @@ impl Upgrade {
                 let changes = release.changes().join(", ");
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
-                match release::left() {
-                    Some(left) => {
+                match (release::left(), release::stale(&now)) {
+                    (Some(left), _) => {
                         println!(
                             "An upgrade or rollback was interrupted, and some components may still run {left}. Run \
                              that command again."
                         )
                     }
-                    None if release.name == running => println!("This host is up to date."),
-                    None => println!("To apply the upgrade, run: kubeadm upgrade apply"),
+                    (_, Some(stale)) => println!("Components still run {stale}. Run: kubeadm upgrade apply"),
+                    _ if release.name == running => println!("This host is up to date."),
+                    _ => println!("To apply the upgrade, run: kubeadm upgrade apply"),
                 }
                 Ok(())
             }
@@ -223,7 +224,8 @@ impl Apply {
         Plan::prepare(now, Some(release), backup::place("upgrade"))
             .without(&before)?
             .run_within(&timeouts, now, dry_run)?;
-        let last_whole = release::left().and(release::behind(PREVIOUS)).unwrap_or(running);
+        let stale = || release::stale(now).filter(|stale| release::host(stale).is_ok());
+        let last_whole = release::left().map_or_else(stale, |_| release::behind(PREVIOUS)).unwrap_or(running);
         switch(&last_whole, (&new, &name), &timeouts, dry_run)?;
         last.run_within(&timeouts, &new, dry_run)
     }
