@@ -18,6 +18,7 @@ pub mod daemon_flags;
 pub mod dns_pods;
 pub mod files;
 pub mod firewall;
+pub mod images;
 pub mod ingress;
 pub mod lease_override;
 pub mod monitoring;

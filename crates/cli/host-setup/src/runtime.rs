@@ -1,14 +1,16 @@
 //! The programs that containerd starts for every container. It answers CRI without them, and fails only at the first pod.
 
-use std::io::Read as _;
+use std::io::{self, Read, Write as _};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 use cri::v1::StatusRequest;
 use serde_json::Value;
 
 use crate::system::{self, RUNTIME};
+
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Those of its default runtime. None is missed of a containerd that is no unit, or does not tell its configuration.
 pub fn missing_programs(socket: &str) -> anyhow::Result<Vec<String>> {
@@ -28,17 +30,39 @@ pub fn sandbox_image(socket: &str) -> anyhow::Result<String> {
 
 /// Loads a Docker or OCI image archive, which may be compressed, with the runtime's own client. CRI has no call for this.
 pub fn load_image(socket: &str, archive: &Path) -> anyhow::Result<()> {
+    load_image_with(socket, archive, |_| ())
+}
+
+/// Like [`load_image`], but `inspect` reads the uncompressed archive on its way to the runtime.
+pub(crate) fn load_image_with<T: Send>(
+    socket: &str,
+    archive: &Path,
+    inspect: impl FnOnce(&mut dyn Read) -> T + Send,
+) -> anyhow::Result<T> {
     let address = socket.trim_start_matches("unix://");
     let (client, args) = match system::runtime_version(socket)?.split(' ').next() {
         Some("cri-o") => ("podman", vec!["load"]),
         Some("docker") => ("docker", vec!["load"]),
         _ => ("ctr", vec!["--address", address, "--namespace", "k8s.io", "images", "import", "-"]),
     };
-    let load = |input: Stdio| {
-        let output = Command::new(client).args(&args).stdin(input).output();
-        let output = output.with_context(|| format!("cannot run {client}: install it"))?;
+    let load = |from: Box<dyn Read + Send>| -> anyhow::Result<T> {
+        let mut command = Command::new(client);
+        let child = command.args(&args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
+        let mut child = child.with_context(|| format!("cannot run {client}: install it"))?;
+        let tee = Tee { from, to: child.stdin.take().expect("stdin is piped") };
+        let (output, found) = std::thread::scope(|scope| {
+            let feeder = scope.spawn(move || {
+                let mut input = io::BufReader::with_capacity(CHUNK_BYTES, tee);
+                let found = inspect(&mut input);
+                // The client reports an incomplete archive itself.
+                let _ = io::copy(&mut input, &mut io::sink());
+                found
+            });
+            (child.wait_with_output(), feeder.join().expect("reading an archive does not panic"))
+        });
+        let output = output?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
-        Ok(())
+        Ok(found)
     };
     let (mut magic, file) = ([0; 4], std::fs::File::open(archive)?);
     std::fs::File::open(archive)?.read_exact(&mut magic).context("not an image archive")?;
@@ -46,14 +70,28 @@ pub fn load_image(socket: &str, archive: &Path) -> anyhow::Result<()> {
         [0x1f, 0x8b, ..] => "gzip",
         [0xfd, b'7', b'z', b'X'] => "xz",
         [0x28, 0xb5, 0x2f, 0xfd] => "zstd",
-        _ => return load(file.into()),
+        _ => return load(Box::new(file)),
     };
     let child = Command::new(decompressor).arg("-dc").stdin(file).stdout(Stdio::piped()).spawn();
     let mut child = child.with_context(|| format!("cannot run {decompressor}: install it"))?;
-    let loaded = load(child.stdout.take().expect("stdout is piped").into());
-    // The client need not read the archive's padding, so the decompressor may fail on a closed pipe.
+    let loaded = load(Box::new(child.stdout.take().expect("stdout is piped")));
     child.wait()?;
     loaded
+}
+
+/// Copies everything that is read to a child process.
+struct Tee {
+    from: Box<dyn Read + Send>,
+    to: ChildStdin,
+}
+
+impl Read for Tee {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.from.read(buffer)?;
+        // A child that has read enough may exit first. Its status tells whether it failed.
+        let _ = self.to.write_all(&buffer[..length]);
+        Ok(length)
+    }
 }
 
 /// The configuration that a running containerd or CRI-O reports. Other runtimes may report null.

@@ -1,12 +1,12 @@
 //! Gives a node its images without a registry: archives from a directory, and the sandbox image.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cri::v1::{ImageSpec, ImageStatusRequest, PullImageRequest};
 use host_setup::system::RUNTIME;
-use host_setup::{dns_pods, files, runtime, system};
+use host_setup::{dns_pods, files, images, runtime, system};
 
 use crate::paths;
 
@@ -16,8 +16,8 @@ const ADD_ON_PULL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Imports every archive in `dir`, which need not exist. One that fails does not stop the others.
 pub fn import(socket: &str, dir: &Path) -> anyhow::Result<()> {
     let mut failures = Vec::new();
-    for archive in archives(dir).with_context(|| format!("cannot list {}", dir.display()))? {
-        match runtime::load_image(socket, &archive) {
+    for archive in images::archives(dir).with_context(|| format!("cannot list {}", dir.display()))? {
+        match images::import(socket, &archive) {
             Ok(()) => println!("[images] imported {}", archive.display()),
             Err(error) => failures.push(format!("failed to import {}: {error:#}", archive.display())),
         }
@@ -28,20 +28,6 @@ pub fn import(socket: &str, dir: &Path) -> anyhow::Result<()> {
         failures.join("\n")
     );
     Ok(())
-}
-
-fn archives(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
-    if !dir.try_exists()? {
-        return Ok(Vec::new());
-    }
-    let mut all = dir.read_dir()?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
-    all.retain(|path| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        !name.starts_with('.')
-            && [".tar", ".tgz", ".tar.gz", ".tar.xz", ".tar.zst"].iter().any(|end| name.ends_with(end))
-    });
-    all.sort();
-    Ok(all)
 }
 
 /// Pulls the runtime's sandbox image if it is missing. If that fails, loads our `pause` program under its name.
@@ -60,7 +46,8 @@ pub fn load_pause(socket: &str, name: &str) -> anyhow::Result<()> {
     let (program, archive) =
         (std::env::current_exe()?.with_file_name("pause"), Path::new(paths::RELEASES).join("pause.tar"));
     dns_pods::image::write_as(&program, "/pause", name, "65535:65535", &archive)?;
-    runtime::load_image(socket, &archive).and(files::remove(&archive))
+    runtime::load_image(socket, &archive).and(files::remove(&archive))?;
+    images::pin(name, paths::RELEASES.as_ref())
 }
 
 /// Loads the DNS image of the current release into the runtime at `socket`.
@@ -69,7 +56,8 @@ pub fn load_dns(socket: &str) -> anyhow::Result<()> {
     dns_pods::image::write(&Path::new(paths::CURRENT).join("kube-dns"), archive.as_ref())?;
     let loaded = runtime::load_image(socket, archive.as_ref());
     loaded.with_context(|| format!("this node's DNS pod cannot start until you load {archive} into {runtime}"))?;
-    files::remove(archive)
+    files::remove(archive)?;
+    images::pin(dns_pods::image::NAME, paths::RELEASES.as_ref())
 }
 
 /// Pulls an add-on's image unless the runtime has it. Returns false if that fails.
@@ -94,17 +82,6 @@ async fn is_available(socket: &str, name: &str, timeout: Duration) -> anyhow::Re
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_archives_are_imported_in_order() -> std::io::Result<()> {
-        let dir = tempfile::tempdir()?;
-        for name in ["b.tar", "a.tar.zst", "b.tar.sha256", "._b.tar", "README"] {
-            std::fs::write(dir.path().join(name), "")?;
-        }
-        assert_eq!(archives(dir.path())?, ["a.tar.zst", "b.tar"].map(|name| dir.path().join(name)));
-        assert!(archives(&dir.path().join("missing"))?.is_empty());
-        Ok(())
-    }
 
     #[test]
     fn only_a_tagged_pause_image_is_replaced() {

@@ -17,7 +17,7 @@ use kubelet_runtime::images::{HasImages, Images};
 use parking_lot::Mutex;
 use podsync::image_gc::{self, Ages, Image};
 
-use crate::pressure;
+use crate::{pinned_images, pressure};
 
 dependencies! {
     /// Dependencies of image garbage collection.
@@ -83,7 +83,7 @@ pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
     freed
 }
 
-/// All images that may go at all, and which of them containers or volumes are made of.
+/// Lists the images that the runtime has not pinned, and the IDs of those that pods use or kubeadm has pinned.
 async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet<String>)> {
     let containers = cri.list_containers(ListContainersRequest::default()).await?.containers;
     // CRI-O's `image_ref` is a repository digest, which an image loses when its tag moves.
@@ -96,6 +96,7 @@ async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<
         names.extend(made_of.filter_map(|container| container.image.clone()));
     }
     names.extend(containerd::facts(cri).await?.sandbox_image);
+    names.extend(pinned_images::names().await);
     let listed = cri.list_images(ListImagesRequest::default()).await?.images;
     if let Err(error) = images.pulls.expire(&listed, Timestamp::now()) {
         tracing::warn!(error, "failed to remove expired image pull records");

@@ -10,6 +10,7 @@ pub mod eviction;
 pub mod image_gc;
 pub mod kernel;
 pub mod lease;
+mod pinned_images;
 pub mod pressure;
 pub mod register;
 pub mod shutdown;

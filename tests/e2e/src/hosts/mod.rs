@@ -16,6 +16,7 @@ mod load;
 mod machine;
 mod machines;
 mod numa;
+mod offline_images;
 mod orphans;
 mod production;
 mod removal;
@@ -99,6 +100,7 @@ pub const ALL: &[Case] = cases![
     installer::installer_makes_two_nodes_offline,
     installer::installer_upgrades_when_it_is_run_again,
     installer::installer_upgrades_and_uninstalls_a_node,
+    offline_images::installer_images_outlast_disk_pressure,
     virtual_ip::virtual_ip_survives_a_power_cut,
     virtual_ip::virtual_ip_follows_the_api_server_and_the_configuration,
     shutdown::logind_delays_a_shutdown_until_pods_have_stopped,
