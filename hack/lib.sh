@@ -88,21 +88,27 @@ need_python_client() {
     touch /opt/coxswain-python/installed.2
 }
 
+# download_debs SUITE DIR PACKAGE...: downloads packages of another Debian release into DIR, checked as apt checks any package.
+download_debs() (
+    keys=/usr/share/keyrings/debian-archive-keyring.gpg
+    say "fetching ${*:3} from Debian $1"
+    mirror="$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -m1 '/debian/$')"
+    work="$(mktemp -d)" && trap 'rm -rf "$work"' EXIT && mkdir -p "$work/lists/partial" "$2" && cd "$2" || exit
+    echo "deb [signed-by=$keys] $mirror $1 main" >"$work/sources.list"
+    apart=(-qq -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$work/lists"
+        -o "Dir::Cache=$work" -o Dir::State::Status=/dev/null -o APT::Sandbox::User=root)
+    # The keys of later releases come with an update.
+    { apt-get "${apart[@]}" update || { apt-get install -y -qq debian-archive-keyring && apt-get "${apart[@]}" update; }; } &&
+        apt-get "${apart[@]}" download "${@:3}"
+) >&2
+
 # need_containerd SUITE: prints the folder with the containerd of another release of Debian, trixie (1.7) or sid (2.x). It is
-# checked as apt checks any package, and unpacked beside the host's, not installed.
+# unpacked beside the host's, not installed.
 need_containerd() {
-    local dir="/opt/coxswain-containerd/$1" mirror keys=/usr/share/keyrings/debian-archive-keyring.gpg
-    [ -x "$dir/usr/bin/containerd" ] || (
-        say "fetching containerd from Debian $1"
-        mirror="$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -m1 '/debian/$')"
-        work="$(mktemp -d)" && trap 'rm -rf "$work"' EXIT && cd "$work" && mkdir -p lists/partial "$dir"
-        echo "deb [signed-by=$keys] $mirror $1 main" >sources.list
-        apart=(-qq -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$work/lists"
-            -o "Dir::Cache=$work" -o Dir::State::Status=/dev/null -o APT::Sandbox::User=root)
-        # The keys of later releases come with an update.
-        { apt-get "${apart[@]}" update || { apt-get install -y -qq debian-archive-keyring && apt-get "${apart[@]}" update; }; } &&
-            apt-get "${apart[@]}" download containerd && dpkg-deb -x containerd_*.deb "$dir"
-    ) >&2 || return 1
+    local dir="/opt/coxswain-containerd/$1"
+    [ -x "$dir/usr/bin/containerd" ] ||
+        { download_debs "$1" "$dir" containerd && dpkg-deb -x "$dir"/containerd_*.deb "$dir" && rm "$dir"/containerd_*.deb; } ||
+        return 1
     echo "$dir/usr/bin"
 }
 

@@ -1,6 +1,7 @@
 //! Keeps the plugins that users and service meshes add to our CNI configuration.
 //!
 //! The first plugin of each of our types, and every field outside `plugins`, belong to kube-podnet and are repaired.
+//! Only a list that an earlier release wrote keeps its `cniVersion`, if it has chained plugins: they may accept no other.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,6 +12,8 @@ use crate::cni;
 
 /// How long a program that rewrites the file in place gets to finish.
 const REWRITE_GRACE: Duration = Duration::from_millis(500);
+/// The `cniVersion` of earlier releases.
+const EARLIER_VERSION: &str = "1.0.0";
 
 /// Writes the configuration list `ours` into `dir`, with the plugins that are chained into the present file.
 pub async fn write(dir: &Path, ours: &str) -> anyhow::Result<()> {
@@ -53,6 +56,9 @@ fn merge(ours: &str, present: &str) -> Option<String> {
         plugins.insert(index, own.clone());
         previous = Some(index);
     }
+    if found["cniVersion"] == EARLIER_VERSION && plugins.len() > list["plugins"].as_array()?.len() {
+        list["cniVersion"] = EARLIER_VERSION.into();
+    }
     list["plugins"] = plugins.into();
     Some(if list == found { present.to_owned() } else { format!("{list:#}\n") })
 }
@@ -90,6 +96,17 @@ mod tests {
         }
         let current = list(&[bridge, portmap, mesh]);
         assert_eq!(merge(&ours, &current), Some(current), "the text is kept");
+    }
+
+    #[test]
+    fn only_chained_plugins_keep_the_earlier_version() {
+        let (bridge, mesh) = (&json!({"type": "bridge"}), &json!({"type": "mesh"}));
+        let (ours, chained) = (list(&[bridge]).replace("1.0.0", "0.4.0"), list(&[bridge, mesh]));
+        let other = chained.replace("1.0.0", "9");
+        for (present, expected) in [(list(&[bridge]), "0.4.0"), (chained, "1.0.0"), (other, "0.4.0")] {
+            let merged = merge(&ours, &present).as_deref().and_then(parse).expect("a list");
+            assert_eq!(merged["cniVersion"], expected, "{present}");
+        }
     }
 
     #[tokio::test]

@@ -18,7 +18,8 @@ pub const FILE_NAME: &str = "10-coxswain.conflist";
 /// A symlink to our file that sorts before digits and letters. See [`crate::precedence`].
 pub(crate) const OVERRIDE_NAME: &str = "+coxswain.conflist";
 pub(crate) const NETWORK_NAME: &str = "coxswain";
-const CNI_VERSION: &str = "1.0.0";
+/// The newest version that CNI plugins 0.8 and 0.9 accept. Runtimes convert the cached results of running pods.
+const CNI_VERSION: &str = "0.4.0";
 
 /// The configuration list, as the file's text.
 pub fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>) -> String {

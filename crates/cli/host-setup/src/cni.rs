@@ -3,6 +3,7 @@
 pub mod setup;
 
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
@@ -10,6 +11,8 @@ use serde_json::Value;
 pub const STANDARD_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 /// The plugins that every pod needs.
 pub const REQUIRED: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
+/// The `cniVersion` of kube-podnet's configuration.
+const VERSION: &str = "0.4.0";
 
 /// Finds a directory with the required plugins: a standard one, or else one that containerd's configuration names.
 pub fn find() -> Option<PathBuf> {
@@ -31,13 +34,13 @@ fn configured_dirs(dump: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Describes the problem if the runtime, which searches `searched`, will not find the plugins.
+/// Describes the problem if the runtime, which searches `searched`, will not find the plugins or they are too old.
 ///
 /// `searched` is empty if the runtime does not report its directories. Then any known directory is accepted.
 pub fn problem(searched: &[String]) -> Option<String> {
     let has_bridge = |dir: &str| Path::new(dir).join("bridge").is_file();
     if searched.iter().any(|dir| has_bridge(dir)) {
-        return None;
+        return REQUIRED.into_iter().find_map(|plugin| plugin_problem(plugin, searched));
     }
     let found = STANDARD_DIRS.into_iter().find(|dir| has_bridge(dir)).map(PathBuf::from).or_else(find);
     let Some(found) = found else { return Some("the CNI bridge plugin is missing".to_owned()) };
@@ -45,6 +48,18 @@ pub fn problem(searched: &[String]) -> Option<String> {
     Some(format!(
         "containerd looks for CNI plugins in {searched}, but they are in {found}: run `mkdir -p {searched} && ln -s {found}/* {searched}/`"
     ))
+}
+
+fn plugin_problem(plugin: &str, searched: &[String]) -> Option<String> {
+    let Some(path) = searched.iter().map(|dir| Path::new(dir).join(plugin)).find(|path| path.is_file()) else {
+        // containerd 2 can set up the loopback interface itself.
+        return (plugin != "loopback").then(|| format!("the CNI {plugin} plugin is missing"));
+    };
+    let answer = Command::new(&path).env("CNI_COMMAND", "VERSION").stdin(Stdio::null()).output().ok()?;
+    let answer: Value = serde_json::from_slice(&answer.stdout).ok()?;
+    let is_too_old = answer["supportedVersions"].as_array()?.iter().all(|version| *version != VERSION);
+    is_too_old
+        .then(|| format!("{} does not support cniVersion {VERSION}: install CNI plugins 0.8 or later", path.display()))
 }
 
 /// Returns the CNI configuration in `dir` that kube-podnet has overridden with a symlink to its own.

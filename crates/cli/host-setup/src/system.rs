@@ -43,6 +43,19 @@ pub fn forget_starts(units: &[&str]) {
     let _ = systemctl("reset-failed", units);
 }
 
+/// When a unit's program was last started, in whole seconds.
+pub fn start_time(unit: &str) -> anyhow::Result<jiff::Timestamp> {
+    // `--timestamp=unix` needs systemd 251.
+    let shown = run("env", &["TZ=UTC", "systemctl", "show", "--value", "--property=ExecMainStartTimestamp", unit])?;
+    parse_time(&shown).with_context(|| format!("{unit} has not started"))
+}
+
+/// Parses a time in systemd's format, such as `Mon 2027-01-04 13:16:13 UTC`.
+fn parse_time(shown: &str) -> Option<jiff::Timestamp> {
+    let [_, date, time, "UTC"] = Vec::from_iter(shown.split_whitespace())[..] else { return None };
+    format!("{date}T{time}Z").parse().ok()
+}
+
 /// What a unit's program was started with; `None` if it does not run.
 pub fn arguments(unit: &str) -> Option<Vec<String>> {
     let line = std::fs::read_to_string(process(unit)?.join("cmdline")).ok()?;
@@ -168,5 +181,11 @@ mod tests {
     #[test]
     fn escapes_of_the_mount_table() {
         assert_eq!(unescaped(br"/a\040b\134c\x"), Path::new(r"/a b\c\x"));
+    }
+
+    #[test]
+    fn systemds_times_are_read_only_in_utc() {
+        assert_eq!(parse_time("Thu 1970-01-01 00:01:05 UTC\n").map(|time| time.as_second()), Some(65));
+        assert_eq!(["", "n/a\n", "Thu 1970-01-01 01:01:05 CET"].map(parse_time), [None; 3]);
     }
 }

@@ -382,12 +382,11 @@ fn await_node(host: &Host, patience: Duration) -> anyhow::Result<()> {
 
 /// Checks the node and its daemons. A Node stays Ready for a while after its kubelet stops, so the Lease must be fresh.
 fn works(host: &Host) -> anyhow::Result<()> {
-    let started = systemctl("show --timestamp=unix --value --property=ExecMainStartTimestamp", &["kubelet"])?;
-    let started: i64 = started.trim().trim_start_matches('@').parse().context("the kubelet has not started")?;
+    let started = system::start_time("kubelet")?;
     let lease =
         host.api()?.get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", host.name()))?;
     let heard: Timestamp = lease["spec"]["renewTime"].as_str().unwrap_or_default().parse()?;
-    ensure!(heard.as_second() >= started, "the kubelet has not renewed its node Lease since it started");
+    ensure!(heard >= started, "the kubelet has not renewed its node Lease since it started");
     // Another network's plugin can only be installed afterwards.
     if !host.cluster.podnet.is_off() {
         doctor::node(host)?;

@@ -4,6 +4,7 @@
 
 pub mod capacity;
 pub mod certificates;
+mod cni_plugins;
 pub mod csi_limits;
 mod csi_node;
 pub mod eviction;

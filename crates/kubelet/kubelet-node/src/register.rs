@@ -21,10 +21,10 @@ use kubelet_runtime::conditions::not_ready;
 use kubelet_volumes::csi;
 use serde_json::json;
 
-use crate::capacity;
 use crate::csi_node::{self, Drivers};
 use crate::pressure::{self, PressureDeps};
 use crate::status::{self, Observed};
+use crate::{capacity, cni_plugins};
 
 dependencies! {
     /// Dependencies of node registration and status updates.
@@ -64,6 +64,7 @@ pub struct Registrar {
     was_cordoned: bool,
     /// When the runtime last answered, and what.
     last_seen: Option<(Instant, Observed)>,
+    cni_plugins: cni_plugins::Plugins,
 }
 
 /// Nearly every workload of the system selects by these, so they come back when they are taken off.
@@ -85,6 +86,7 @@ impl Registrar {
             was_ready: false,
             was_cordoned: false,
             last_seen: None,
+            cni_plugins: cni_plugins::Plugins::default(),
         }
     }
 
@@ -327,9 +329,12 @@ impl Registrar {
         let mut seen = Observed { pressures: pressure::look(&*self.deps).await.0, ..self.observe_plugins() };
         let Ok(version) = self.deps.cri().version(VersionRequest { version: "v1".into() }).await else { return seen };
         seen.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
-        match self.deps.cri().status(StatusRequest { verbose: false }).await {
+        match self.deps.cri().status(StatusRequest { verbose: true }).await {
             Ok(answer) => {
                 seen.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
+                if let Some(config) = answer.info.get("cniconfig") {
+                    seen.not_ready.extend(self.cni_plugins.problem(config).await);
+                }
                 (seen.handlers, seen.features) = (answer.runtime_handlers, answer.features);
             }
             Err(error) => seen.not_ready.push(format!("container runtime status check failed: {error}")),

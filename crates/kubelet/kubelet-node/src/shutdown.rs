@@ -15,7 +15,8 @@ use kubelet_config::settings::Settings;
 use kubelet_devices::dra;
 use kubelet_pods::manager::Pods;
 use kubelet_volumes::csi;
-use podsync::{pod as spec, shutdown};
+use podsync::pod as spec;
+use podsync::shutdown::{self, Period};
 
 dependencies! {
     /// Dependencies of graceful node shutdown.
@@ -26,6 +27,7 @@ const MIN_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(30);
 /// The time for the pods' final statuses to reach the API server.
 const REPORT: Duration = Duration::from_secs(1);
+const DELAY_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles shutdowns until it is dropped. On a host without logind, it warns once and keeps retrying.
 pub async fn run(deps: Arc<dyn ShutdownDeps>, pods: Arc<Pods>) {
@@ -54,7 +56,9 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
             deps.node().report();
         }
         if is_shutting_down {
-            end_pods(deps.settings(), pods).await;
+            let delay = tokio::time::timeout(DELAY_QUERY_TIMEOUT, Box::pin(logind::delay_seconds(&logind))).await;
+            let periods = fit(&deps.settings().shutdown, delay.ok().and_then(Result::ok).unwrap_or(u64::MAX));
+            end_pods(deps.settings(), &periods, pods).await;
             lock = None;
         } else if lock.is_none() {
             lock = Some(logind::lock(&logind).await?);
@@ -62,7 +66,7 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
             if let Err(error) = logind::raise_delay(&logind, seconds).await {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "logind will not wait for the whole shutdown grace period"
+                    "logind will not wait for the whole shutdown grace period, so pods will get less time"
                 );
             }
         }
@@ -70,13 +74,31 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
     }
 }
 
+/// Shortens the periods to end before logind stops waiting, after `delay` seconds.
+///
+/// Higher priorities are served first, but leave half of the remaining time to lower ones that need it.
+fn fit(periods: &[Period], delay: u64) -> Vec<Period> {
+    let mut fitted = periods.to_vec();
+    let mut wanted: u64 = periods.iter().map(|period| u64::from(period.shutdown_grace_period_seconds)).sum();
+    if wanted <= delay {
+        return fitted;
+    }
+    let mut left = delay.saturating_sub(REPORT.as_secs());
+    for period in fitted.iter_mut().rev() {
+        let seconds = &mut period.shutdown_grace_period_seconds;
+        wanted -= u64::from(*seconds);
+        *seconds = (*seconds).min(u32::try_from(left - wanted.min(left / 2)).unwrap_or(u32::MAX));
+        left -= u64::from(*seconds);
+    }
+    fitted
+}
+
 /// Terminates the pods of each period in turn. Static pods are in the last, because they may proxy the API server.
-async fn end_pods(settings: &Settings, pods: &Pods) {
-    let periods = &settings.shutdown;
+async fn end_pods(settings: &Settings, periods: &[Period], pods: &Pods) {
     for (turn, period) in periods.iter().enumerate() {
         let (seconds, mut due) = (period.shutdown_grace_period_seconds, pods.active_except(""));
         due.retain(|pod| turn == if spec::is_static(pod) { periods.len() - 1 } else { shutdown::turn(periods, pod) });
-        tracing::info!(pods = due.len(), priority = period.priority, "terminating pods for node shutdown");
+        tracing::info!(pods = due.len(), priority = period.priority, seconds, "terminating pods for node shutdown");
         let entries: Vec<_> =
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();
         entries.iter().for_each(|(entry, own)| entry.evict(shutdown::ended(), i64::from(seconds).min(*own)));
@@ -90,4 +112,26 @@ async fn end_pods(settings: &Settings, pods: &Pods) {
         let _ = tokio::time::timeout(Duration::from_secs(seconds.into()), ended).await;
     }
     tokio::time::sleep(REPORT).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn critical_pods_stop_before_logind_gives_up() {
+        for (configured, delay, expected) in [
+            (&[45, 15][..], 60, &[45, 15][..]),
+            (&[45, 15], 30, &[14, 15]),
+            (&[45, 15], 5, &[2, 2]),
+            (&[45, 15], 0, &[0, 0]),
+            (&[2, 60], 30, &[2, 27]),
+            (&[60, 0], 30, &[29, 0]),
+            (&[60, 60, 10], 31, &[10, 10, 10]),
+        ] {
+            let period = |seconds: &u32| Period { priority: 0, shutdown_grace_period_seconds: *seconds };
+            let periods = |all: &[u32]| Vec::from_iter(all.iter().map(period));
+            assert_eq!(fit(&periods(configured), delay), periods(expected), "{configured:?} in {delay} s");
+        }
+    }
 }

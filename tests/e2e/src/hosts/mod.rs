@@ -3,6 +3,7 @@
 
 mod backups;
 mod cloud;
+mod debian_11;
 mod emulator;
 mod families;
 mod founding;
@@ -104,7 +105,9 @@ pub const ALL: &[Case] = cases![
     virtual_ip::virtual_ip_survives_a_power_cut,
     virtual_ip::virtual_ip_follows_the_api_server_and_the_configuration,
     shutdown::logind_delays_a_shutdown_until_pods_have_stopped,
+    shutdown::logind_with_a_capped_delay_leaves_time_for_critical_pods,
     shutdown::slices_are_managed_over_dbus,
+    debian_11::installer_hosts_may_have_old_systemd_and_cni_plugins,
 ];
 
 pub const MACHINE: &[Case] = cases![

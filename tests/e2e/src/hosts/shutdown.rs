@@ -55,6 +55,35 @@ pub fn logind_delays_a_shutdown_until_pods_have_stopped(h: &Hosts) -> anyhow::Re
     contains(&h.sh("cp-1", "kubectl get pod regular -o yaml")?, &["imminent node shutdown"])
 }
 
+pub fn logind_with_a_capped_delay_leaves_time_for_critical_pods(h: &Hosts) -> anyhow::Result<()> {
+    h.clear()?;
+    h.package("1")?;
+    h.provision("cp-1")?;
+    std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;
+    let stubborn = POD.replace("NAME", "stubborn").replace("sleep 7", "sleep 99");
+    let stubborn = stubborn.replace("  nodeName:", "  terminationGracePeriodSeconds: 99\n  nodeName:");
+    let critical = POD.replace("NAME", "critical");
+    let critical = critical.replace("  nodeName:", "  priorityClassName: system-node-critical\n  nodeName:");
+    std::fs::write(h.shared().join("capped.yaml"), format!("{stubborn}---\n{critical}"))?;
+    // As on Ubuntu Server, whose file sorts after the kubelet's.
+    h.sh(
+        "cp-1",
+        &format!(
+            "mkdir -p /usr/lib/systemd/logind.conf.d; cd /usr/lib/systemd/logind.conf.d
+            printf '[Login]\\nInhibitDelayMaxSec=30\\n' >unattended-upgrades-logind-maxdelay.conf
+            systemctl start dbus systemd-logind; {INIT}"
+        ),
+    )?;
+    h.awaits("cp-1", "cd /mnt/shared; kubectl apply -f capped.yaml; test -s stubborn -a -s critical")?;
+    h.awaits("cp-1", "journalctl -u kubelet | grep 'InhibitDelayMaxSec is still 30'")?;
+    h.sh("cp-1", "systemctl poweroff")?;
+    eventually(2 * PATIENCE, || {
+        anyhow::ensure!(h.sh("cp-1", "true").is_err(), "the host is still running");
+        Ok(())
+    })?;
+    contains(&std::fs::read_to_string(h.shared().join("critical"))?, &["started\nhook\nflushed\n"])
+}
+
 const SYSTEMD_DRIVER: &str = r#"cat >>/etc/containerd/config.toml <<END
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
   runtime_type = "io.containerd.runc.v2"

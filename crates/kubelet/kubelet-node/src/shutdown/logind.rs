@@ -59,7 +59,8 @@ pub async fn lock(logind: &LogindProxy<'_>) -> anyhow::Result<zbus::OwnedFd> {
     Ok(lock)
 }
 
-async fn delay_seconds(logind: &LogindProxy<'_>) -> anyhow::Result<u64> {
+/// Returns how long logind waits for an inhibitor lock.
+pub async fn delay_seconds(logind: &LogindProxy<'_>) -> anyhow::Result<u64> {
     let micros = logind.inhibit_delay_max_usec().await.context("failed to get InhibitDelayMaxUSec from logind")?;
     Ok(Duration::from_micros(micros).as_secs())
 }

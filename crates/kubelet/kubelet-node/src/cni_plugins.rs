@@ -1,0 +1,110 @@
+//! Checks that the runtime can run the plugins of kube-podnet's CNI configuration.
+//!
+//! containerd reports its network as ready once it has read a configuration, even if no pod could start with it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use serde_json::Value;
+
+/// The name of kube-podnet's network. Other CNI plugins manage their own readiness.
+const NETWORK: &str = "coxswain";
+/// The plugins that kube-podnet configures.
+const PLUGINS: [&str; 3] = ["bridge", "host-local", "portmap"];
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+enum Support {
+    Versions(Vec<Value>),
+    /// The file is not a program for this host.
+    NotRunnable,
+    /// The plugin gave no answer, which the runtime may still get.
+    Unknown,
+}
+
+/// A file's modification time and size.
+type Stamp = (Option<SystemTime>, u64);
+
+/// Remembers each plugin's answer until its file changes.
+#[derive(Default)]
+pub struct Plugins(Mutex<BTreeMap<PathBuf, (Stamp, Support)>>);
+
+impl Plugins {
+    /// Describes why pods cannot get a network. `cni_config` is that entry of containerd's verbose status.
+    pub async fn problem(&self, cni_config: &str) -> Option<String> {
+        let config: Value = serde_json::from_str(cni_config).ok()?;
+        let network = config["Networks"].as_array()?.iter().find(|network| network["Config"]["Name"] == NETWORK)?;
+        let version = &network["Config"]["CNIVersion"];
+        let dirs = Vec::from_iter(config["PluginDirs"].as_array()?.iter().filter_map(Value::as_str));
+        for name in PLUGINS {
+            let mut paths = dirs.iter().map(|dir| Path::new(dir).join(name));
+            let Some(path) = paths.find(|path| path.try_exists().unwrap_or(true)) else {
+                return Some(format!("CNI plugin {name} is missing from {}", dirs.join(", ")));
+            };
+            match self.support(&path).await {
+                Support::Versions(versions) if !versions.contains(version) => {
+                    return Some(format!("CNI plugin {} does not support cniVersion {version}", path.display()));
+                }
+                Support::NotRunnable => return Some(format!("CNI plugin {} cannot be executed", path.display())),
+                Support::Versions(_) | Support::Unknown => {}
+            }
+        }
+        None
+    }
+
+    async fn support(&self, path: &Path) -> Support {
+        let Ok(file) = path.metadata() else { return Support::Unknown };
+        let stamp = (file.modified().ok(), file.len());
+        let known = self.0.lock().get(path).filter(|known| known.0 == stamp).cloned();
+        if let Some((_, support)) = known {
+            return support;
+        }
+        let support = probe(path).await;
+        self.0.lock().insert(path.to_owned(), (stamp, support.clone()));
+        support
+    }
+}
+
+async fn probe(path: &Path) -> Support {
+    let mut command = tokio::process::Command::new(path);
+    command.env("CNI_COMMAND", "VERSION").stdin(Stdio::null()).kill_on_drop(true);
+    match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(command.output())).await {
+        Ok(Ok(output)) => {
+            let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            answer["supportedVersions"].as_array().cloned().map_or(Support::Unknown, Support::Versions)
+        }
+        Ok(Err(error)) if error.raw_os_error() == Some(nix::libc::ENOEXEC) => Support::NotRunnable,
+        Ok(Err(_)) | Err(_) => Support::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_definite_fault_of_our_network_is_a_problem() -> std::io::Result<()> {
+        let (dir, plugins) = (tempfile::tempdir()?, Plugins::default());
+        let problem = async |name: &str, version: &str| {
+            let networks = json!([{"Config": {"Name": name, "CNIVersion": version}}]);
+            let config = json!({"PluginDirs": ["/nonexistent", dir.path()], "Networks": networks});
+            plugins.problem(&config.to_string()).await.unwrap_or_default()
+        };
+        assert!(problem(NETWORK, "0.4.0").await.contains("bridge is missing"));
+        assert_eq!(problem("calico", "0.4.0").await, "");
+        assert_eq!(plugins.problem("null").await, None);
+        for name in PLUGINS {
+            std::os::unix::fs::symlink("/bin/false", dir.path().join(name))?;
+        }
+        assert_eq!(problem(NETWORK, "1.0.0").await, "", "no answer is no fault");
+        plugins.0.lock().values_mut().for_each(|known| known.1 = Support::Versions(vec![json!("0.4.0")]));
+        assert_eq!(problem(NETWORK, "0.4.0").await, "");
+        assert!(problem(NETWORK, "1.0.0").await.contains("does not support cniVersion \"1.0.0\""));
+        Ok(())
+    }
+}
