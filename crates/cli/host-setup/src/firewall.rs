@@ -1,12 +1,31 @@
-//! Whether a firewall of the host lets nothing be forwarded, whatever the daemons' rules say. One that lets some packets through is
-//! not judged.
+//! The host's firewall: opens ufw and firewalld for a node, and finds chains that drop all forwarded traffic.
+
+mod firewalld;
+mod open;
+mod rules;
+mod ufw;
 
 use serde_json::Value;
 
 use crate::rest::each;
 use crate::system;
+pub use open::{close, open, parse_network, update, warn_if_closed};
+pub use rules::{Needs, Port};
 
-/// The names of such chains. `tool` is iptables of the `family`, which is nft's `ip` or `ip6`.
+/// Removes the kubelet's iptables chains.
+pub fn remove_kubelet_chains() -> anyhow::Result<()> {
+    for (table, chain) in [("filter", "KUBE-KUBELET-FIREWALL"), ("mangle", "KUBE-IPTABLES-HINT")] {
+        let iptables = |args: &[&str]| system::run("iptables", &[&["-w", "5", "-t", table], args].concat());
+        if iptables(&["-S", chain]).is_ok() {
+            while iptables(&["-D", "INPUT", "-j", chain]).is_ok() {}
+            iptables(&["-F", chain])?;
+            iptables(&["-X", chain])?;
+        }
+    }
+    Ok(())
+}
+
+/// The names of the chains that drop all forwarded traffic. `tool` is iptables of the `family`, which is nft's `ip` or `ip6`.
 pub fn closed_chains(tool: &str, family: &str) -> Vec<String> {
     let listed = system::run("nft", &["--json", "list", "chains"]).unwrap_or_default();
     let listed: Value = serde_json::from_str(&listed).unwrap_or_default();

@@ -16,6 +16,7 @@ mod daemons;
 mod deferred;
 mod doctor;
 mod explain;
+mod firewall;
 mod health;
 mod host_volumes;
 mod images;

@@ -198,7 +198,7 @@ impl Plan {
         let issued = (host.is_control_plane && from.is_some()).then_some(Step::Certificates(None));
         let mut plan = Self::default()
             .then("switch", from.map(|from| Step::Link(PREVIOUS, from)))
-            .then("switch", [Step::Link(CURRENT, to.to_owned())]);
+            .then("switch", [Step::Link(CURRENT, to.to_owned()), Step::Try(Box::new(Step::UpdateFirewall))]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
         plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
@@ -247,7 +247,7 @@ impl Plan {
             .then("preflight", [])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
-            .then("cleanup-node", [attempt(Step::StopBackups)])
+            .then("cleanup-node", [attempt(Step::StopBackups), attempt(Step::CloseFirewall)])
             .then("cleanup-node", [Step::Stop(daemons::all()), attempt(Step::RemovePods), attempt(Step::RemoveRules)])
             .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([attempt(Step::UndoCniSetup)]))
             .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain(remove))

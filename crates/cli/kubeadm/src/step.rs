@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use client::kubeconfig::Kubeconfig;
 use host_setup::certs::{self, Renew};
+use host_setup::firewall::{self, remove_kubelet_chains};
 use host_setup::rest::{Api, NodeProbe, Refused};
 use host_setup::system::{self, systemctl, until};
 use host_setup::{cni, dns_pods, files, monitoring, security};
@@ -74,6 +75,9 @@ pub enum Step {
     RemoveNode(String),
     RemovePods,
     RemoveRules,
+    OpenFirewall(Vec<ipnet::IpNet>),
+    UpdateFirewall,
+    CloseFirewall,
     EnableForwarding,
     UseCniDir(String),
     UndoCniSetup,
@@ -150,6 +154,9 @@ impl std::fmt::Display for Step {
             Self::RemovePods => write!(f, "stop and remove all pods on this node"),
             Self::RemoveRules => write!(f, "remove the firewall rules, routes and interfaces for Services and pods"),
             Self::Remove(paths) => write!(f, "remove {}", paths.join(", ")),
+            Self::OpenFirewall(_) => write!(f, "allow nodes and pods in ufw and firewalld"),
+            Self::UpdateFirewall => write!(f, "update any rules that --open-firewall added"),
+            Self::CloseFirewall => write!(f, "remove any rules that --open-firewall added"),
             Self::EnableForwarding => write!(f, "enable IPv4 forwarding, now and in {}", cni::setup::SYSCTL_FILE),
             Self::UseCniDir(dir) => {
                 write!(f, "copy the standard CNI plugins into {dir}, and make containerd search it")
@@ -249,6 +256,9 @@ impl Step {
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
+            Self::OpenFirewall(networks) => firewall::open(&crate::firewall::needs(host), networks),
+            Self::UpdateFirewall => firewall::update(&crate::firewall::needs(host)),
+            Self::CloseFirewall => firewall::close(),
             Self::EnableForwarding => cni::setup::enable_forwarding(),
             Self::UseCniDir(dir) => cni::setup::use_dir(&host.local.node_registration.cri_socket, dir),
             Self::UndoCniSetup => cni::setup::undo(),
@@ -402,16 +412,4 @@ fn clean_up(daemon: &str) -> anyhow::Result<()> {
 fn clean_up_with(daemon: &str, flags: &[String]) -> anyhow::Result<()> {
     let args = [&["--cleanup".to_owned()], flags].concat();
     system::run(&std::env::current_exe()?.with_file_name(daemon).to_string_lossy(), &args).map(drop)
-}
-
-fn remove_kubelet_chains() -> anyhow::Result<()> {
-    for (table, chain) in [("filter", "KUBE-KUBELET-FIREWALL"), ("mangle", "KUBE-IPTABLES-HINT")] {
-        let iptables = |args: &[&str]| system::run("iptables", &[&["-w", "5", "-t", table], args].concat());
-        if iptables(&["-S", chain]).is_ok() {
-            while iptables(&["-D", "INPUT", "-j", chain]).is_ok() {}
-            iptables(&["-F", chain])?;
-            iptables(&["-X", chain])?;
-        }
-    }
-    Ok(())
 }

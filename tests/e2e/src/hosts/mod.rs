@@ -6,6 +6,7 @@ mod cloud;
 mod debian_11;
 mod emulator;
 mod families;
+mod firewall;
 mod founding;
 mod habits;
 mod installer;
@@ -93,6 +94,8 @@ pub const ALL: &[Case] = cases![
     cloud::cloud_controllers_may_set_other_addresses,
     cloud::cloud_addresses_of_others_get_no_certificate,
     cloud::cloud_defaults_spare_an_existing_cluster,
+    firewall::firewall_of_ufw_is_opened_and_closed,
+    firewall::firewall_of_firewalld_is_opened_and_closed,
     habits::habits_found_a_cluster_on_an_external_etcd,
     habits::habits_switch_addons_and_restore,
     habits::built_ins_yield_to_add_ons_across_upgrades,

@@ -17,8 +17,8 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use gosyntax::duration::compat::signed as duration;
-use host_setup::system;
 pub use host_setup::volumes::Volumes;
+use host_setup::{firewall, system};
 
 use crate::config::{Host, Run};
 use crate::doctor::{self, When};
@@ -95,6 +95,12 @@ enum Command {
     Config(config::Config),
     /// Run health checks on this node and its connections to the cluster, and suggest a fix for each failure
     Doctor,
+    /// Allow nodes and pods in this node's ufw or firewalld, like --open-firewall of `init` and `join`
+    OpenFirewall {
+        /// Networks that contain all nodes [default: this node's subnet]
+        #[arg(value_name = "CIDR", value_delimiter = ',', value_parser = firewall::parse_network)]
+        networks: Vec<ipnet::IpNet>,
+    },
     /// Prepare a cluster made by upstream's kubeadm for Coxswain
     #[command(subcommand)]
     Migrate(migrate::Migrate),
@@ -182,6 +188,10 @@ struct Local {
     /// CRI socket of the container runtime [default: the first found of containerd, CRI-O and cri-dockerd]
     #[arg(long)]
     cri_socket: Option<String>,
+    /// Allow pods, and nodes in these networks, in ufw or firewalld, which is reloaded [default: this node's subnet]
+    #[arg(long, value_name = "CIDR", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    #[arg(value_parser = firewall::parse_network)]
+    open_firewall: Option<Vec<ipnet::IpNet>>,
     /// Preflight checks whose errors are shown as warnings, such as `Swap,Ports`, or `all`
     #[arg(long, value_delimiter = ',')]
     ignore_preflight_errors: Vec<String>,
@@ -241,7 +251,11 @@ impl Local {
         );
         let when = if before.is_some() { When::Always } else { When::Before };
         let ignored = [&self.ignore_preflight_errors[..], &run.node_registration.ignore_preflight_errors].concat();
-        Ok(Plan::default().then("preflight", [Step::Check(when, ignored)]))
+        if self.open_firewall.is_none() {
+            firewall::warn_if_closed();
+        }
+        let open = self.open_firewall.clone().map(Step::OpenFirewall);
+        Ok(Plan::default().then("preflight", [Step::Check(when, ignored)]).then("firewall", open))
     }
 }
 
@@ -343,6 +357,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
             .run(&host_volumes::of(&Host::current()?, kubeconfig.as_deref())?)
             .map(|(json, text)| output.print(&[json], || text)),
         Command::VirtualIp => crate::virtual_ip::run(&Host::control_plane()?),
+        Command::OpenFirewall { networks } => firewall::open(&crate::firewall::needs(&Host::current()?), &networks),
         Command::Doctor => doctor::run(&Host::current()?, When::Running, &[]),
         Command::Explain(Explain::Pod(args)) => explain::pod(&args),
         Command::Explain(Explain::Decision(args)) => explain::decision(&args),
@@ -382,6 +397,7 @@ mod tests {
             "init phase certs apiserver --apiserver-cert-extra-sans a --cert-dir /x",
             "join --discovery-file f --tls-bootstrap-token abcdef.0123456789abcdef",
             "join phase kubelet-start a:1 --discovery-token abcdef.0123456789abcdef",
+            "join --open-firewall a:1 --open-firewall=10.0.0.0/8,fd00::/8",
             "reset -f --cri-socket unix:///x --cleanup-tmp-dir",
             "token create --ttl 0 --groups system:bootstrappers:a --usages authentication --dry-run",
             "--kubeconfig /k token create",

@@ -29,6 +29,7 @@ fn filters(host: &Host) -> (&'static str, &'static str) {
 
 pub fn firewall(host: &Host) -> anyhow::Result<String> {
     let (tool, family) = filters(host);
+    host_setup::firewall::warn_if_closed();
     let closed = host_setup::firewall::closed_chains(tool, family);
     none_of(
         closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic")),

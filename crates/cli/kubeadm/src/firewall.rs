@@ -1,0 +1,42 @@
+//! The ports that a node needs open. `docs/reference.md` lists them too.
+
+use host_setup::firewall::Needs;
+use host_setup::firewall::Port::{self, Tcp, Udp};
+
+use crate::config::Host;
+
+pub fn needs(host: &Host) -> Needs {
+    let (cluster, is_control_plane, is_monitored) =
+        (&host.cluster, host.is_control_plane, host.cluster.has_monitoring());
+    let kubelet = host.kubelet["port"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or(10250);
+    let used =
+        |all: &[(bool, &[Port])]| all.iter().filter(|(is, _)| *is).flat_map(|(_, ports)| ports.to_vec()).collect();
+    let mut needs = Needs::default();
+    (needs.addresses, needs.pods) = (host.addresses().collect(), cluster.networking.pod_subnet.all().to_vec());
+    needs.from_nodes = used(&[
+        (!cluster.podnet.is_off(), &[Udp(4789)]),
+        (host.has_store(), &[Tcp(2379), Tcp(2380)]),
+        (is_control_plane && !cluster.metrics.is_off(), &[Tcp(4443)]),
+    ]);
+    needs.from_nodes_and_pods = used(&[
+        (true, &[Tcp(kubelet)]),
+        (is_control_plane, &[Tcp(host.address().port())]),
+        (is_control_plane && !cluster.dns.is_off(), &[Tcp(53), Udp(53)]),
+        (is_monitored, &[Tcp(10249)]),
+        (is_monitored && is_control_plane, &[Tcp(2381), Tcp(9153), Tcp(10257), Tcp(10259)]),
+    ]);
+    needs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tests::host;
+
+    #[test]
+    fn workers_open_two_ports_and_the_store_is_only_for_nodes() {
+        let (worker, control_plane) = (needs(&host(false)), needs(&host(true)));
+        assert_eq!([worker.from_nodes, worker.from_nodes_and_pods], [[Udp(4789)], [Tcp(10250)]]);
+        assert_eq!(control_plane.from_nodes_and_pods, [Tcp(10250), Tcp(6443), Tcp(53), Udp(53)]);
+    }
+}
