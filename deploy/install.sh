@@ -172,6 +172,21 @@ missing_packages() {
     [ -n "$(installed_cni_dir)" ] || printf ' containernetworking-plugins'
 }
 
+# advise PACKAGE: says where to get a package that the RHEL family's default repositories may lack.
+advise() {
+    case "$1" in
+        containerd)
+            echo "RHEL, Rocky Linux and AlmaLinux do not ship containerd. Install containerd.io from Docker's repository" \
+                "(https://docs.docker.com/engine/install/rhel/), and remove \"cri\" from disabled_plugins in" \
+                "/etc/containerd/config.toml."
+            ;;
+        containernetworking-plugins)
+            echo "RHEL 10 and its rebuilds do not ship the CNI plugins. Unpack a release from" \
+                "https://github.com/containernetworking/plugins/releases into /opt/cni/bin."
+            ;;
+    esac >&2
+}
+
 # shellcheck disable=SC2086 # $missing is a list of words.
 install_prerequisites() {
     missing="$(missing_packages)"
@@ -181,9 +196,11 @@ install_prerequisites() {
         apt-get -q update || true
         DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=120 --no-remove install $missing || true
     elif has dnf; then
-        dnf -y install $missing || true
+        # dnf installs nothing if one package is unknown.
+        for package in $missing; do dnf -y install "$package" || true; done
     fi </dev/null 9<&-
     missing="$(missing_packages)"
+    for package in $missing; do has apt-get || advise "$package"; done
     [ -z "$missing" ] || die "missing prerequisites:$missing. Install these packages, then run this command again"
 }
 

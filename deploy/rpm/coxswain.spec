@@ -11,9 +11,10 @@ Release: 1
 Summary: Kubernetes implementation in Rust
 License: Apache-2.0
 AutoReqProv: no
-Requires: glibc >= %{coxswain_glibc}, libgcc, systemd, iproute, iptables, nftables, containernetworking-plugins
+Requires: glibc >= %{coxswain_glibc}, libgcc, systemd, iproute, iptables, nftables
 Requires: (containerd >= 1.6 or containerd.io >= 1.6 or cri-o)
-Recommends: kmod, ca-certificates
+# RHEL 10 has no package of the CNI plugins. kubeadm checks that they are installed.
+Recommends: containernetworking-plugins, kmod, ca-certificates
 Suggests: nfs-utils
 Conflicts: kubeadm, kubelet
 

@@ -20,6 +20,7 @@ pub mod files;
 pub mod firewall;
 pub mod images;
 pub mod ingress;
+pub mod kernel;
 pub mod lease_override;
 pub mod monitoring;
 pub mod rest;

@@ -108,6 +108,11 @@ pub fn cni_dirs(socket: &str) -> Vec<String> {
     dirs.filter(|dir| !dir.is_empty()).map(str::to_owned).collect()
 }
 
+/// Whether the runtime reports that it uses the `overlayfs` snapshotter. containerd 2 does not report its snapshotter.
+pub fn uses_overlay(socket: &str) -> bool {
+    configuration(socket).unwrap_or_default()["containerd"]["snapshotter"] == "overlayfs"
+}
+
 /// The directory from which the runtime reads CNI configurations.
 pub fn cni_conf_dir(socket: &str) -> String {
     configuration(socket).unwrap_or_default()["cni"]["confDir"].as_str().unwrap_or("/etc/cni/net.d").to_owned()

@@ -1,6 +1,7 @@
 //! What can be wrong with a host, each with its mend: before it is set up, and while it runs. One check is one row.
 
 mod credentials;
+pub mod kernel;
 mod network;
 
 use std::collections::BTreeSet;
@@ -77,6 +78,7 @@ const CHECKS: &[Check] = &[
         address,
         "set --apiserver-advertise-address or --node-ip to an IP address of this host",
     ),
+    check("KernelFeatures", When::Always, kernel::features, "see \"Kernel modules\" in the manual's reference.md"),
     check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
     check(
         "VirtualIPSubnet",
@@ -225,7 +227,8 @@ pub fn run(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
 /// Upstream has a check for each port and directory: `Port-6443`, `DirAvailable--var-lib-etcd`.
 fn is_named(check: &str, given: &str) -> bool {
     let given = given.split('-').next().unwrap_or_default().to_lowercase();
-    given == "all" || given == check.to_lowercase() || (given == "port" && check == "Ports")
+    let is_alias = matches!((&*given, check), ("port", "Ports") | ("systemverification", "KernelFeatures"));
+    given == "all" || given == check.to_lowercase() || is_alias
 }
 
 /// `good`, unless there are faults.

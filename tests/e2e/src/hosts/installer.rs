@@ -30,6 +30,10 @@ pub fn installer_names_missing_prerequisites(h: &Hosts) -> anyhow::Result<()> {
         let output = h.refused("cp-1", &format!("{INSTALL} {INIT}"))?;
         contains(&output, &[&format!("install {package}\n"), &format!("missing prerequisites: {package}.")])?;
     }
+    // As on the RHEL family, whose default repositories lack these.
+    h.sh("cp-1", "rm -rf /usr/bin/{apt-get,containerd} /usr/lib/cni /opt/cni /usr/libexec/cni")?;
+    let advice = ["install containerd\n", "containerd.io from Docker's repository", "into /opt/cni/bin"];
+    contains(&h.refused("cp-1", &format!("{INSTALL} {INIT}"))?, &advice)?;
     h.sh("cp-1", "printf '[Service]\\nExecStart=/bin/true\\n' >/lib/systemd/system/kubelet.service")?;
     contains(&h.refused("cp-1", &format!("{INSTALL} {INIT}"))?, &["belongs to another installation"])?;
     h.sh("cp-1", "test ! -e /usr/local/lib/coxswain -a ! -e /etc/systemd/system/kubelet.service").map(drop)

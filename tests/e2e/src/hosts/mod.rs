@@ -11,6 +11,7 @@ mod founding;
 mod habits;
 mod installer;
 mod inventory;
+mod kernel;
 mod kubespray;
 mod lease_store;
 mod living;
@@ -100,6 +101,7 @@ pub const ALL: &[Case] = cases![
     habits::habits_switch_addons_and_restore,
     habits::built_ins_yield_to_add_ons_across_upgrades,
     kubespray::kubespray_settings_create_upgrade_and_reset_a_cluster,
+    kernel::installer_preflight_names_missing_kernel_features,
     installer::installer_names_missing_prerequisites,
     installer::installer_makes_two_nodes_offline,
     installer::installer_upgrades_when_it_is_run_again,

@@ -218,6 +218,9 @@ impl Apply {
         skip_phases.extend(release::left().map(|_| "backup".to_owned()));
         let (before, after): (Vec<_>, Vec<_>) =
             skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
+        if !before.iter().any(|phase| phase == "preflight") {
+            crate::doctor::kernel::features(&new).context("preflight failed (--skip-phases=preflight skips it)")?;
+        }
         let release = Release::of(&new)?;
         let name = release.name.clone();
         let last = Plan::upgraded(&new, uploads).without(&after)?;
