@@ -1,25 +1,22 @@
 //! A whole cluster as one tar file: a snapshot of the store, the keys without which it is of no use, the administrator's own
 //! files, and the record of the host that it was taken on.
 
-pub mod encryption;
 pub mod job;
-pub mod s3;
 pub mod schedule;
-mod series;
-pub mod settings;
 mod verify;
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use apiserver_storage::store::lease_location::Marker;
+use backup_storage::series::Series;
+use backup_storage::sha256;
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 use ring::digest;
 
-use self::series::Series;
 pub use self::verify::verify;
 use crate::config::Host;
 use crate::members::Members;
@@ -176,16 +173,6 @@ pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
     let is_there = |name: &&String| host.api_flag("encryption-provider-config") != Some(name) || text(name).is_ok();
     let secrets = host.secrets().iter().filter(is_there).map(|name| text(name)).collect::<anyhow::Result<_>>()?;
     Ok((host, secrets))
-}
-
-fn sha256(all: impl Read) -> anyhow::Result<digest::Digest> {
-    let (mut all, mut sum) = (BufReader::new(all), digest::Context::new(&digest::SHA256));
-    while let part @ [_, ..] = all.fill_buf()? {
-        let length = part.len();
-        sum.update(part);
-        all.consume(length);
-    }
-    Ok(sum.finish())
 }
 
 fn digest(backup: &Path) -> anyhow::Result<String> {

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use backup_storage::encryption;
+use backup_storage::s3::Folder;
+use backup_storage::series::Series;
+use backup_storage::settings::{self, S3, Settings};
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 use jiff::Timestamp;
 
-use super::encryption;
-use super::s3::Folder;
 use super::schedule::{self, Status};
-use super::series::Series;
-use super::settings::{self, S3, Settings};
 use crate::config::Host;
 use crate::members::Members;
 use crate::paths::BACKUPS;
@@ -53,7 +53,7 @@ fn take(host: &Host, series: &Series, now: Timestamp) -> anyhow::Result<()> {
     super::save_via(host, &draft, &path(WORK).join("snapshot.db"))?;
     let verified = super::verify(&draft);
     // One damaged Secret must not cost the only recent copy of everything else.
-    let file = if verified.is_ok() { path(&name) } else { path(&format!("unverified-{}.tar", series.prefix)) };
+    let file = if verified.is_ok() { path(&name) } else { path(&format!("unverified-{}.tar", series.prefix())) };
     fs::rename(&draft, &file).with_context(|| format!("cannot create {}", file.display()))?;
     File::open(BACKUPS)?.sync_all()?;
     let secrets = verified.with_context(|| format!("{} failed verification, so nothing was pruned", file.display()))?;
@@ -62,8 +62,7 @@ fn take(host: &Host, series: &Series, now: Timestamp) -> anyhow::Result<()> {
     let settings = Settings::read(settings::PATH.as_ref())?;
     super::delete(BACKUPS, &series.expired(super::list(BACKUPS), &name, settings.retention()))?;
     let Some(s3) = &settings.s3 else { return Ok(()) };
-    let copies = Series { prefix: series.prefix.clone(), extension: "tar.age" };
-    upload(s3, &file, &copies, now, s3.retention.map_or(settings.retention(), NonZeroUsize::get))
+    upload(s3, &file, &series.encrypted(), now, s3.retention.map_or(settings.retention(), NonZeroUsize::get))
 }
 
 fn upload(s3: &S3, file: &Path, series: &Series, now: Timestamp, retention: usize) -> anyhow::Result<()> {
@@ -75,7 +74,7 @@ fn upload(s3: &S3, file: &Path, series: &Series, now: Timestamp, retention: usiz
         std::thread::sleep(delays.next().ok_or(error)?);
     }
     println!("[backup] uploaded {name} to bucket {}", s3.bucket);
-    for old in series.expired(folder.list(&series.prefix)?, &name, retention) {
+    for old in series.expired(folder.list(series.prefix())?, &name, retention) {
         folder.delete(&old)?;
         println!("[backup] pruned {old} from bucket {}", s3.bucket);
     }

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use backup_storage::series::Series;
+use backup_storage::settings::{self, Settings};
 use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
 use host_setup::system::{self, systemctl};
@@ -11,8 +13,6 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::series::Series;
-use super::settings::{self, Settings};
 use crate::config::Host;
 use crate::paths::BACKUPS;
 use crate::shared::Shared;
@@ -67,7 +67,7 @@ pub struct Status {
 
 impl Status {
     fn path(series: &Series) -> PathBuf {
-        Path::new(BACKUPS).join(format!(".{}.json", series.prefix))
+        Path::new(BACKUPS).join(format!(".{}.json", series.prefix()))
     }
 
     pub fn read(series: &Series) -> Self {
@@ -110,8 +110,8 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
     };
     let (settings, series) = (Settings::read(settings::PATH.as_ref())?, series(host)?);
     if let Some(s3) = &settings.s3 {
-        super::s3::Folder::new(s3)?;
-        super::encryption::recipients(&s3.recipients)?;
+        backup_storage::s3::Folder::new(s3)?;
+        backup_storage::encryption::recipients(&s3.recipients)?;
     }
     let status = Status::read(&series);
     let summary = status.judge(enabled, settings.max_age(), Timestamp::now())?;

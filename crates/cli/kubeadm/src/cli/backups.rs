@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use backup_storage::encryption;
+use backup_storage::s3::Folder;
+use backup_storage::settings::{self, Settings};
 use clap::{Args, Subcommand};
 use host_setup::files::{self, PRIVATE};
 
-use crate::backup::s3::Folder;
-use crate::backup::settings::{self, Settings};
-use crate::backup::{self, encryption, job, schedule};
+use crate::backup::{self, job, schedule};
 use crate::config::Host;
 use crate::paths::BACKUPS;
 

@@ -8,11 +8,12 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 
 /// Backups that replace each other, named `PREFIX-TIME.EXTENSION`.
 pub struct Series {
-    pub prefix: String,
-    pub extension: &'static str,
+    prefix: String,
+    extension: &'static str,
 }
 
 impl Series {
+    /// A series of tar files.
     pub fn new(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned(), extension: "tar" }
     }
@@ -21,9 +22,20 @@ impl Series {
     /// cluster nor one restored to an earlier state prunes the backups of its predecessor.
     pub fn scheduled(node: &str, epoch: &str) -> Self {
         let digest = ring::digest::digest(&ring::digest::SHA256, format!("{node}/{epoch}").as_bytes());
-        Self::new(&format!("scheduled-{node:.63}-{}", crate::sealed::hex(&digest.as_ref()[..4])))
+        Self::new(&format!("scheduled-{node:.63}-{}", hex::encode(&digest.as_ref()[..4])))
     }
 
+    /// The encrypted copies of this series.
+    pub fn encrypted(&self) -> Self {
+        Self { prefix: self.prefix.clone(), extension: "tar.age" }
+    }
+
+    /// Returns what all names of the series begin with.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Returns the name of a backup that is taken at `time`.
     pub fn name(&self, time: Timestamp) -> String {
         format!("{}-{}.{}", self.prefix, time.strftime(TIME), self.extension)
     }

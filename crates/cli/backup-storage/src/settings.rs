@@ -9,32 +9,39 @@ use anyhow::{Context as _, anyhow, ensure};
 use host_setup::files;
 use serde::Deserialize;
 
+/// The default location of the settings.
 pub const PATH: &str = "/etc/kubernetes/backup.yaml";
 const RETENTION: usize = 5;
 /// Two periods of the default schedule, and an hour for the backup itself.
 const MAX_AGE: Duration = Duration::from_secs(25 * 3600);
 
+/// A host's settings for scheduled backups.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Settings {
     retention: Option<NonZeroUsize>,
     #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     max_age: Option<Duration>,
+    /// Where copies are uploaded, if anywhere.
     pub s3: Option<S3>,
 }
 
+/// A folder in a bucket, and its credentials.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct S3 {
-    pub endpoint: String,
+    pub(crate) endpoint: String,
+    /// The name of the bucket.
     pub bucket: String,
-    pub region: Option<String>,
-    pub folder: String,
-    pub virtual_hosted: bool,
-    pub ca_file: Option<PathBuf>,
-    pub access_key: String,
-    pub secret_key: String,
+    pub(crate) region: Option<String>,
+    pub(crate) folder: String,
+    pub(crate) virtual_hosted: bool,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) access_key: String,
+    pub(crate) secret_key: String,
+    /// The age public keys that copies are encrypted for.
     pub recipients: Vec<String>,
+    /// How many copies to keep, if that differs from the number of local backups.
     pub retention: Option<NonZeroUsize>,
 }
 
@@ -69,10 +76,12 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Returns how many local backups to keep.
     pub fn retention(&self) -> usize {
         self.retention.map_or(RETENTION, NonZeroUsize::get)
     }
 
+    /// Returns the age above which `kubeadm doctor` reports the last backup.
     pub fn max_age(&self) -> Duration {
         self.max_age.unwrap_or(MAX_AGE)
     }

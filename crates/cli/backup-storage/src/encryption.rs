@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use age::x25519::Recipient;
 use anyhow::{Context as _, anyhow, ensure};
 
+/// Parses the public keys of `s3.recipients`.
 pub fn recipients(keys: &[String]) -> anyhow::Result<Vec<Recipient>> {
     ensure!(!keys.is_empty(), "s3.recipients is required: create a key with `age-keygen`");
     let parse = |(index, key): (usize, &String)| {
@@ -13,6 +14,7 @@ pub fn recipients(keys: &[String]) -> anyhow::Result<Vec<Recipient>> {
     keys.iter().enumerate().map(parse).collect()
 }
 
+/// Encrypts so that each recipient can decrypt.
 pub fn encrypt(recipients: &[Recipient], from: &mut dyn Read, to: &mut dyn Write) -> anyhow::Result<()> {
     let recipients = recipients.iter().map(|one| one as &dyn age::Recipient);
     let mut writer = age::Encryptor::with_recipients(recipients)?.wrap_output(to)?;

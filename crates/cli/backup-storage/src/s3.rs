@@ -20,6 +20,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1800);
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
 const MAX_PAGES: usize = 1000;
 
+/// A client for one folder.
 pub struct Folder {
     agent: Agent,
     bucket: Bucket,
@@ -70,6 +71,7 @@ impl Folder {
         Ok(())
     }
 
+    /// Starts a download.
     pub fn get(&self, name: &str) -> anyhow::Result<impl Read + use<>> {
         let url = self.bucket.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
         Ok(body(self.agent.get(url.as_str()).call())
@@ -77,6 +79,7 @@ impl Folder {
             .into_reader())
     }
 
+    /// Deletes a file.
     pub fn delete(&self, name: &str) -> anyhow::Result<()> {
         let url = self.bucket.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
         body(self.agent.delete(url.as_str()).call()).map(drop).with_context(|| format!("cannot delete {name} from S3"))
