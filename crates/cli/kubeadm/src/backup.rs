@@ -24,7 +24,7 @@ use crate::paths::{self, CURRENT, SNAPSHOTS};
 use crate::shared::Shared;
 use crate::{belongings, daemons, key_check, lease_store, sealed};
 
-const SNAPSHOT: &str = "snapshot.db";
+pub const SNAPSHOT: &str = "snapshot.db";
 /// The snapshot of a separate Lease store.
 const LEASES: &str = "leases.db";
 const HOST: &str = "host.json";
@@ -35,6 +35,11 @@ const KEPT: usize = 5;
 /// Revisions are raised by so many for each second of the clock: beyond all that a client has seen since the backup, also
 /// in a cluster that was restored from it before. So whoever watches has to list again.
 const WRITES_PER_SECOND: i64 = 10_000;
+
+/// Returns by how much to raise the revision of a store that is restored now.
+pub fn revision_bump() -> i64 {
+    jiff::Timestamp::now().as_second() * WRITES_PER_SECOND
+}
 
 fn scratch() -> PathBuf {
     Path::new(SNAPSHOTS).join(format!(".{}.db", std::process::id()))
@@ -266,7 +271,7 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     if Path::new(paths::STORE_MEMBERS).exists() && !files::is_empty(paths::STORE) {
         return Ok(());
     }
-    let bump = jiff::Timestamp::now().as_second() * WRITES_PER_SECOND;
+    let bump = revision_bump();
     check_lease_store(host, backup, bump)?;
     clear_partial_store()?;
     files::write_with(&scratch(), PRIVATE, |file| {

@@ -60,7 +60,8 @@ fn ours(host: &Host) -> BTreeSet<PathBuf> {
     let pairs =
         wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
     let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
-    let notes = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING].into_iter().chain(deferred::FILES);
+    let notes =
+        ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED].into_iter().chain(deferred::FILES);
     let notes = notes.map(str::to_owned);
     let all = pairs.chain(kubeconfigs).chain(notes).chain(host.secrets()).map(|name| paths::etc(&name));
     all.flat_map(|path| [host.locate(&path), path]).collect()

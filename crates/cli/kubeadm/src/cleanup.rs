@@ -15,8 +15,16 @@ use crate::{backup, deferred};
 pub const DIRECTORIES: [&str; 5] =
     [paths::KUBELET, paths::STORE, paths::DECISIONS, paths::CONTROLLER_MANAGER, paths::RELEASES];
 /// Entries of `/etc/kubernetes` that are deleted, besides the kubeconfigs.
-const CONFIGURATION: [&str; 7] =
-    ["manifests", "pki", "tmp", paths::ENCRYPTION, paths::STORE_MEMBERS, paths::RESTORING, "cluster.json"];
+const CONFIGURATION: [&str; 8] = [
+    "manifests",
+    "pki",
+    "tmp",
+    paths::ENCRYPTION,
+    paths::STORE_MEMBERS,
+    paths::RESTORING,
+    "cluster.json",
+    paths::SUPERSEDED,
+];
 /// Directories that outlive a reset.
 const KEPT: [&str; 3] = ["/var/lib/coxswain-volumes", paths::SNAPSHOTS, paths::BACKUPS];
 

@@ -90,6 +90,12 @@ const CHECKS: &[Check] = &[
     check("Ports", When::Before, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),
     check("DirAvailable", When::Before, no_data, "if the data is no longer needed, delete it with `kubeadm reset`"),
     check(
+        "Recovery",
+        When::Running,
+        crate::fence::check,
+        "rerun an interrupted `kubeadm recover quorum`; on a node that it left out, run `kubeadm reset` and join again",
+    ),
+    check(
         "Files",
         When::Running,
         named_files,
@@ -126,7 +132,13 @@ const CHECKS: &[Check] = &[
         credentials::modes,
         "run `chown root:` on the listed paths, `chmod go-rwx` on the readable ones and `chmod go-w` on the others",
     ),
-    check("Store", When::Running, store, "start the failed member, or run `kubeadm remove-node NAME` if it is lost"),
+    check(
+        "Store",
+        When::Running,
+        store,
+        "start the failed member, or run `kubeadm remove-node NAME` if it is lost; if the majority is lost, run \
+         `kubeadm recover quorum`",
+    ),
     check(
         "APIServers",
         When::Running,

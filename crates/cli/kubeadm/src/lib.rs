@@ -17,6 +17,7 @@ mod deferred;
 mod doctor;
 mod explain;
 mod firewall;
+mod fence;
 mod health;
 mod host_volumes;
 mod images;

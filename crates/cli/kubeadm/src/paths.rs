@@ -12,6 +12,8 @@ pub const CONTROLLER_MANAGER: &str = "/var/lib/kube-controller-manager";
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
 /// The digest of the backup whose restore has not come to its end.
 pub const RESTORING: &str = "/etc/kubernetes/restoring";
+/// Exists on a control-plane node whose cluster was recovered without it. The units have a condition on it.
+pub const SUPERSEDED: &str = "/etc/kubernetes/superseded";
 pub const DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";

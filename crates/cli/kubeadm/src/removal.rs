@@ -16,6 +16,8 @@ use crate::{addons, node_addresses, revocation};
 
 /// For the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Long enough for an election.
+const CHECK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A control plane that stays.
 struct Heir {
@@ -66,6 +68,21 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Checks that [`leave`] can succeed, before `reset` stops anything.
+pub fn check_leave(host: &Host) -> anyhow::Result<()> {
+    let check = || {
+        if host.has_store() {
+            let others = Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name());
+            store_recovery::quorum::check_leave(host.address().ip(), others.map(|(_, server)| server.ip()))?;
+        }
+        Heir::of(host, host.name()).map(drop)
+    };
+    until(CHECK_PATIENCE, check).context(
+        "cannot remove this node from the cluster, so nothing was changed. If the other control-plane nodes are lost, \
+         keep the cluster with `kubeadm recover quorum`; to reset this node anyway, add --skip-phases remove-etcd-member",
+    )
 }
 
 /// This host, by its address. It may have been taken for gone, and its name given to another, which stays.

@@ -69,6 +69,7 @@ pub enum Step {
     UploadCerts(String),
     Backup(PathBuf),
     ScheduleBackups,
+    FirstBackup,
     StopBackups,
     RemoveConfiguration,
     SaveKeys(PathBuf),
@@ -140,6 +141,7 @@ impl std::fmt::Display for Step {
                 write!(f, "upload the encrypted CAs and keys to Secret kube-system/kubeadm-certs for two hours")
             }
             Self::ScheduleBackups => write!(f, "enable kube-backup.timer if the cluster has scheduled backups"),
+            Self::FirstBackup => write!(f, "take the first scheduled backup, if they are enabled"),
             Self::StopBackups => write!(f, "disable kube-backup.timer"),
             Self::RemoveConfiguration => {
                 write!(f, "remove the keys, kubeconfigs and static pod manifests in {}", paths::ETC)
@@ -245,6 +247,7 @@ impl Step {
             Self::Token(grant) => asked(&|api| api.apply(&grant.secret()).map(drop)),
             Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
             Self::ScheduleBackups => asked(&backup::schedule::follow_cluster_default),
+            Self::FirstBackup => backup::schedule::take_first(host),
             Self::StopBackups => backup::schedule::disable(),
             Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
             Self::SaveKeys(to) => backup::pack(host, to, &[]),

@@ -4,6 +4,7 @@
 mod backups;
 mod cloud;
 mod debian_11;
+mod disaster;
 mod emulator;
 mod families;
 mod firewall;
@@ -33,6 +34,7 @@ mod walk;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use disaster::quorum;
 pub use machines::Hosts;
 
 pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
@@ -89,6 +91,8 @@ pub const ALL: &[Case] = cases![
     sa_rotation::recovery_rotates_the_service_account_key_under_load,
     lease_store::lease_store_blocks_a_rollback_until_the_leases_are_back,
     lease_store::lease_store_is_backed_up_and_restored,
+    quorum::disaster_quorum_is_forced_and_fences_the_others,
+    quorum::disaster_quorum_is_regained_by_joining_again,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     cloud::cloud_source_checks_pass_by_default,

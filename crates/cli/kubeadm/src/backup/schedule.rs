@@ -14,14 +14,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::config::Host;
+use crate::daemons::KEEPER;
 use crate::paths::BACKUPS;
-use crate::shared::Shared;
+use crate::shared::{self, Shared};
 
 pub const SERVICE: &str = "kube-backup.service";
 const TIMER: &str = "kube-backup.timer";
 const ENABLED: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
 /// Tells control-plane nodes that join or are restored whether to enable the timer. Older clusters do not have it.
 const DEFAULT: &str = "kubeadm-backups";
+/// How long a command waits for kube-certs to cache the cluster's epoch, and then for the first backup.
+const EPOCH_TIMEOUT: Duration = Duration::from_secs(30);
+const FIRST_TIMEOUT: &str = "2m";
 
 pub fn set_cluster_default(api: &Api, is_enabled: bool) -> anyhow::Result<()> {
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": DEFAULT, "namespace": "kube-system"},
@@ -36,6 +40,22 @@ pub fn follow_cluster_default(api: &Api) -> anyhow::Result<()> {
 
 pub fn enable() -> anyhow::Result<()> {
     systemctl("enable --now", &[TIMER]).map(drop)
+}
+
+/// Runs the service now, unless the timer is disabled or this epoch already has a backup.
+pub fn take_first(host: &Host) -> anyhow::Result<()> {
+    if enabled_since().is_none() || systemctl("is-active", &[KEEPER]).is_err() {
+        return Ok(());
+    }
+    system::until(EPOCH_TIMEOUT, || {
+        ensure!(Shared::known()?.epoch == shared::epoch(&host.api()?)?, "kube-certs has not synced with the cluster");
+        Ok(())
+    })?;
+    if Status::read(&series(host)?).last_success.is_none() {
+        system::run("timeout", &[FIRST_TIMEOUT, "systemctl", "start", SERVICE])
+            .context("the first scheduled backup did not finish (check `journalctl -u kube-backup`)")?;
+    }
+    Ok(())
 }
 
 pub fn disable() -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ mod init;
 mod join;
 mod migrate;
 mod output;
+mod recover;
 mod reset;
 mod token;
 mod upgrade;
@@ -77,6 +78,9 @@ enum Command {
     ScheduledBackups(backups::ScheduledBackups),
     /// Restore a cluster from a backup, with this host as its only control-plane node
     Restore(init::Restore),
+    /// Recover the cluster from a disaster
+    #[command(subcommand)]
+    Recover(recover::Recover),
     /// Move Leases to a separate store for --etcd-servers-overrides, or back to the main store
     MoveLeases(Box<crate::lease_move::MoveLeases>),
     /// List this host's volumes of the default StorageClass, and adopt or remove orphaned ones
@@ -350,6 +354,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         }
         Command::ScheduledBackups(args) => args.run(),
         Command::Restore(args) => args.run(),
+        Command::Recover(args) => args.run(),
         Command::MoveLeases(args) => system::RUNTIME.block_on(Box::pin(args.run())),
         Command::Migrate(args) => args.run(),
         Command::Config(args) => args.run(),

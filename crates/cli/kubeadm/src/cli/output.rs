@@ -1,5 +1,7 @@
 //! Tables for people, JSON and YAML for programs.
 
+use std::io::Write as _;
+
 use jiff::SignedDuration;
 use serde_json::Value;
 
@@ -27,6 +29,14 @@ impl Output {
             Format::Yaml => print!("{}", Vec::from_iter(objects.iter().map(host_setup::yaml::render)).join("---\n")),
         }
     }
+}
+
+/// Asks a question on the terminal. Anything but yes, including the end of the input, is no.
+pub fn confirm(question: &str) -> anyhow::Result<bool> {
+    print!("{question} [y/N]: ");
+    std::io::stdout().flush()?;
+    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
 /// In its largest unit.

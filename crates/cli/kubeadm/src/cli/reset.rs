@@ -1,18 +1,17 @@
 //! `reset`.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use host_setup::files;
 
-use super::{Steps, carry_out, phase, set};
+use super::{Steps, carry_out, output, phase, recover, set};
 use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
 use crate::shared::Shared;
-use crate::{backup, cleanup, paths};
+use crate::{backup, cleanup, fence, paths, removal};
 
 #[derive(Debug, Args)]
 pub struct Reset {
@@ -57,10 +56,14 @@ impl Reset {
             "the cleanup-node phase would delete the data of a store member: run the remove-etcd-member phase first, \
              or run `kubeadm reset` without a phase"
         );
-        if (phase.is_none() || is_cleanup || phase.as_deref() == Some("preflight"))
-            && !run.skip_phases.iter().any(|phase| phase == "preflight")
-        {
+        let skips = |name: &str| run.skip_phases.iter().any(|phase| phase == name);
+        if (phase.is_none() || is_cleanup || phase.as_deref() == Some("preflight")) && !skips("preflight") {
             preflight()?;
+        }
+        // The recovery that fenced a node has also removed it.
+        let has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_set();
+        if phase.is_none() && !has_nothing_to_leave && !skips("preflight") && !skips("remove-etcd-member") {
+            removal::check_leave(&host)?;
         }
         if (phase.is_none() || is_cleanup) && !(self.force || run.resetting.force || run.dry_run) {
             confirm(if host.has_store() && is_last {
@@ -69,10 +72,19 @@ impl Reset {
                 "All pods, cluster configuration and cluster data on this host"
             })?;
         }
+        let has_superseded_store = fence::is_set() && !files::is_empty(paths::STORE);
+        if (phase.is_none() || is_cleanup) && has_superseded_store && !run.dry_run && !skips("preflight") {
+            recover::quorum::save_superseded(&host)
+                .context("cannot back up this node's store: to delete it anyway, add --skip-phases preflight")?;
+        }
         let has_last_keys = is_last && !host.has_store() && std::path::Path::new(paths::ENCRYPTION).exists();
         let linked_dir = std::fs::read_link(paths::PKI).ok();
         carry_out(
-            Plan::reset(&host, is_last, (host.is_control_plane && has_last_keys).then(|| backup::place("keys"))),
+            Plan::reset(
+                &host,
+                has_nothing_to_leave,
+                (host.is_control_plane && has_last_keys).then(|| backup::place("keys")),
+            ),
             phase.as_deref(),
             &run,
             &host,
@@ -121,12 +133,8 @@ fn has_left(host: &Host) -> bool {
 }
 
 fn confirm(loss: &str) -> anyhow::Result<()> {
-    print!(
-        "{loss} will be deleted. PersistentVolumes and backups are kept. Are you sure you want to proceed? \
-         [y/N]: "
-    );
-    std::io::stdout().flush()?;
-    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
-    ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "aborted reset operation");
+    let question =
+        format!("{loss} will be deleted. PersistentVolumes and backups are kept. Are you sure you want to proceed?");
+    ensure!(output::confirm(&question)?, "aborted reset operation");
     Ok(())
 }

@@ -75,6 +75,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
                 tracing::warn!(error = format!("{error:#}"), "failed to renew certificates at startup, will retry")
             });
     }
+    crate::fence::watch(&keeper.host);
     let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], KEEPER_PORT).into()))?;
     RUNTIME.spawn(daemon::health::serve(listener, None, health, daemon::CancellationToken::new()));
     RUNTIME.block_on(async { daemon::notify::ready() });

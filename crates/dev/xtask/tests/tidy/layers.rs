@@ -8,7 +8,8 @@ use proc_macro2::{TokenStream, TokenTree};
 
 const MAX_CRATE_LINES: usize = 12_000;
 /// The crates that are checked besides the layers of the API server and the kubelet.
-const OTHERS: [&str; 7] = ["backup-storage", "coxswain", "diagnosis", "host-setup", "kubeadm", "scheduler", "scheduling"];
+const OTHERS: [&str; 8] =
+    ["backup-storage", "coxswain", "diagnosis", "host-setup", "kubeadm", "scheduler", "scheduling", "store-recovery"];
 
 /// The names at the crate root that each top-level module refers to.
 type Graph = BTreeMap<String, BTreeSet<String>>;

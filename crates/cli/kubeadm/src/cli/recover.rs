@@ -1,0 +1,29 @@
+//! `recover`: one subcommand for each disaster. Each can be run again after an interruption.
+
+pub mod quorum;
+
+use anyhow::ensure;
+use clap::Subcommand;
+
+use crate::config::Host;
+
+#[derive(Debug, Subcommand)]
+pub enum Recover {
+    /// Continue with this node as the only control-plane node, after the store has lost its quorum for good
+    Quorum(quorum::Quorum),
+}
+
+impl Recover {
+    pub fn run(self) -> anyhow::Result<()> {
+        ensure!(nix::unistd::geteuid().is_root(), "only root can recover a cluster");
+        match self {
+            Self::Quorum(args) => args.run(&store_host()?),
+        }
+    }
+}
+
+fn store_host() -> anyhow::Result<Host> {
+    let host = Host::control_plane()?;
+    ensure!(host.has_store(), "this cluster uses external etcd: recover it with etcd's tools");
+    Ok(host)
+}

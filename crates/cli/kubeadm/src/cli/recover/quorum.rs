@@ -1,0 +1,119 @@
+//! `recover quorum`.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use host_setup::system::systemctl;
+use store_recovery::quorum;
+use store_recovery::rebuild::{self, Rebuild};
+
+use crate::cli::output::confirm;
+use crate::config::Host;
+use crate::daemons::{self, KEEPER, VIRTUAL_IP};
+use crate::members::Members;
+use crate::paths::{CURRENT, SNAPSHOTS, STORE, SUPERSEDED};
+use crate::plan::Plan;
+use crate::shared::Shared;
+use crate::step::Step;
+use crate::{backup, fence};
+
+/// The units that make the API reachable, and the others that must not run until it has a new epoch.
+const API: [&str; 3] = ["kube-store", "kube-apiserver", VIRTUAL_IP];
+const WRITERS: [&str; 3] = [KEEPER, "kube-controller-manager", "kube-scheduler"];
+
+#[derive(Debug, Args)]
+pub struct Quorum {
+    /// Do not prompt for confirmation; the other members must still be unreachable
+    #[arg(long, short)]
+    force: bool,
+    /// Print what would be discarded, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Quorum {
+    pub fn run(self, host: &Host) -> anyhow::Result<()> {
+        ensure!(!fence::is_set(), "the cluster was already recovered without this node: see {SUPERSEDED}");
+        let (rebuild, known) = (open()?, Shared::known()?);
+        let (stopped, running): (Vec<_>, Vec<_>) =
+            daemons::names(host).into_iter().partition(|unit| API.contains(unit) || WRITERS.contains(unit));
+        let is_resumed = rebuild::is_unfinished(STORE.as_ref());
+        let lost = if is_resumed { None } else { Some(self.ask(host, &known)?) };
+        if self.dry_run {
+            println!("[recover] would {} the recovery", if is_resumed { "resume" } else { "begin" });
+            return Ok(());
+        }
+        if is_resumed && Members::of(host).and_then(|mut store| store.list()).is_ok_and(|all| all.len() > 1) {
+            println!("Other control-plane nodes have joined since the recovery, so it is complete.");
+            return rebuild.clean_up();
+        }
+        Plan::default().then("recover", [Step::Pause(stopped.clone())]).run(host, false)?;
+        if let Some(Err(error)) = lost.map(|lost| prepare(host, &rebuild, &known.epoch, &lost)) {
+            rebuild.clean_up().and(systemctl("start --no-block", &stopped)).with_context(|| format!("{error:#}"))?;
+            return Err(error.context("the store was not changed"));
+        }
+        let finish = || {
+            let lost = rebuild.swap()?.into_iter().filter(|name| name != host.name()).collect();
+            // No kubeconfig of this host may lead to the others, in case they come back now.
+            let servers = [(host.name().to_owned(), host.address())].into();
+            Shared { servers, ..known.clone() }.after(&known).remember()?;
+            restart(stopped, running, lost).run(host, false)?;
+            rebuild.clean_up()
+        };
+        finish().context("the recovery is incomplete: run this command again")?;
+        println!("\nThe cluster is running, with {} as its only control-plane node.", host.name());
+        Ok(())
+    }
+
+    /// Checks that the other members are unreachable, and has their removal confirmed.
+    fn ask(&self, host: &Host, known: &Shared) -> anyhow::Result<quorum::Members> {
+        ensure!(!known.epoch.is_empty(), "this node has never synced with its cluster: use another node");
+        let servers = known.servers.iter().map(|(name, server)| (server.ip(), name.clone())).collect();
+        let lost = quorum::lost_members(host.address().ip(), servers)?;
+        println!(
+            "Unreachable members: {}\nThey will be removed with their Nodes, and their pods will be replaced.\n\
+             Writes that {} has not received will be discarded.\nIts data will first be saved in {SNAPSHOTS}.",
+            quorum::describe(&lost),
+            host.name()
+        );
+        ensure!(self.force || self.dry_run || confirm("Force a quorum?")?, "aborted; nothing was changed");
+        Ok(lost)
+    }
+}
+
+fn open() -> anyhow::Result<Rebuild> {
+    Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))
+}
+
+fn save(host: &Host, occasion: &str, snapshot: &Path) -> anyhow::Result<()> {
+    let path = backup::place(occasion);
+    backup::pack(host, &path, &[(backup::SNAPSHOT, snapshot)])?;
+    println!("[backup] saved {}", path.display());
+    Ok(())
+}
+
+fn prepare(host: &Host, rebuild: &Rebuild, epoch: &str, lost: &quorum::Members) -> anyhow::Result<()> {
+    rebuild.export_superseding(epoch, |snapshot| save(host, "quorum", snapshot))?;
+    println!("[recover] rebuild the store with this node as its only member");
+    rebuild.prepare(host.name(), host.address().ip(), backup::revision_bump(), lost)
+}
+
+/// Starts the cluster with a new epoch, as a restore does, so that workers restart their daemons.
+fn restart(stopped: Vec<&'static str>, running: Vec<&'static str>, lost: Vec<String>) -> Plan {
+    let (api, writers): (Vec<_>, Vec<_>) = stopped.into_iter().partition(|unit| API.contains(unit));
+    let attempt = |step| Step::Try(Box::new(step));
+    Plan::default()
+        .then("control-plane", [Step::Certificates(None), Step::Start(api), Step::AwaitApi])
+        .then("upload-config", [Step::FoundCluster(true), Step::Addons(false)])
+        .then("restart", [Step::Start(writers)].into_iter().chain(running.into_iter().map(Step::Restart)))
+        .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(attempt))
+        .then("restart", [Step::AwaitNode])
+        .then("scheduled-backups", [attempt(Step::FirstBackup)])
+}
+
+/// Backs up a fenced member before `reset` deletes it, because it may have writes that the recovered cluster lacks.
+pub fn save_superseded(host: &Host) -> anyhow::Result<()> {
+    systemctl("stop", &["kube-store"])?;
+    open()?.export(|snapshot| save(host, "superseded", snapshot))
+}

@@ -1,0 +1,13 @@
+//! The store operations of `kubeadm recover`, for the members that kubeadm runs.
+//!
+//! - [`quorum`] decides whether a quorum may be forced, [`rebuild`] forces it, and [`fence`] tells the members that
+//!   were left out.
+//!
+//! All calls block. Nothing here reads kubeadm's configuration; callers pass the values that a function needs.
+
+#![deny(missing_docs)]
+
+pub mod fence;
+mod member;
+pub mod quorum;
+pub mod rebuild;

@@ -1,0 +1,156 @@
+//! Decides whether a member may force a quorum, and whether it can leave without costing the others theirs.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, TcpStream};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use host_setup::store_client::{self, within};
+
+use crate::member::{self, CLIENT_PORT, PEER_PORT};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The names of members by their addresses. A member that has never started has an empty name.
+pub type Members = BTreeMap<IpAddr, String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// Neither port accepts connections.
+    Unreachable,
+    /// It runs without a quorum. One that has restarted since then does not report its committed Raft index.
+    NoQuorum(Option<u64>),
+    Healthy,
+}
+
+impl State {
+    fn of(ip: IpAddr) -> Self {
+        let accepts = |port| TcpStream::connect_timeout(&(ip, port).into(), CONNECT_TIMEOUT).is_ok();
+        if !accepts(PEER_PORT) && !accepts(CLIENT_PORT) {
+            return Self::Unreachable;
+        }
+        let ask = || {
+            let mut client = member::connect(ip)?;
+            let index = within(client.status())?.raft_index();
+            anyhow::Ok(store_client::check_quorum(&mut client).map_or(Self::NoQuorum(Some(index)), |()| Self::Healthy))
+        };
+        ask().unwrap_or(Self::NoQuorum(None))
+    }
+
+    fn index(self) -> String {
+        match self {
+            Self::NoQuorum(Some(index)) => format!("Raft index {index}"),
+            _ => "Raft index unknown".to_owned(),
+        }
+    }
+}
+
+/// Formats members as `NAME (ADDRESS), ...`.
+pub fn describe(members: &Members) -> String {
+    let all = Vec::from_iter(members.iter().map(|(ip, name)| label(*ip, name)));
+    if all.is_empty() { "none".to_owned() } else { all.join(", ") }
+}
+
+fn label(ip: IpAddr, name: &str) -> String {
+    format!("{} ({ip})", if name.is_empty() { "an unstarted member" } else { name })
+}
+
+fn probe(members: &Members) -> Vec<(String, State)> {
+    member::in_parallel(members, |(ip, name)| (label(*ip, name), State::of(*ip)))
+}
+
+/// Returns the members that forcing a quorum at `own` would remove: the `known` ones, and any others that `own` lists.
+/// Fails if the store has a quorum, or if any of them answers.
+pub fn lost_members(own: IpAddr, mut known: Members) -> anyhow::Result<Members> {
+    let state = State::of(own);
+    if matches!(state, State::NoQuorum(Some(_))) {
+        for listed in member::list(&mut member::connect(own)?)? {
+            if let Some(ip) = member::address(&listed) {
+                known.entry(ip).or_insert_with(|| listed.name().to_owned());
+            }
+        }
+    }
+    known.remove(&own);
+    may_force(state, &probe(&known)).map(|()| known)
+}
+
+/// Fails if any of these members answers again.
+pub fn check_still_lost(lost: &Members) -> anyhow::Result<()> {
+    may_force(State::Unreachable, &probe(lost))
+}
+
+fn may_force(own: State, others: &[(String, State)]) -> anyhow::Result<()> {
+    ensure!(own != State::Healthy, "the store has a quorum: remove a lost member with `kubeadm remove-node NAME`");
+    if let Some((name, _)) = others.iter().find(|(_, state)| *state == State::Healthy) {
+        bail!("{name} has a quorum: repair this node, or run `kubeadm reset` here and join it again");
+    }
+    let running = others.iter().filter(|(_, state)| *state != State::Unreachable);
+    let running = Vec::from_iter(running.map(|(name, state)| format!("{name}, {}", state.index())));
+    ensure!(
+        running.is_empty(),
+        "other members still answer: {}; this member: {}. If they cannot regain a quorum, choose the node with the \
+         highest index, run `systemctl stop kube-store` on the others, and run this command on the chosen one",
+        running.join("; "),
+        own.index()
+    );
+    Ok(())
+}
+
+/// Fails unless the store, reached at one of `others`, has a quorum and would keep it without the member at `own`.
+pub fn check_leave(own: IpAddr, others: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<()> {
+    let mut client = store_client::first_with_quorum(others, |ip| member::connect(*ip))?;
+    let all = member::list(&mut client)?;
+    let voters = all.iter().filter(|one| !one.is_learner());
+    let mut voters = Members::from_iter(voters.filter_map(|one| Some((member::address(one)?, one.name().to_owned()))));
+    if voters.remove(&own).is_none() { Ok(()) } else { keeps_quorum(&probe(&voters)) }
+}
+
+fn keeps_quorum(remaining: &[(String, State)]) -> anyhow::Result<()> {
+    let down = Vec::from_iter(remaining.iter().filter(|(_, state)| *state != State::Healthy).map(|(name, _)| &**name));
+    ensure!(
+        down.len() * 2 < remaining.len(),
+        "the remaining members would have no quorum: first start or remove {}",
+        down.join(", ")
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::State::{Healthy, NoQuorum, Unreachable};
+    use super::*;
+
+    fn named(states: &[State]) -> Vec<(String, State)> {
+        (2..).zip(states).map(|(number, state)| (format!("cp-{number}"), *state)).collect()
+    }
+
+    #[test]
+    fn a_quorum_is_forced_only_if_no_other_member_answers() {
+        for own in [Unreachable, NoQuorum(None), NoQuorum(Some(7))] {
+            assert!(may_force(own, &named(&[Unreachable, Unreachable])).is_ok(), "{own:?}");
+        }
+        for (own, others, expected) in [
+            (Healthy, &[][..], "the store has a quorum"),
+            (Healthy, &[Unreachable, Healthy], "the store has a quorum"),
+            (Unreachable, &[NoQuorum(None), Healthy], "cp-3 has a quorum"),
+            (NoQuorum(Some(7)), &[Unreachable, NoQuorum(Some(9))], ": cp-3, Raft index 9; this member: Raft index 7"),
+            (NoQuorum(Some(7)), &[NoQuorum(None), Unreachable], ": cp-2, Raft index unknown; this"),
+        ] {
+            let error = may_force(own, &named(others)).expect_err(expected).to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_member_leaves_only_a_healthy_majority() {
+        for (remaining, expected) in [
+            (&[Healthy][..], true),
+            (&[Healthy, Healthy], true),
+            (&[Healthy, Unreachable], false),
+            (&[Healthy, Healthy, Unreachable], true),
+            (&[Healthy, Healthy, NoQuorum(None), Unreachable], false),
+        ] {
+            assert_eq!(keeps_quorum(&named(remaining)).is_ok(), expected, "{remaining:?}");
+        }
+    }
+}
