@@ -139,6 +139,7 @@ const CHECKS: &[Check] = &[
         "start the failed member, or run `kubeadm remove-node NAME` if it is lost; if the majority is lost, run \
          `kubeadm recover quorum`",
     ),
+    check("StoreQuota", When::Running, store_quota, "run `kubeadm recover quota`"),
     check(
         "APIServers",
         When::Running,
@@ -435,6 +436,13 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
         check(&member.peer_urls().concat()).err().map(|error| format!("{}: {error}", name(member)))
     });
     none_of(faults, format!("{} members, failure tolerance {}", all.len(), all.len().saturating_sub(1) / 2))
+}
+
+fn store_quota(host: &Host) -> anyhow::Result<String> {
+    if !host.has_store() {
+        return Ok("skipped: no store member on this node".to_owned());
+    }
+    store_recovery::quota::check(host.address().ip())
 }
 
 fn servers(host: &Host) -> anyhow::Result<String> {

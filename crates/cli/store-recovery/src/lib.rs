@@ -2,6 +2,7 @@
 //!
 //! - [`quorum`] decides whether a quorum may be forced, [`rebuild`] forces it, and [`fence`] tells the members that
 //!   were left out.
+//! - [`quota`] makes room in a full store.
 //!
 //! All calls block. Nothing here reads kubeadm's configuration; callers pass the values that a function needs.
 
@@ -10,4 +11,5 @@
 pub mod fence;
 mod member;
 pub mod quorum;
+pub mod quota;
 pub mod rebuild;

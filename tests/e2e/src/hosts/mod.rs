@@ -34,7 +34,7 @@ mod walk;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use disaster::quorum;
+use disaster::{quorum, quota};
 pub use machines::Hosts;
 
 pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
@@ -93,6 +93,7 @@ pub const ALL: &[Case] = cases![
     lease_store::lease_store_is_backed_up_and_restored,
     quorum::disaster_quorum_is_forced_and_fences_the_others,
     quorum::disaster_quorum_is_regained_by_joining_again,
+    quota::disaster_quota_is_freed_or_raised,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     cloud::cloud_source_checks_pass_by_default,

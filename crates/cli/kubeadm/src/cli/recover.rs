@@ -1,6 +1,7 @@
 //! `recover`: one subcommand for each disaster. Each can be run again after an interruption.
 
 pub mod quorum;
+mod quota;
 
 use anyhow::ensure;
 use clap::Subcommand;
@@ -11,6 +12,8 @@ use crate::config::Host;
 pub enum Recover {
     /// Continue with this node as the only control-plane node, after the store has lost its quorum for good
     Quorum(quorum::Quorum),
+    /// Compact a store that is over its quota, and clear its NOSPACE alarm
+    Quota(quota::Quota),
 }
 
 impl Recover {
@@ -18,6 +21,7 @@ impl Recover {
         ensure!(nix::unistd::geteuid().is_root(), "only root can recover a cluster");
         match self {
             Self::Quorum(args) => args.run(&store_host()?),
+            Self::Quota(args) => args.run(&store_host()?),
         }
     }
 }
