@@ -141,7 +141,7 @@ impl Plan {
             .then("addon", [Step::Addons(true)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
-            .then("scheduled-backups", [Step::ScheduleBackups])
+            .then("scheduled-backups", [Step::ScheduleBackups, Step::Try(Box::new(Step::FirstBackup))])
             .then("kubelet-finalize", [])
             .then("show-join-command", [])
     }

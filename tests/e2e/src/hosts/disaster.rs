@@ -1,5 +1,6 @@
 //! The procedures of docs/recovery.md. Each file is a story that can run alone.
 
+pub mod backup;
 pub mod quorum;
 pub mod quota;
 
@@ -11,12 +12,17 @@ use crate::cluster::contains;
 
 const POD: &str = "kubectl get pods -l app=kept -o jsonpath='{..uid} {..containerID} {..restartCount}'";
 
-/// Creates a cluster on `cp-1` and the `others`, with a Secret and a pod on a worker. Returns the pod's identity.
-fn create(h: &Hosts, init_flags: &str, others: &[&'static str]) -> anyhow::Result<String> {
+/// Starts over with the package on `cp-1` and the `others`.
+fn install(h: &Hosts, others: &[&'static str]) -> anyhow::Result<()> {
     h.clear()?;
     h.package("1")?;
     std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;
-    ["cp-1"].iter().chain(others).copied().try_for_each(|host| h.provision(host))?;
+    ["cp-1"].iter().chain(others).copied().try_for_each(|host| h.provision(host))
+}
+
+/// Creates a cluster on `cp-1` and the `others`, with a Secret and a pod on a worker. Returns the pod's identity.
+fn create(h: &Hosts, init_flags: &str, others: &[&'static str]) -> anyhow::Result<String> {
+    install(h, others)?;
     h.sh("cp-1", &format!("{INIT} {init_flags}"))?;
     others.iter().try_for_each(|host| join(h, host, "cp-1"))?;
     h.sh("cp-1", &format!("kubectl create secret generic kept --from-literal=word=sesame; {DEPLOY}"))?;
