@@ -245,11 +245,16 @@ fn clear_partial_store() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns where the Leases were when the backup was taken.
+pub fn lease_marker(backup: &Path, prefix: &str) -> anyhow::Result<Option<Marker>> {
+    Ok(verify::marker(&verify::revisions(backup, SNAPSHOT)?, prefix))
+}
+
 /// Requires the Lease store that the backup refers to. One that survived is kept, since its Leases are newer.
 fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()> {
     let Some(store) = lease_store::separate(host)? else { return Ok(()) };
     let prefix = lease_store::prefix(host);
-    let Some(Marker::Moved(id)) = verify::marker(&verify::revisions(backup, SNAPSHOT)?, &prefix) else { return Ok(()) };
+    let Some(Marker::Moved(id)) = lease_marker(backup, &prefix)? else { return Ok(()) };
     let expected = Marker::Active(id);
     let checked = lease_store::marker(host, &store).and_then(|found| {
         anyhow::ensure!(found.as_ref() == Some(&expected), "{prefix}/leases-location is not \"{expected}\"");
@@ -258,10 +263,10 @@ fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()
     checked.with_context(|| {
         format!(
             "the Lease store at {} is not ready: start it, or restore {LEASES} from the archive there with \
-             --bump-revision={bump} --mark-compacted, then run this command again. If the archive has no {LEASES}, \
-             stop all programs that hold Leases, start an empty store, and set {prefix}/leases-location to \
-             \"{expected}\" there",
-            store.endpoints.join(",")
+             --bump-revision={bump} --mark-compacted, or start an empty store and run `kubeadm recover leases \
+             --backup {}`. Then run this command again",
+            store.endpoints.join(","),
+            backup.display()
         )
     })
 }

@@ -141,6 +141,12 @@ const CHECKS: &[Check] = &[
     ),
     check("StoreQuota", When::Running, store_quota, "run `kubeadm recover quota`"),
     check(
+        "LeaseStore",
+        When::Running,
+        crate::lease_store::check,
+        "start it; if its data is lost, start an empty store there and run `kubeadm recover leases`",
+    ),
+    check(
         "APIServers",
         When::Running,
         servers,

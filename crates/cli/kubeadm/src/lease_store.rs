@@ -38,6 +38,16 @@ pub fn marker(host: &Host, store: &External) -> anyhow::Result<Option<Marker>> {
     Ok(value.and_then(|value| Marker::parse(&value)))
 }
 
+/// The `LeaseStore` check of `kubeadm doctor`.
+pub fn check(host: &Host) -> anyhow::Result<String> {
+    let Some(store) = (if host.is_control_plane { separate(host)? } else { None }) else {
+        return Ok("skipped: this node uses no separate Lease store".to_owned());
+    };
+    let urls = store.endpoints.join(",");
+    ensure!(matches!(marker(host, &store)?, Some(Marker::Active(_))), "{urls} does not hold the Leases");
+    Ok(format!("{urls} holds the Leases"))
+}
+
 /// Refuses to return to `old` if its API server would miss the Leases. Earlier releases would elect second leaders.
 /// An unreachable store does not prevent the rollback, which may be meant to repair it.
 pub fn check_rollback(old: &Host) -> anyhow::Result<()> {

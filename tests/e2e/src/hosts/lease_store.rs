@@ -10,12 +10,12 @@ const HOST: &str = "cp-1";
 const URL: &str = "https://127.0.0.1:12379";
 const STORE: &str = "/usr/lib/coxswain/kube-store --name leases --data-dir /srv/leases \
     --{listen,initial-advertise}-peer-urls=http://127.0.0.1:12380 --initial-cluster leases=http://127.0.0.1:12380";
-const STOP: &str = "systemctl stop lease-store";
+pub const STOP: &str = "systemctl stop lease-store";
 const LEASE: &str = r#"{"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "kept"}}"#;
 const UID: &str = "kubectl get lease kept -o jsonpath={.metadata.uid}";
 
 /// Runs the store with a copy of the main store's certificates, which outlives `kubeadm reset`.
-fn start(h: &Hosts) -> anyhow::Result<()> {
+pub fn start(h: &Hosts) -> anyhow::Result<()> {
     let script = format!(
         "test -e /srv/pki || cp -rL /etc/kubernetes/pki/etcd /srv/pki
         systemd-run --unit lease-store --collect --property Type=notify {STORE} \
@@ -26,7 +26,7 @@ fn start(h: &Hosts) -> anyhow::Result<()> {
 }
 
 /// Follows the steps in docs/store.md.
-fn move_out(h: &Hosts) -> anyhow::Result<()> {
+pub fn move_out(h: &Hosts) -> anyhow::Result<()> {
     let arg = format!("{{name: etcd-servers-overrides, value: 'coordination.k8s.io/leases#{URL}'}}");
     std::fs::write(h.shared().join("leases.yaml"), format!("{CONFIGURATION}apiServer: {{extraArgs: [{arg}]}}\n"))?;
     let apply = |file: &str| format!("kubeadm upgrade apply --config {file} --skip-phases preflight,backup");

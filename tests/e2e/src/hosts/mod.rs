@@ -34,7 +34,7 @@ mod walk;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use disaster::{backup, quorum, quota};
+use disaster::{backup, leases, quorum, quota};
 pub use machines::Hosts;
 
 pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
@@ -95,6 +95,7 @@ pub const ALL: &[Case] = cases![
     quorum::disaster_quorum_is_regained_by_joining_again,
     quota::disaster_quota_is_freed_or_raised,
     backup::disaster_right_after_init_finds_a_backup,
+    leases::disaster_leases_get_an_empty_store,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     cloud::cloud_source_checks_pass_by_default,

@@ -1,5 +1,6 @@
 //! `recover`: one subcommand for each disaster. Each can be run again after an interruption.
 
+mod leases;
 pub mod quorum;
 mod quota;
 
@@ -14,6 +15,8 @@ pub enum Recover {
     Quorum(quorum::Quorum),
     /// Compact a store that is over its quota, and clear its NOSPACE alarm
     Quota(quota::Quota),
+    /// Make an empty store take the place of a lost separate Lease store
+    Leases(leases::Leases),
 }
 
 impl Recover {
@@ -22,6 +25,7 @@ impl Recover {
         match self {
             Self::Quorum(args) => args.run(&store_host()?),
             Self::Quota(args) => args.run(&store_host()?),
+            Self::Leases(args) => args.run(&Host::control_plane()?),
         }
     }
 }
