@@ -84,7 +84,7 @@ const CHECKS: &[Check] = &[
         "VirtualIPSubnet",
         When::Before,
         |host| crate::virtual_ip::check_subnet(host).map(|()| String::new()),
-        "put the virtual IP and all control-plane nodes on one link",
+        "put the virtual IP and all control-plane nodes on one link; `init` and `restore` accept --virtual-ip",
     ),
     check("Configuration", When::Before, component_configs, "correct the field in the kubeadm configuration"),
     check("Ports", When::Before, free_ports, "find the process that uses the port with `ss -ltnp` and stop it"),

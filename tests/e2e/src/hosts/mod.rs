@@ -34,7 +34,7 @@ mod walk;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use disaster::{backup, leases, quorum, quota};
+use disaster::{backup, leases, quorum, quota, restore};
 pub use machines::Hosts;
 
 pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
@@ -96,6 +96,7 @@ pub const ALL: &[Case] = cases![
     quota::disaster_quota_is_freed_or_raised,
     backup::disaster_right_after_init_finds_a_backup,
     leases::disaster_leases_get_an_empty_store,
+    restore::disaster_restore_moves_to_another_name_and_subnet,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
     cloud::cloud_source_checks_pass_by_default,

@@ -255,6 +255,12 @@ impl Init {
 pub struct Restore {
     /// Backup archive created by `kubeadm backup` or `kubeadm upgrade apply`
     file: PathBuf,
+    /// Virtual IP to use in place of the backup's, or `none`
+    #[arg(long, value_name = "ADDRESS")]
+    virtual_ip: Option<String>,
+    /// Load balancer address (HOST[:PORT]) to use in place of the backup's, or `none`
+    #[arg(long, value_name = "ADDRESS")]
+    control_plane_endpoint: Option<String>,
     #[command(flatten)]
     local: Local,
     #[command(flatten)]
@@ -277,7 +283,12 @@ impl Restore {
         host.local.node_registration.name.clear();
         host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");
         host.local.endpoint.advertise_address = [0; 4].into();
+        let unless_none = |given: &String| (given != "none").then(|| given.clone());
+        set(&mut host.cluster.virtual_ip, &self.virtual_ip.as_ref().map(unless_none));
+        let endpoint = self.control_plane_endpoint.as_ref().map(|given| unless_none(given).unwrap_or_default());
+        set(&mut host.cluster.control_plane_endpoint, &endpoint);
         self.local.fill(&mut host, None)?;
+        host.complete_endpoint();
         let run = self.steps.complete(Run::default());
         ensure!(
             host.has_store() || run.skip_phases.iter().any(|phase| phase == "etcd"),
@@ -289,7 +300,12 @@ impl Restore {
             None,
             &run,
             &host,
-        )
+        )?;
+        if !run.dry_run {
+            println!("\nThe cluster was restored.\nOn each worker that does not reconnect by itself, run:\n");
+            println!("  kubeadm recover worker {}", host.address());
+        }
+        Ok(())
     }
 }
 

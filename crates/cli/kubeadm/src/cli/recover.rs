@@ -3,6 +3,7 @@
 mod leases;
 pub mod quorum;
 mod quota;
+mod worker;
 
 use anyhow::ensure;
 use clap::Subcommand;
@@ -17,6 +18,8 @@ pub enum Recover {
     Quota(quota::Quota),
     /// Make an empty store take the place of a lost separate Lease store
     Leases(leases::Leases),
+    /// Reconnect this worker to its cluster after a restore at another address
+    Worker(worker::Worker),
 }
 
 impl Recover {
@@ -26,6 +29,7 @@ impl Recover {
             Self::Quorum(args) => args.run(&store_host()?),
             Self::Quota(args) => args.run(&store_host()?),
             Self::Leases(args) => args.run(&Host::control_plane()?),
+            Self::Worker(args) => args.run(Host::current()?),
         }
     }
 }

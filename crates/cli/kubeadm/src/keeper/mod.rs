@@ -200,11 +200,18 @@ impl Keeper {
         Ok(Shared { bundle: files::text(paths::CA)?, ..shared })
     }
 
-    /// Control planes that are reset leave the list one by one, and a worker is left with the last.
+    /// Looks for a restored cluster at the virtual IP, and at servers that left the list when they were reset.
     fn find_restored(&self, known: &Shared) -> Option<Shared> {
         let goes_by_list = !self.host.is_control_plane && self.host.cluster.control_plane_endpoint.is_empty();
         let ask = |at: &std::net::SocketAddr| Shared::fetch(&self.host.api_at(*at).ok()?).ok();
-        known.former.iter().filter(|_| goes_by_list).filter_map(ask).find(|said| said.is_restored_since(known))
+        let virtual_ip =
+            self.host.virtual_ip().zip(known.servers.values().next()).map(|(ip, at)| (ip, at.port()).into());
+        virtual_ip
+            .iter()
+            .chain(&known.former)
+            .filter(|_| goes_by_list)
+            .filter_map(ask)
+            .find(|said| said.is_restored_since(known))
     }
 
     /// Those that do not find out by themselves.
