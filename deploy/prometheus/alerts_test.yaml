@@ -12,6 +12,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: The store member has no leader. Start the missing members.
+        runbook_url: file:///usr/share/doc/coxswain/recovery.md#lost-quorum
 - interval: 1m
   input_series:
   - {series: 'etcd_server_leader_changes_seen_total{instance="bad"}', values: '0+1x60'}
@@ -23,6 +24,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: The store changed its leader over 5 times in an hour. Check disks and network.
+        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#store-messages
 - interval: 1m
   input_series:
   - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{instance="bad"}', values: '90+0x60'}
@@ -36,6 +38,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: The store uses over 85% of its quota. Delete objects or raise --quota-backend-bytes.
+        runbook_url: file:///usr/share/doc/coxswain/recovery.md#store-over-quota
 - interval: 1m
   input_series:
   - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="bad", le="0.256"}', values: '0+90x60'}
@@ -51,6 +54,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: Over 1% of WAL syncs take more than 0.5 s. Use a faster or dedicated disk.
+        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#store-messages
 - interval: 1m
   input_series:
   - {series: 'up{instance="bad", job="kube-store"}', values: '0+0x60'}
@@ -62,6 +66,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, job: kube-store}
       exp_annotations:
         summary: Prometheus cannot scrape kube-store. Run kubeadm doctor on its host.
+        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#a-daemon-does-not-stay-up
 - interval: 1m
   input_series:
   - {series: 'apiserver_request_total{instance="bad", code="500"}', values: '0+10x60'}
@@ -75,6 +80,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: Over 5% of API requests fail. Check /readyz?verbose.
+        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#other-symptoms
 - interval: 1m
   input_series:
   - {series: 'apiserver_storage_transformation_operations_total{instance="bad", resource="secrets", status="unknown-non-grpc"}', values: '0+1x60'}
@@ -88,6 +94,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, resource: secrets}
       exp_annotations:
         summary: The API server cannot encrypt or decrypt secrets. Restore the key or KMS plugin.
+        runbook_url: file:///usr/share/doc/coxswain/security.md#encryption-at-rest
 - interval: 1m
   input_series:
   - {series: 'aggregator_unavailable_apiservice{instance="bad", name="v1.example.com"}', values: '1+0x60'}
@@ -99,6 +106,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad, name: v1.example.com}
       exp_annotations:
         summary: The APIService v1.example.com is unavailable.
+        runbook_url: file:///usr/share/doc/coxswain/api-server.md#aggregation
 - interval: 1m
   input_series:
   - {series: 'apiserver_storage_override_up{instance="bad", storage_cluster_id="etcd-1"}', values: '0+0x60'}
@@ -110,6 +118,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad, storage_cluster_id: etcd-1}
       exp_annotations:
         summary: The API server cannot reach etcd-1 of --etcd-servers-overrides.
+        runbook_url: file:///usr/share/doc/coxswain/recovery.md#lost-lease-store
 - interval: 1m
   input_series:
   - {series: 'leader_election_master_status{instance="bad", name="kube-scheduler"}', values: '0+0x60'}
@@ -123,6 +132,7 @@ tests:
     - exp_labels: {severity: critical, name: kube-scheduler}
       exp_annotations:
         summary: No kube-scheduler is the leader.
+        runbook_url: file:///usr/share/doc/coxswain/controllers.md#leader-election
 - interval: 1m
   input_series:
   - {series: 'scheduler_pending_pods{instance="bad", queue="unschedulable"}', values: '2+0x60'}
@@ -134,6 +144,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad, queue: unschedulable}
       exp_annotations:
         summary: Pods fit on no node. Run coxswain why on a Pending pod.
+        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#a-pod-is-pending
 - interval: 1m
   input_series:
   - {series: 'coxswain_certificate_expiration_timestamp_seconds{instance="bad", name="kubelet.conf"}', values: '500000+0x60'}
@@ -145,6 +156,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, name: kubelet.conf}
       exp_annotations:
         summary: The certificate kubelet.conf expires within a week. Check the log of kube-certs.
+        runbook_url: file:///usr/share/doc/coxswain/certificates.md#automatic-renewal
 - interval: 1m
   input_series:
   - {series: 'coxswain_backup_last_success_timestamp_seconds{instance="bad"}', values: '-90000+0x60'}
@@ -156,6 +168,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: The last scheduled backup is over 25 hours old. Check the log of kube-backup.
+        runbook_url: file:///usr/share/doc/coxswain/backup-restore.md#scheduled-backups
 - interval: 1m
   input_series:
   - {series: 'node_collector_unhealthy_nodes_in_zone{instance="bad"}', values: '1+0x60'}
@@ -167,6 +180,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: Nodes are not Ready. Run kubectl get nodes.
+        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#other-symptoms
 - interval: 1m
   input_series:
   - {series: 'kubelet_volume_stats_available_bytes{instance="bad", namespace="shop", persistentvolumeclaim="db"}', values: '5+0x60'}
@@ -180,6 +194,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, namespace: shop, persistentvolumeclaim: db}
       exp_annotations:
         summary: The PVC shop/db has less than 10% free space.
+        runbook_url: file:///usr/share/doc/coxswain/storage.md#default-storageclass
 - interval: 1m
   input_series:
   - {series: 'kubelet_orphaned_local_volumes{instance="bad"}', values: '1+0x60'}
@@ -191,6 +206,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: The node has volume directories without a PV. Adopt or remove them.
+        runbook_url: file:///usr/share/doc/coxswain/storage.md#orphaned-volumes
 - interval: 1m
   input_series:
   - {series: 'kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds{instance="bad"}', values: '1+60x60'}
@@ -204,6 +220,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: kube-proxy does not apply changes to Services. Check its log.
+        runbook_url: file:///usr/share/doc/coxswain/networking.md#kube-proxy
 - interval: 1m
   input_series:
   - {series: 'kubepodnet_policy_sync_errors_total{instance="bad"}', values: '0+1x60'}
@@ -215,3 +232,4 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: kube-podnet cannot update NetworkPolicy rules. Check its log.
+        runbook_url: file:///usr/share/doc/coxswain/networking.md#failures-and-spoofing

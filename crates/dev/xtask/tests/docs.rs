@@ -48,6 +48,18 @@ fn links_lead_to_existing_pages_and_headings() {
 }
 
 #[test]
+fn every_alert_links_to_an_existing_heading() {
+    let rules = fs::read_to_string(root().join("deploy/prometheus/alerts.yaml")).expect("readable");
+    let alerts = Vec::from_iter(rules.split("- alert: ").skip(1));
+    assert!(alerts.len() > 10, "the alerts were found");
+    for alert in alerts {
+        let link = alert.lines().find_map(|line| line.trim().strip_prefix("runbook_url: file:///usr/share/doc/"));
+        let (page, anchor) = link.and_then(|link| link.strip_prefix("coxswain/")?.split_once('#')).expect(alert);
+        assert!(anchors(&root().join("docs").join(page)).iter().any(|found| found == anchor), "{alert}");
+    }
+}
+
+#[test]
 fn sources_and_units_name_existing_pages() {
     let (mut checked, mut broken) = (0, Vec::new());
     for file in ["crates", "deploy", "hack", "tests"].iter().flat_map(|dir| files(&root().join(dir))) {
