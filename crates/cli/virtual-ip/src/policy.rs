@@ -1,0 +1,160 @@
+//! Decides whether this node has the virtual IP. Pure.
+//!
+//! - The leader has the address and announces it regularly. Releases before this module do only that.
+//! - A node that loses the Lease keeps the address until another node announces it.
+//! - A standby takes the address if no node has answered for it for a while.
+//! - A node that hears nothing on the link does not hold the address, because the others have probably elected a leader.
+
+use std::time::Duration;
+
+/// The time between two calls of [`Policy::tick`]. Timers count ticks, so a process that was frozen probes before it acts.
+pub const TICK: Duration = Duration::from_millis(200);
+const SECOND: u32 = 5;
+/// Announcements can get lost, and a network manager can remove the address.
+const ANNOUNCE_PERIOD: u32 = 2 * SECOND;
+/// After this long without an announcement, there may be no leader, so nodes probe the link.
+const LEADER_SILENCE: u32 = 3 * SECOND;
+const PROBE_PERIOD: u32 = SECOND;
+const ISOLATION: u32 = 4 * SECOND;
+/// Longer than the Lease, so that the address moves only once while the API works.
+const TAKEOVER: u32 = 8 * SECOND;
+/// Separates the standbys' takeovers, so that each hears the announcement of the one before.
+const STAGGER: u32 = 2 * SECOND;
+/// How long two nodes have the address before one announces it. A leader would have done so by then.
+const CONFLICT_ANNOUNCE: u32 = 3 * SECOND;
+/// How long before a node gives way to a host that ignores announcements.
+const CONFLICT_YIELD: u32 = 6 * SECOND;
+
+/// The health of this node's ingress controller, compared with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ingress {
+    /// It responds, or the cluster has none.
+    Up,
+    /// It responds, and the one at the virtual IP does not.
+    UpButHolderDown,
+    /// It does not respond, and no other node's is known to.
+    Down,
+    /// It does not respond, and another node's does.
+    DownButPeerUp,
+}
+
+/// What other hosts have sent since the last tick. Later variants include the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Heard {
+    Nothing,
+    /// Any host.
+    Neighbor,
+    /// A host that has the virtual IP.
+    Holder,
+    /// A host that announces the virtual IP.
+    Announcement,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Input {
+    pub is_leader: bool,
+    pub heard: Heard,
+    pub ingress: Ingress,
+    /// The number of other control-plane nodes.
+    pub peers: usize,
+    /// The number of those that take the address before this node.
+    pub rank: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Actions {
+    /// Whether the interface must have the address.
+    pub hold: bool,
+    /// Whether to announce it now.
+    pub announce: bool,
+    /// Whether to ask now who has it.
+    pub probe_address: bool,
+    /// Whether to ask other hosts now for any answer, which shows that the link works.
+    pub probe_neighbors: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// Holds the Lease and the address. Becomes `Keeping` without the Lease.
+    Leading { ticks: u32 },
+    /// Holds only the address. Becomes `Standby` on an announcement, a lasting conflict or isolation.
+    Keeping { conflict: u32 },
+    /// Holds neither. Becomes `Keeping` when the address has been `unserved` for long enough.
+    Standby { unserved: u32 },
+}
+
+#[derive(Debug)]
+pub struct Policy {
+    state: State,
+    since_announcement: u32,
+    since_holder: u32,
+    since_neighbor: u32,
+    since_probe: u32,
+}
+
+impl Policy {
+    pub fn new() -> Self {
+        Self {
+            state: State::Standby { unserved: 0 },
+            since_announcement: u32::MAX,
+            since_holder: u32::MAX,
+            since_neighbor: 0,
+            since_probe: u32::MAX,
+        }
+    }
+
+    pub fn tick(&mut self, input: Input) -> Actions {
+        let age = |ticks: u32, is_reset: bool| if is_reset { 0 } else { ticks.saturating_add(1) };
+        self.since_announcement = age(self.since_announcement, input.heard == Heard::Announcement);
+        self.since_holder = age(self.since_holder, input.heard >= Heard::Holder);
+        // A leader reaches a quorum, and a node without peers has nobody to be cut off from.
+        let is_connected = input.heard >= Heard::Neighbor || input.is_leader || input.peers == 0;
+        self.since_neighbor = age(self.since_neighbor, is_connected);
+        let (state, announce) = self.next(input);
+        self.state = state;
+        let is_leaderless = !input.is_leader && self.since_announcement >= LEADER_SILENCE;
+        let probe_address = is_leaderless && self.since_probe >= PROBE_PERIOD - 1;
+        self.since_probe = age(self.since_probe, probe_address);
+        Actions {
+            hold: !matches!(state, State::Standby { .. }),
+            announce,
+            probe_address,
+            probe_neighbors: probe_address && self.since_neighbor > PROBE_PERIOD,
+        }
+    }
+
+    /// Returns the next state, and whether to announce the address.
+    fn next(&self, input: Input) -> (State, bool) {
+        const STANDBY: (State, bool) = (State::Standby { unserved: 0 }, false);
+        match self.state {
+            State::Leading { ticks } if input.is_leader => {
+                let ticks = (ticks + 1) % ANNOUNCE_PERIOD;
+                (State::Leading { ticks }, ticks == 0)
+            }
+            _ if input.is_leader => (State::Leading { ticks: 0 }, true),
+            _ if input.heard == Heard::Announcement || self.since_neighbor >= ISOLATION => STANDBY,
+            State::Leading { .. } => (State::Keeping { conflict: 0 }, false),
+            State::Keeping { conflict } if input.heard == Heard::Holder && conflict >= CONFLICT_YIELD => STANDBY,
+            State::Keeping { conflict } => {
+                let is_contested =
+                    input.heard == Heard::Holder || (conflict > 0 && self.since_holder <= 2 * PROBE_PERIOD);
+                let conflict = if is_contested { conflict + 1 } else { 0 };
+                (State::Keeping { conflict }, conflict == CONFLICT_ANNOUNCE)
+            }
+            State::Standby { .. } if input.heard == Heard::Holder && input.ingress != Ingress::UpButHolderDown => {
+                STANDBY
+            }
+            State::Standby { unserved } if unserved >= takeover_delay(input) => (State::Keeping { conflict: 0 }, true),
+            State::Standby { unserved } => (State::Standby { unserved: unserved + 1 }, false),
+        }
+    }
+}
+
+/// Nodes whose ingress controller is down come after all others.
+fn takeover_delay(input: Input) -> u32 {
+    let ahead = input.rank + if input.ingress == Ingress::DownButPeerUp { input.peers + 1 } else { 0 };
+    TAKEOVER.saturating_add(STAGGER.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX)))
+}
+
+#[cfg(test)]
+mod tests;
