@@ -83,6 +83,15 @@ coxswain node stop node-3
 prints 'node-3   Stopped' coxswain status
 coxswain node start node-3
 eventually kubectl exec three -- true
+# The host's route follows a Node that registers again and gets another pod CIDR.
+cidr() { kubectl get node node-3 -o 'jsonpath={.spec.podCIDR}'; }
+has_route() { [[ $(cidr) != "$1" && $(ip route show "$(cidr)") == *.13\ * ]]; }
+former="$(cidr)" kubelet="$(pid node-3.kubelet)"
+kubectl delete node node-3
+printf '%s\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: other}' "spec: {podCIDR: $former}" | kubectl create -f -
+kill "$kubelet"
+eventually has_route "$former"
+kubectl delete node other
 coxswain node remove node-3
 refuses NotFound kubectl get node node-3
 

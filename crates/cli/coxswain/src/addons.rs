@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, DOMAIN};
 use crate::config::BuiltIn;
-use crate::pod_routes;
 use crate::switches::Switches;
+use crate::{node_routes, pod_routes};
 
 const RETRY: Duration = Duration::from_secs(2);
 /// Combines bursts of events into one reconciliation.
@@ -102,13 +102,17 @@ fn kubeadm_config(cluster: &Cluster) -> Value {
     })
 }
 
-/// Starts threads that make the built-ins yield as soon as an add-on replaces them, and that route to the pods of
-/// another CNI plugin. They end with the process.
+/// Starts threads that make the built-ins yield as soon as an add-on replaces them, and that keep the host's
+/// routes to pods. They end with the process.
 pub fn watch(cluster: &Cluster, log: fn(&str)) {
     follow(cluster, &built_ins::watches(), log, |cluster| {
         cluster.api().and_then(|api| built_ins::reconcile(&api)).context("failed to check for replaced built-ins")
     });
     if cluster.has(BuiltIn::Podnet) {
+        let mut routed = node_routes::Routed::default();
+        follow(cluster, &[node_routes::WATCH.to_owned()], log, move |cluster| {
+            routed.sync(cluster).context("failed to update the routes to the nodes' pod CIDRs")
+        });
         return;
     }
     let mut reported = BTreeSet::new();

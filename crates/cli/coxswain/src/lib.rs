@@ -38,6 +38,7 @@ mod node_data;
 mod node_layout;
 mod node_programs;
 pub mod node_root;
+mod node_routes;
 mod nodes;
 pub mod oci;
 mod pod_routes;

@@ -1,5 +1,5 @@
 //! The supervisor: one process per cluster that restarts crashed daemons and rotates their logs. It also withdraws
-//! built-ins that an add-on has replaced, routes to the pods of another CNI plugin, and repeats deferred writes.
+//! built-ins that an add-on has replaced, keeps the host's routes to pods, and repeats deferred writes.
 //!
 //! It keeps no state that matters, and restarts daemons only under the cluster's lock, so commands need not talk to it.
 
