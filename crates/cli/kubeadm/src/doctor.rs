@@ -76,7 +76,8 @@ const CHECKS: &[Check] = &[
         "Address",
         When::Always,
         address,
-        "set --apiserver-advertise-address or --node-ip to an IP address of this host",
+        "set --apiserver-advertise-address or --node-ip to an IP address of this host; on a node of a cluster, run \
+         `kubeadm change-address`",
     ),
     check("KernelFeatures", When::Always, kernel::features, "see \"Kernel modules\" in the manual's reference.md"),
     check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),

@@ -4,6 +4,7 @@
 //! that a host runs, programs and flags, is one directory (`release`). What hosts have in common is in the cluster (`shared`).
 
 mod addons;
+mod address_change;
 mod backup;
 mod belongings;
 mod cert_dir;

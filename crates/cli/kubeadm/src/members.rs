@@ -98,6 +98,12 @@ impl Members {
         Ok(Vec::from_iter(all.iter().map(named)).join(","))
     }
 
+    /// Gives the member with this host's name the host's peer URL.
+    pub fn update_peer_url(&mut self, host: &Host) -> anyhow::Result<()> {
+        let moved = self.list()?.into_iter().find(|member| member.name() == host.name() && !is_at(member, host));
+        moved.map_or(Ok(()), |member| within(self.0.member_update(member.id(), [peer_url(host)])).map(drop))
+    }
+
     pub fn promote(&mut self, host: &Host) -> anyhow::Result<()> {
         let own = self.list()?.into_iter().find(|member| is_at(member, host));
         match own.context("this host is not a store member: run `kubeadm reset` and join again")? {

@@ -27,6 +27,8 @@ pub const GATEWAY_API: &str = "/var/lib/kubeadm/gateway-api";
 pub const RELEASES: &str = "/opt/coxswain";
 /// The name servers behind systemd-resolved, whose own address is of no use in a pod.
 pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+/// Which of the node's addresses the user specified. The `reset` of every release removes it with the releases.
+pub const ADDRESSES: &str = "/opt/coxswain/addresses.json";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";

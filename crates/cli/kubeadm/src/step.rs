@@ -21,7 +21,7 @@ use crate::paths;
 use crate::release::{self, Release};
 use crate::shared::{self, Shared};
 use crate::token::{self, Grant};
-use crate::{addons, backup, cleanup, daemons, images, removal, sealed, virtual_ip};
+use crate::{addons, address_change, backup, cleanup, daemons, images, removal, sealed, virtual_ip};
 
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -200,7 +200,7 @@ impl Step {
                 files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.remember())
             }
             Self::Certificates(token) => certificates(host, token.as_deref(), patience),
-            Self::Install(release) => release.install(),
+            Self::Install(release) => release.install().and_then(|()| address_change::record_pinned(host)),
             Self::Link(link, release) => release::point(link, release),
             Self::Prune => release::prune().and(backup::prune()),
             Self::FoundStore if std::path::Path::new(paths::STORE_MEMBERS).exists() => Ok(()),

@@ -1,6 +1,7 @@
 //! kubeadm and the package, on hosts of which each has its own files, network, containerd and systemd. The cases are one
 //! story: each begins where the one before has ended, and the first that fails ends it.
 
+mod addresses;
 mod backups;
 mod cloud;
 mod debian_11;
@@ -121,6 +122,11 @@ pub const ALL: &[Case] = cases![
     virtual_ip::virtual_ip_follows_the_ingress_controller,
     virtual_ip::virtual_ip_follows_the_api_server_and_the_configuration,
     virtual_ip::virtual_ip_outlives_the_api_over_ipv6,
+    addresses::addresses_of_a_single_node_change_by_one_command,
+    addresses::addresses_of_a_worker_are_followed,
+    addresses::addresses_that_are_pinned_or_unrecorded_are_reported,
+    addresses::addresses_of_other_nodes_get_no_certificate,
+    addresses::addresses_of_several_control_planes_change_by_joining_again,
     shutdown::logind_delays_a_shutdown_until_pods_have_stopped,
     shutdown::logind_with_a_capped_delay_leaves_time_for_critical_pods,
     shutdown::slices_are_managed_over_dbus,
@@ -139,8 +145,12 @@ pub const MACHINE: &[Case] = cases![
 
 pub fn main(cases: &[Case]) -> ExitCode {
     let filters: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with("--")).collect();
-    let chosen =
-        cases.iter().filter(|(name, _)| filters.is_empty() || filters.iter().any(|filter| name.contains(filter)));
+    // The prefix of a story does not select the cases of other stories that have it in the middle of their names.
+    let selects = |filter: &String, name: &str| {
+        let is_prefix = cases.iter().any(|(other, _)| other.starts_with(filter));
+        if is_prefix { name.starts_with(filter) } else { name.contains(filter) }
+    };
+    let chosen = cases.iter().filter(|(name, _)| filters.is_empty() || filters.iter().any(|one| selects(one, name)));
     let hosts = match Hosts::new() {
         Ok(hosts) => hosts,
         Err(error) => {

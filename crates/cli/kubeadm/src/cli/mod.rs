@@ -1,5 +1,6 @@
 //! The command line, with upstream's words and flags where it has them.
 
+mod address;
 mod backups;
 mod certs;
 mod config;
@@ -54,6 +55,8 @@ enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Move this worker, or the only control-plane node, to the host's new IP address, keeping its data
+    ChangeAddress(address::ChangeAddress),
     /// Manage bootstrap tokens
     Token(token::Tokens),
     /// Check and renew certificates, and rotate the cluster CA or the ServiceAccount key
@@ -226,6 +229,8 @@ impl Local {
             None => self.node_ip.clone(),
         };
         own.retain(|own| !own.is_unspecified());
+        let given = Some(endpoint.advertise_address).filter(|ip| !ip.is_unspecified() && !own.contains(ip));
+        host.pinned_addresses = Some(own.iter().copied().chain(given).collect());
         let address = |is_ipv6: bool, towards| match own.iter().find(|own| own.is_ipv6() == is_ipv6) {
             Some(own) => Ok(*own),
             None => {
@@ -249,9 +254,9 @@ impl Local {
     fn preflight(&self, host: &Host, run: &Run) -> anyhow::Result<Plan> {
         let before = Host::installed()?;
         ensure!(
-            before.as_ref().is_none_or(|before| before == host),
+            before.as_ref().is_none_or(|before| *before == Host { pinned_addresses: None, ..host.clone() }),
             "this host is already set up with a different configuration: change it with `kubeadm upgrade apply \
-             --config`, or run `kubeadm reset` first"
+             --config` or `kubeadm change-address`, or run `kubeadm reset` first"
         );
         let when = if before.is_some() { When::Always } else { When::Before };
         let ignored = [&self.ignore_preflight_errors[..], &run.node_registration.ignore_preflight_errors].concat();
@@ -345,6 +350,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
             ensure!(name != host.name(), "cannot remove the local node with remove-node: run `kubeadm reset` instead");
             Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, dry_run)
         }
+        Command::ChangeAddress(args) => args.run(),
         Command::Token(args) => args.run(),
         Command::Certs(args) => args.run(),
         Command::Kubeconfig(args) => args.run(),

@@ -125,7 +125,7 @@ impl Target {
         ensure!(
             (new.name(), new.address()) == (now.name(), now.address()),
             "an upgrade cannot change the node name or localAPIEndpoint: omit --config if the file was made on another \
-             node, or else run `kubeadm reset` and join again"
+             node, or run `kubeadm change-address`"
         );
         let own: Vec<String> = new.addresses().map(|own| own.to_string()).collect();
         let added = &mut new.local.node_registration.kubelet_extra_args;
@@ -133,7 +133,7 @@ impl Target {
         let is_kept = |arg| now.local.node_registration.kubelet_extra_args.contains(arg);
         ensure!(
             added.iter().all(|arg| arg.name != "node-ip" || is_kept(arg)),
-            "an upgrade cannot change node-ip: run `kubeadm reset` and join again"
+            "an upgrade cannot change node-ip: run `kubeadm change-address`"
         );
         if new.cluster.control_plane_endpoint.is_empty() && !now.cluster.control_plane_endpoint.is_empty() {
             eprintln!(

@@ -229,6 +229,9 @@ section!(
         /// Whether the record belongs to an installed release from before `kube-load-balancer`, which cannot start it.
         #[serde(skip)]
         lacks_load_balancer_unit: bool = false,
+        /// The addresses that the user specified for `init`, `join` or `restore`. They are saved in a file of their own.
+        #[serde(skip)]
+        pinned_addresses: Option<Vec<IpAddr>> = None,
     }
 );
 

@@ -5,6 +5,7 @@
 //!
 //! It looks when a watch brings something, when its files change, when a certificate is due, and every few minutes, since clocks are set.
 
+mod address;
 mod approve;
 pub(crate) mod readiness;
 pub mod renew;
@@ -81,6 +82,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     RUNTIME.block_on(async { daemon::notify::ready() });
     let (wake, woken) = mpsc::sync_channel(1);
     keeper.watch(&wake);
+    address::watch(keeper.host.clone(), |host, message| Keeper::event(host, "Warning", "NodeAddressLost", message));
     watch_files(wake)?;
     keep(keeper, &woken)
 }
@@ -252,7 +254,12 @@ impl Keeper {
         }
         if !written.is_empty() {
             let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
-            self.event("Normal", "CertificatesUpdated", &format!("Updated certificate files: {}", names.join(", ")));
+            Self::event(
+                &self.host,
+                "Normal",
+                "CertificatesUpdated",
+                &format!("Updated certificate files: {}", names.join(", ")),
+            );
         }
         if let Some(error) = failure {
             tracing::warn!(error = format!("{error:#}"), "failed to sync certificates and cluster state, will retry");
@@ -262,7 +269,7 @@ impl Keeper {
             Vec::from_iter(late.map(|one| format!("certificate {} expires at {}", one.name, one.facts.not_after)))
                 .join(", ");
         if complaint != self.complaint
-            && (complaint.is_empty() || self.event("Warning", "CertificateExpiring", &complaint))
+            && (complaint.is_empty() || Self::event(&self.host, "Warning", "CertificateExpiring", &complaint))
         {
             self.complaint = complaint;
         }
@@ -278,17 +285,17 @@ impl Keeper {
         wanted.kubeconfigs.iter().any(|one| one.file == name) || wanted.certificates.iter().any(|one| one.path == name)
     }
 
-    /// Whether it has arrived.
-    fn event(&self, kind: &str, reason: &str, message: &str) -> bool {
+    /// Logs a message and records it as an Event of the Node. Returns whether that succeeded.
+    fn event(host: &Host, kind: &str, reason: &str, message: &str) -> bool {
         tracing::info!(reason, message);
-        let (name, now) = (self.host.name(), format!("{:.0}", Timestamp::now()));
+        let (name, now) = (host.name(), format!("{:.0}", Timestamp::now()));
         let event = json!({
             "metadata": {"generateName": format!("{name}-")},
             "involvedObject": {"kind": "Node", "name": name, "uid": name},
             "type": kind, "reason": reason, "message": message, "source": {"component": KEEPER, "host": name},
             "firstTimestamp": now, "lastTimestamp": now, "count": 1,
         });
-        self.host.api().and_then(|api| api.post("/api/v1/namespaces/default/events", &event)).is_ok()
+        host.api().and_then(|api| api.post("/api/v1/namespaces/default/events", &event)).is_ok()
     }
 }
 

@@ -32,7 +32,10 @@ impl ServingAddresses {
     /// Renews the certificate if the Node has an extra address, and the certificate lacks it or is due.
     pub fn follow(&mut self, host: &Host, servers: &Servers, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         let node = host.api()?.find(&format!("/api/v1/nodes/{}", host.name()))?.unwrap_or_default();
-        let addresses = extra_addresses(host, &node);
+        let mut addresses = extra_addresses(host, &node);
+        // The Node may still list the address that this host has given up, which another host can have by now.
+        let former = crate::address_change::former();
+        addresses.retain(|address| !former.contains(address));
         self.failure.take_if(|failure| failure.addresses != addresses);
         if addresses.is_empty() {
             return Ok(());

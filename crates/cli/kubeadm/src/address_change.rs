@@ -1,0 +1,72 @@
+//! Changes this node's addresses. The crate `node-address` decides when, and rewrites the files.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::Context as _;
+use node_address::{Moves, Node, Record, Request, Role};
+
+use crate::config::Host;
+use crate::members::{self, Members};
+use crate::shared::{self, Shared};
+use crate::{addons, daemons, paths};
+
+/// Returns the changes that the node needs, and the host with them.
+pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> {
+    let (servers, mut node) = (Shared::known().unwrap_or_default().servers, Node::default());
+    node.role = match host.is_control_plane {
+        true if servers.keys().eq([host.name()]) => Role::OnlyControlPlane,
+        true => Role::OneOfSeveralControlPlanes,
+        false => Role::Worker,
+    };
+    (node.name, node.addresses) = (host.name().to_owned(), host.addresses().collect());
+    node.api_endpoints =
+        [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect();
+    let others = servers.iter().filter(|(name, _)| *name != host.name());
+    node.reserved = others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect();
+    let moves = node_address::plan(&node, request)?;
+    if moves.is_empty() {
+        return Ok((moves, host.clone()));
+    }
+    let new: Host = serde_json::from_str(&moves.apply(&serde_json::to_string(host)?))?;
+    new.validate().with_context(|| format!("cannot change the node address from {moves}"))?;
+    Ok((moves, Host { lacks_load_balancer_unit: host.lacks_load_balancer_unit, ..new }))
+}
+
+/// Records which addresses the user specified, if the host is being set up.
+pub fn record_pinned(host: &Host) -> anyhow::Result<()> {
+    host.pinned_addresses.clone().map_or(Ok(()), |pinned| Record::new(pinned).save(paths::ADDRESSES))
+}
+
+/// Returns the addresses that the last change replaced.
+pub fn former() -> Vec<IpAddr> {
+    Record::load(paths::ADDRESSES).ok().flatten().unwrap_or_default().former
+}
+
+/// Writes the addresses of `new` into the host's files.
+pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<()> {
+    let mut record = Record::new(pinned);
+    record.former = if moves.is_empty() { former() } else { moves.former() };
+    record.save(paths::ADDRESSES)?;
+    if new.has_store() && !moves.is_empty() {
+        members::begin(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
+    }
+    if new.is_control_plane {
+        moves.apply_to_file(&paths::etc("cluster.json"))?;
+    }
+    moves.apply_to_releases(paths::RELEASES.as_ref(), &Path::new(paths::CURRENT).join("host.json"))
+}
+
+/// Updates what the store and the API say about the only control-plane node. Does nothing if that is up to date.
+pub fn publish(host: &Host) -> anyhow::Result<()> {
+    if host.has_store() {
+        Members::of(host)?.update_peer_url(host)?;
+    }
+    let api = host.api_at(host.address())?;
+    let stored =
+        Shared::fetch(&api)?.servers.get(host.name()).map(|at| at.ip()).filter(|ip| *ip != host.address().ip());
+    let Some(stored) = stored else { return Ok(()) };
+    let moves: Moves =
+        former().into_iter().chain([stored]).flat_map(|old| host.addresses().map(move |new| (old, new))).collect();
+    [addons::CLUSTER_INFO, shared::PATH].into_iter().try_for_each(|path| moves.apply_to_config_map(&api, path))
+}
