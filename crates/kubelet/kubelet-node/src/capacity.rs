@@ -131,7 +131,7 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
         container_runtime_version: runtime_version,
         kernel_version: first_line("/proc/sys/kernel/osrelease"),
         kube_proxy_version: String::new(),
-        kubelet_version: daemon::VERSION.into(),
+        kubelet_version: daemon::build_info::version().into(),
         operating_system: "linux".into(),
         os_image: pretty.to_owned(),
         system_uuid: if uuid.is_empty() { machine_id.clone() } else { uuid },
