@@ -24,6 +24,7 @@ pub mod kernel;
 pub mod lease_override;
 pub mod monitoring;
 pub mod rest;
+pub mod rollback;
 pub mod runtime;
 pub mod security;
 pub mod store_client;

@@ -25,6 +25,7 @@ mod offline_images;
 mod orphans;
 mod production;
 mod removal;
+mod rollback;
 mod sa_rotation;
 mod secrecy;
 mod shutdown;
@@ -71,6 +72,7 @@ pub const ALL: &[Case] = cases![
     production::two_hosts_are_restored_behind_a_webhook,
     founding::two_hosts_are_reset,
     living::the_last_release_is_upgraded_and_back,
+    rollback::rollback_checks_its_preconditions,
     trouble::three_hosts_have_metrics_while_one_has_none,
     trouble::three_hosts_believe_no_other_proxy_and_no_right_that_has_ended,
     trouble::three_hosts_are_told_of_keys_modes_and_rules,

@@ -1,6 +1,6 @@
 //! `upgrade`: one host at a time. What does not come up is rolled back by itself; the store's data stays as it is then.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
@@ -9,10 +9,10 @@ use host_setup::files;
 
 use crate::config::{self, Host, Purpose, Timeouts, UpgradeOptions, Upgrading};
 use crate::deferred::Write;
-use crate::paths::{CURRENT, LEFT, PKI, PREVIOUS};
+use crate::paths::{CURRENT, LEFT, PKI, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::{self, Release};
-use crate::{backup, shared};
+use crate::{backup, host_volumes, shared};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
@@ -30,6 +30,9 @@ pub enum Upgrade {
         /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
+        /// Phase to skip: `preflight` checks that the previous release supports the cluster's settings, keys and volumes
+        #[arg(long, value_parser = ["preflight"])]
+        skip_phases: Option<String>,
     },
 }
 
@@ -187,7 +190,7 @@ impl Upgrade {
             }
             Self::Apply(apply) => apply.run(&now, running, |all| all.apply),
             Self::Node(apply) => apply.run(&now, running, |all| all.node),
-            Self::Rollback { dry_run } => roll_back(running, dry_run),
+            Self::Rollback { dry_run, skip_phases } => roll_back(&now, running, dry_run, skip_phases.is_none()),
         }
     }
 }
@@ -234,13 +237,18 @@ impl Apply {
     }
 }
 
-/// Not checked first: that the host does not serve may be why it is rolled back. Nor is it taken back: the other hosts may have to
-/// follow before there is a quorum.
-fn roll_back(running: String, dry_run: bool) -> anyhow::Result<()> {
+/// Does not check the host's health, which may be the reason for the rollback. A failed rollback is not undone, because
+/// other hosts may have to follow before the store has a quorum.
+fn roll_back(now: &Host, running: String, dry_run: bool, has_preflight: bool) -> anyhow::Result<()> {
     let name =
         release::behind(PREVIOUS).context("no previous release to roll back to: this host has not been upgraded")?;
     let old = release::host(&name)?;
     crate::lease_store::check_rollback(&old)?;
+    // A rollback that has already switched releases must be able to finish.
+    if has_preflight && running != name {
+        let (dir, stored) = (Path::new(RELEASES).join(&name), |api: &_| shared::after_take_back(api, &running));
+        host_setup::rollback::check(&dir, now.name(), || now.api(), stored, || host_volumes::of(now, None))?;
+    }
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
     // The release that is left may be unreadable, which must not prevent the rollback.
     let retire = release::host(&left).map(|left| Plan::retire(&left, &old)).unwrap_or_default();

@@ -1,0 +1,243 @@
+//! The preconditions of `kubeadm upgrade rollback`, which `docs/upgrade.md` lists by release.
+
+use std::path::Path;
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use crate::rest::{Api, KUBECONFIG_DIR, each};
+use crate::volumes::{ORPHANED, VolumeHost};
+use crate::{files, system};
+
+const CLOUD_VOLUMES: [&str; 7] = [
+    "awsElasticBlockStore",
+    "azureDisk",
+    "azureFile",
+    "cinder",
+    "gcePersistentDisk",
+    "portworxVolume",
+    "vsphereVolume",
+];
+/// The DER encodings of two curves' object identifiers.
+const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
+const P521: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
+
+/// The releases that differ in their preconditions, oldest first.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+enum Generation {
+    Release8da634bc,
+    Release25aef262,
+    Later,
+}
+
+impl Generation {
+    /// The first two releases print the same version, without a release number, but differ in their help text.
+    fn of(version: &str, help: &str) -> Self {
+        match (version.trim_end().ends_with("+coxswain"), help.starts_with("Founds, joins")) {
+            (false, _) => Self::Later,
+            (true, false) => Self::Release25aef262,
+            (true, true) => Self::Release8da634bc,
+        }
+    }
+}
+
+/// Fails if the release in the directory `previous` cannot take over the node, and names what to do first.
+///
+/// `stored` returns the cluster's configuration as the rollback leaves it. Checks that cannot run are skipped with a
+/// warning, because an unreachable API server may be the reason for the rollback.
+pub fn check(
+    previous: &Path,
+    node: &str,
+    connect: impl FnOnce() -> anyhow::Result<Api>,
+    stored: impl FnOnce(&Api) -> anyhow::Result<String>,
+    volumes: impl FnOnce() -> anyhow::Result<VolumeHost>,
+) -> anyhow::Result<()> {
+    let kubeadm = previous.join("kubeadm").to_string_lossy().into_owned();
+    let generation = Generation::of(&system::run(&kubeadm, &["--version"])?, &system::run(&kubeadm, &["--help"])?);
+    let mut obstacles = Vec::new();
+    if generation < Generation::Later {
+        obstacles.extend(unsupported_keys(&Path::new(KUBECONFIG_DIR).join("pki")));
+        eprintln!(
+            "warning: the previous release ignores revocations and needs manual steps afterwards: see \"Rollback \
+             steps by release\" in upgrade.md"
+        );
+    }
+    let check_cluster = || {
+        let api = connect()?;
+        obstacles.extend(rejected_setting(&kubeadm, &stored(&api)?)?);
+        if generation < Generation::Later {
+            obstacles.extend(unsupported_volumes(&api, node)?);
+            let orphans = volumes()?.volumes()?.into_iter().filter(|volume| volume.state == ORPHANED);
+            obstacles.extend(orphans.map(|orphan| {
+                format!(
+                    "it would erase the orphaned volume {}: run `kubeadm volumes adopt`",
+                    orphan.host_path.display()
+                )
+            }));
+        }
+        if generation == Generation::Release8da634bc {
+            obstacles.extend(api.list("/api/v1/services")?.iter().filter_map(pool_finalizer));
+        }
+        anyhow::Ok(())
+    };
+    check_cluster().unwrap_or_else(|error| eprintln!("warning: some rollback checks were skipped: {error:#}"));
+    ensure!(
+        obstacles.is_empty(),
+        "cannot roll back to the previous release:\n- {}\nTo roll back anyway, add --skip-phases preflight",
+        obstacles.join("\n- ")
+    );
+    Ok(())
+}
+
+/// Asks the previous release's own kubeadm, so this needs no list of the fields that each release added.
+fn rejected_setting(kubeadm: &str, stored: &str) -> anyhow::Result<Option<String>> {
+    let path = format!("/run/kubeadm-rollback-{}.yaml", std::process::id());
+    files::write(path.as_ref(), stored, files::PRIVATE)?;
+    let validated = system::run(kubeadm, &["config", "validate", "--config", &path]);
+    files::remove(path)?;
+    Ok(validated.err().and_then(|error| unknown_setting(&error.to_string())).map(|setting| {
+        format!(
+            "it rejects ConfigMap kube-system/kubeadm-config ({setting}): remove that setting, or first roll back the \
+             node that was given --config"
+        )
+    }))
+}
+
+/// Other validation errors can be about files that only control-plane nodes have.
+fn unknown_setting(error: &str) -> Option<String> {
+    let start =
+        ["unknown field", "unknown variant", "iptables or nftables"].iter().find_map(|text| error.find(text))?;
+    let setting = error[start..].split([',', '\n']).next()?;
+    Some(if setting.starts_with("iptables") { format!("the proxy mode must be {setting}") } else { setting.to_owned() })
+}
+
+fn unsupported_keys(pki: &Path) -> Vec<String> {
+    let entries = [pki.to_owned(), pki.join("etcd")].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let unsupported = |path: std::path::PathBuf| {
+        let keys = pki::key::public(&std::fs::read(&path).ok()?).ok()?;
+        let has = |curve: &[u8]| keys.iter().any(|key| key.windows(curve.len()).any(|part| part == curve));
+        let curve = if has(P521) { "P-521" } else { (has(P384) && path.ends_with("sa.key")).then_some("P-384")? };
+        Some(format!("it cannot use the {curve} key in {}: rotate to another key type", path.display()))
+    };
+    entries.filter_map(|entry| unsupported(entry.path())).collect()
+}
+
+/// Reads only the node's own pods and their volumes, which a worker's credentials allow.
+fn unsupported_volumes(api: &Api, node: &str) -> anyhow::Result<Vec<String>> {
+    let mut found = Vec::new();
+    for pod in api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))? {
+        let namespace = pod["metadata"]["namespace"].as_str().unwrap_or_default();
+        for volume in each(&pod["spec"]["volumes"]) {
+            let name = pod["metadata"]["name"].as_str().unwrap_or_default();
+            let ephemeral = volume.get("ephemeral").and(volume["name"].as_str()).map(|own| format!("{name}-{own}"));
+            let claim = match volume["persistentVolumeClaim"]["claimName"].as_str().or(ephemeral.as_deref()) {
+                Some(claim) => api.find(&format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{claim}"))?,
+                None => None,
+            };
+            let bound = match claim.as_ref().and_then(|claim| claim["spec"]["volumeName"].as_str()) {
+                Some(bound) => api.find(&format!("/api/v1/persistentvolumes/{bound}"))?,
+                None => None,
+            };
+            let problem = volume_problem(volume, &bound.unwrap_or_default());
+            found.extend(problem.map(|problem| format!("pod {namespace}/{name} {problem}")));
+        }
+    }
+    Ok(found)
+}
+
+/// `bound` is the PV behind the pod's volume, or null.
+fn volume_problem(volume: &Value, bound: &Value) -> Option<&'static str> {
+    let is_default_class = bound["metadata"]["annotations"][api::volumes::PROVISIONED_BY] == api::volumes::LOCAL;
+    if CLOUD_VOLUMES.iter().any(|kind| !volume[kind].is_null() || !bound["spec"][kind].is_null()) {
+        Some("uses an in-tree cloud volume: delete the pod")
+    } else if is_default_class && !bound["spec"]["local"].is_null() {
+        Some("uses a local PV of the default class, to which fsGroup would be applied again: drain the node")
+    } else {
+        None
+    }
+}
+
+fn pool_finalizer(service: &Value) -> Option<String> {
+    let metadata = &service["metadata"];
+    let is_held = each(&metadata["finalizers"]).any(|name| name == "service.kubernetes.io/load-balancer-cleanup");
+    let is_built_in = !metadata["annotations"]["coxswain.io/load-balancer-finalizer"].is_null();
+    let (namespace, name) = (metadata["namespace"].as_str()?, metadata["name"].as_str()?);
+    (is_held && is_built_in).then(|| {
+        format!(
+            "it would never remove the load-balancer-cleanup finalizer of Service {namespace}/{name}: run the \
+             controller manager once without --load-balancer-addresses"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn releases_are_recognized_by_their_version_and_help() {
+        for (version, help, expected) in [
+            ("kubeadm v1.36.0+coxswain\n", "Founds, joins, upgrades", Generation::Release8da634bc),
+            ("kubeadm v1.36.0+coxswain\n", "Create, join, upgrade", Generation::Release25aef262),
+            ("kubeadm v1.36.0+coxswain.0.2.0.5fa2c5be0000\n", "Create, join, upgrade", Generation::Later),
+        ] {
+            assert_eq!(Generation::of(version, help), expected);
+        }
+    }
+
+    #[test]
+    fn only_unknown_settings_prevent_a_rollback() {
+        for (error, expected) in [
+            ("error: invalid file: unknown field `monitoring`, expected one of a", Some("unknown field `monitoring`")),
+            ("error: mode must be iptables or nftables", Some("the proxy mode must be iptables or nftables")),
+            ("error: cannot read /etc/kubernetes/scheduler.yaml", None),
+        ] {
+            assert_eq!(unknown_setting(error).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn p521_keys_and_a_p384_service_account_key_are_unsupported() -> anyhow::Result<()> {
+        use base64::Engine as _;
+        let dir = tempfile::tempdir()?;
+        std::fs::create_dir(dir.path().join("etcd"))?;
+        for (file, curve) in [("sa.key", P384), ("ca.crt", P384), ("etcd/ca.crt", P521)] {
+            // A SubjectPublicKeyInfo of an EC key with a one-byte point.
+            let head = [0x30, 0x16, 0x30, 0x10, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
+            let der = base64::prelude::BASE64_STANDARD.encode([&head, curve, &[0x03, 0x02, 0x00, 0x04]].concat());
+            let pem = format!("-----BEGIN PUBLIC KEY-----\n{der}\n-----END PUBLIC KEY-----\n");
+            std::fs::write(dir.path().join(file), pem)?;
+        }
+        let found = unsupported_keys(dir.path());
+        assert!(matches!(&found[..], [sa, etcd] if sa.contains("P-384") && etcd.contains("P-521")), "{found:?}");
+        Ok(())
+    }
+
+    #[test]
+    fn cloud_volumes_and_local_volumes_of_the_default_class_are_unsupported() {
+        let default_class = |spec: Value| json!({"metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": "coxswain.io/local"}}, "spec": spec});
+        let claim = json!({"persistentVolumeClaim": {"claimName": "a"}});
+        for (volume, bound, expected) in [
+            (json!({"cinder": {}}), Value::Null, Some("cloud")),
+            (claim.clone(), json!({"spec": {"azureDisk": {}}}), Some("cloud")),
+            (claim.clone(), default_class(json!({"local": {}})), Some("fsGroup")),
+            (claim.clone(), default_class(json!({"hostPath": {}})), None),
+            (claim, json!({"spec": {"local": {}}}), None),
+        ] {
+            let problem = volume_problem(&volume, &bound);
+            assert_eq!(problem.is_some(), expected.is_some(), "{volume} {bound}");
+            assert!(problem.unwrap_or_default().contains(expected.unwrap_or_default()));
+        }
+    }
+
+    #[test]
+    fn a_cloud_controllers_finalizer_is_left_to_it() {
+        let finalizers = ["service.kubernetes.io/load-balancer-cleanup"];
+        let mut service = json!({"metadata": {"namespace": "a", "name": "b", "finalizers": finalizers}});
+        assert_eq!(pool_finalizer(&service), None);
+        service["metadata"]["annotations"] = json!({"coxswain.io/load-balancer-finalizer": "true"});
+        assert!(pool_finalizer(&service).is_some_and(|text| text.contains("a/b")));
+    }
+}
