@@ -75,6 +75,19 @@ subjects:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
+metadata: {name: "kubeadm:nodes-kubeadm-fleet", namespace: kube-system}
+rules:
+- {apiGroups: [""], resources: [configmaps], resourceNames: [kubeadm-fleet], verbs: [get, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "kubeadm:nodes-kubeadm-fleet", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "kubeadm:nodes-kubeadm-fleet"}
+subjects:
+- {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:nodes"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
 metadata: {name: "kubeadm:kubeadm-certs", namespace: kube-system}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [kubeadm-certs], verbs: [get]}

@@ -19,6 +19,7 @@ mod doctor;
 mod explain;
 mod firewall;
 mod fence;
+mod fleet_host;
 mod health;
 mod host_volumes;
 mod images;

@@ -245,6 +245,7 @@ impl Plan {
         let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()
             .then("preflight", [])
+            .then("stop", [attempt(Step::Stop(fleet::UNITS.into()))])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
             .then("cleanup-node", [attempt(Step::StopBackups), attempt(Step::CloseFirewall)])

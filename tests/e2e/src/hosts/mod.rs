@@ -9,6 +9,7 @@ mod disaster;
 mod emulator;
 mod families;
 mod firewall;
+mod fleet;
 mod founding;
 mod habits;
 mod installer;
@@ -113,6 +114,14 @@ pub const ALL: &[Case] = cases![
     habits::built_ins_yield_to_add_ons_across_upgrades,
     kubespray::kubespray_settings_create_upgrade_and_reset_a_cluster,
     kernel::installer_preflight_names_missing_kernel_features,
+    fleet::fleet_hosts_opt_in_and_the_plan_names_the_others,
+    fleet::fleet_is_upgraded_and_rolled_back_without_a_pod_restart,
+    fleet::fleet_survives_hosts_that_lose_power_midway,
+    fleet::fleet_refuses_a_corrupt_tarball,
+    fleet::fleet_is_reconfigured_after_a_drain_that_respects_budgets,
+    fleet::fleet_refuses_forged_and_replayed_orders,
+    fleet::fleet_stops_at_a_kubelet_that_cannot_start,
+    fleet::fleet_of_three_control_planes_from_the_last_release,
     installer::installer_names_missing_prerequisites,
     installer::installer_makes_two_nodes_offline,
     installer::installer_upgrades_when_it_is_run_again,

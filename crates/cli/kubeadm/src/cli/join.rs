@@ -47,6 +47,9 @@ pub struct Join {
     /// Key that decrypts the kubeadm-certs Secret; without it, copy the CAs and keys to this host first
     #[arg(long)]
     certificate_key: Option<String>,
+    /// Opt in to `kubeadm fleet` with this pin; `kubeadm token create --print-join-command` adds it
+    #[arg(long)]
+    fleet_pin: Option<fleet::Pin>,
     /// JoinConfiguration file (kubeadm.k8s.io/v1beta4); flags override its values
     #[arg(long)]
     config: Option<PathBuf>,
@@ -84,6 +87,7 @@ impl Join {
         carry_out(plan, phase.as_deref(), &run, &host)?;
         if !run.dry_run && phase.is_none() {
             println!("\nThis node has joined the cluster.");
+            self.fleet_pin.iter().try_for_each(fleet::enable)?;
         }
         Ok(())
     }

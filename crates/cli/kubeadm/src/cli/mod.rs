@@ -68,6 +68,8 @@ enum Command {
     /// Upgrade this node to the installed package, or apply a new configuration
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
+    /// Upgrade, reconfigure or roll back all hosts with one command
+    Fleet(fleet::Fleet),
     /// Back up the cluster's store, CAs, keys and configuration to a tar archive
     Backup {
         /// Path of the backup archive to write; it contains the cluster's private keys
@@ -340,6 +342,7 @@ fn as_in_go(command: clap::Command) -> clap::Command {
 pub fn run(cli: Cli) -> anyhow::Result<()> {
     let level =
         if matches!(cli.command, Command::Certs(certs::Certs::Keep) | Command::VirtualIp) { "info" } else { "off" };
+    let level = if matches!(&cli.command, Command::Fleet(fleet) if fleet.is_agent()) { "info" } else { level };
     daemon::telemetry::init_to(&cli.log, level, Default::default());
     match cli.command {
         Command::Init(args) => args.run(),
@@ -355,6 +358,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Certs(args) => args.run(),
         Command::Kubeconfig(args) => args.run(),
         Command::Upgrade(args) => args.run(),
+        Command::Fleet(args) => args.run(std::sync::Arc::new(Host::current()?)),
         Command::Backup { file, dry_run } => {
             Plan::default().then("backup", [Step::Backup(file)]).run(&Host::control_plane()?, dry_run)
         }

@@ -107,7 +107,7 @@ impl Tokens {
         if asked.print_join_command {
             let server = client::kubeconfig::read(&self.kubeconfig)?.server;
             let endpoint = server.authority().map(ToString::to_string).unwrap_or_default();
-            said = grants[0].token.join_command(&endpoint, &Shared::fetch(&api)?.bundle);
+            said = grants[0].token.join_command(&endpoint, &Shared::fetch(&api)?.bundle) + &fleet::join_flag(&api);
             said.extend(asked.certificate_key.iter().map(|key| format!(" --control-plane --certificate-key {key}")));
         }
         let path = format!("{SECRETS}{}", if self.dry_run { "?dryRun=All" } else { "" });

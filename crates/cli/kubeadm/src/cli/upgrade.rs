@@ -67,6 +67,9 @@ pub struct Target {
     /// Configuration file to apply; on a control-plane node it also updates the kubeadm-config ConfigMap
     #[arg(long)]
     config: Option<PathBuf>,
+    /// Start from this node's own settings instead of the kubeadm-config ConfigMap
+    #[arg(long)]
+    ignore_stored_config: bool,
     /// Ignored: use --skip-phases=preflight to skip the preflight checks
     #[arg(long, hide = true)]
     ignore_preflight_errors: Vec<String>,
@@ -96,14 +99,8 @@ impl Target {
     }
 
     fn host(&self, now: &Host) -> anyhow::Result<(Host, Upgrading)> {
-        let stored = match now.api()?.get(shared::PATH) {
-            // After `move-leases`, a load balancer has no ready API server until this command has run.
-            Err(error) if now.is_control_plane => now.api_at(now.address())?.get(shared::PATH).map_err(|_| error)?,
-            found => found?,
-        };
-        // A change that admission has deferred already applies to this host.
-        let deferred = if Write::Config.is_deferred() { shared::after_upload(&stored)? } else { None };
-        let mut new = shared::configured(now, &deferred.unwrap_or(stored))?;
+        let own = Host { lacks_load_balancer_unit: false, ..now.clone() };
+        let mut new = if self.ignore_stored_config { own } else { with_stored_config(now)? };
         let cluster_virtual_ip = new.virtual_ip();
         let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
         for phase in &run.skip_phases {
@@ -157,6 +154,18 @@ impl Target {
         new.complete_endpoint();
         Ok((new, run.upgrading))
     }
+}
+
+/// Returns the host with the settings of the ConfigMap `kubeadm-config`.
+fn with_stored_config(now: &Host) -> anyhow::Result<Host> {
+    let stored = match now.api()?.get(shared::PATH) {
+        // After `move-leases`, a load balancer has no ready API server until this command has run.
+        Err(error) if now.is_control_plane => now.api_at(now.address())?.get(shared::PATH).map_err(|_| error)?,
+        found => found?,
+    };
+    // A change that admission has deferred already applies to this host.
+    let deferred = if Write::Config.is_deferred() { shared::after_upload(&stored)? } else { None };
+    shared::configured(now, &deferred.unwrap_or(stored))
 }
 
 impl Upgrade {

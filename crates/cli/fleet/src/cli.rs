@@ -1,0 +1,324 @@
+//! The commands of `kubeadm fleet`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write as _;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use clap::{Args, Subcommand};
+use gosyntax::duration::parse as duration;
+use host_setup::files::{self, PRIVATE};
+use host_setup::rest::Api;
+use host_setup::system::{self, systemctl};
+use jiff::{SignedDuration, Timestamp};
+
+use crate::host::Host;
+use crate::local::{self, AGENT_UNIT, PACKAGES, State, Trust};
+use crate::order::{Action, Order, Pin, SigningKey};
+use crate::report::Phase;
+use crate::schedule::{Progress, Rollout};
+use crate::status::{self, Status};
+use crate::{agent, cluster, package, plan, step};
+
+/// The arguments of `kubeadm fleet`.
+#[derive(Debug, Args)]
+pub struct Fleet {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create the signing key if it is missing, opt this control-plane node in, and print the command for the others
+    Init(Key),
+    /// Opt this host in: it then runs, as root, every release and configuration that is signed with the pinned key
+    Enable {
+        /// Cluster and public key to trust, as printed by `kubeadm fleet init`
+        pin: Pin,
+    },
+    /// Opt this host out
+    Disable,
+    /// Upgrade or reconfigure all hosts: control-plane nodes one at a time, then workers in batches
+    Apply {
+        /// Release tarballs or .deb files of one version, one for each architecture and format in the cluster
+        #[arg(required_unless_present = "config")]
+        packages: Vec<PathBuf>,
+        /// Configuration file to apply to all hosts; its InitConfiguration is ignored [default: hosts keep their settings]
+        #[arg(long)]
+        config: Option<PathBuf>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Undo the last `kubeadm fleet apply` on the hosts that it changed
+    Rollback(Options),
+    /// Show the last order, and each host's release and progress
+    Status {
+        /// Show progress until the order ends, and fail unless it completes
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Cancel the order; a host that is already restarting its components finishes
+    Cancel(Key),
+    /// Follow orders; the kube-fleet unit runs this
+    #[command(hide = true)]
+    Agent,
+    /// Carry out the accepted order; the kube-fleet-step unit runs this
+    #[command(hide = true)]
+    Step,
+}
+
+#[derive(Debug, Args)]
+struct Key {
+    /// File with the private key that signs orders
+    #[arg(long, default_value = "/var/lib/kubeadm/fleet.key")]
+    key: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct Options {
+    #[command(flatten)]
+    key: Key,
+    /// Number of workers to change at the same time
+    #[arg(long, default_value = "1")]
+    batch_size: NonZeroUsize,
+    /// Drain each node first, respecting PodDisruptionBudgets; evicted pods lose their emptyDir data
+    #[arg(long)]
+    drain: bool,
+    /// Time after which an unfinished drain stops the rollout
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    drain_timeout: Duration,
+    /// Time after which workers go on without one host that is not Ready during or after its turn
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    host_timeout: Duration,
+    /// Time during which hosts that were off can still catch up
+    #[arg(long, default_value = "168h", value_parser = duration)]
+    valid_for: Duration,
+    /// Print the plan without ordering anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not prompt for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Exit once the order is published, instead of showing its progress
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl Fleet {
+    /// Whether the command is the daemon, which writes logs.
+    pub fn is_agent(&self) -> bool {
+        matches!(self.command, Command::Agent)
+    }
+
+    /// Runs the command on this host.
+    pub fn run(self, host: Arc<dyn Host>) -> anyhow::Result<()> {
+        let is_local =
+            matches!(self.command, Command::Enable { .. } | Command::Disable | Command::Agent | Command::Step);
+        ensure!(is_local || host.control_plane_address().is_some(), "this command must be run on a control-plane node");
+        match self.command {
+            Command::Init(key) => init(&*host, &key),
+            Command::Enable { pin } => enable(&pin),
+            Command::Disable => disable(&*host),
+            Command::Apply { packages, config, options } => apply(&*host, &packages, config.as_deref(), &options),
+            Command::Rollback(options) => {
+                let pin = Trust::read()?.pin;
+                let change = State::read()?.ordered_change.context("this host has seen no `kubeadm fleet apply`")?;
+                options.order(&*host, &pin, &Status::fetch(&*host, &pin)?, Action::Rollback { change }, &[])
+            }
+            Command::Status { wait: true } => status::follow(&*host, &Trust::read()?.pin, None),
+            Command::Status { wait: false } => {
+                let pin = Trust::read()?.pin;
+                Status::fetch(&*host, &pin).map(|status| print!("{}", status.render(&pin)))
+            }
+            Command::Cancel(key) => cancel(&*host, &key),
+            Command::Agent => agent::run(host),
+            Command::Step => step::run(&*host),
+        }
+    }
+}
+
+impl Key {
+    fn read(&self) -> anyhow::Result<SigningKey> {
+        let text = files::text(&self.key).context("the signing key is needed: set --key to its file")?;
+        SigningKey::parse(&text).with_context(|| format!("invalid key file {}", self.key.display()))
+    }
+
+    fn read_pinned(&self, pin: &Pin) -> anyhow::Result<SigningKey> {
+        let key = self.read()?;
+        ensure!(key.pin(pin.cluster())? == *pin, "{} is not the key that this host has pinned", self.key.display());
+        Ok(key)
+    }
+}
+
+fn init(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
+    let pin = match Trust::read() {
+        Ok(trust) => key.read_pinned(&trust.pin).map(|_| trust.pin)?,
+        Err(_) => {
+            if files::read(&key.key)?.is_none() {
+                files::write(&key.key, &format!("{}\n", hex::encode(rand::random::<[u8; 32]>())), PRIVATE)?;
+            }
+            key.read()?.pin(&cluster::id(&host.connect()?)?)?
+        }
+    };
+    enable(&pin)?;
+    println!(
+        "The signing key is {}. It gives root access to every host that opts in, and backups do not include it: keep \
+         a copy in a safe place.\n\nTo opt in another host, run on it as root:\n\n  kubeadm fleet enable {pin}",
+        key.key.display()
+    );
+    Ok(())
+}
+
+/// Pins a key on this host and starts its agent.
+pub fn enable(pin: &Pin) -> anyhow::Result<()> {
+    let package_dir = std::env::current_exe()?.parent().context("cannot find kubeadm's directory")?.to_owned();
+    ensure!(package_dir.join("version").exists(), "run the kubeadm of the installed package");
+    system::run(&format!("{}/current/kubeadm", local::RELEASES), &["fleet", "--help"])
+        .map_err(|_| anyhow::anyhow!("this host runs an older release: run `kubeadm upgrade apply` first"))?;
+    let pinned = Trust::read().ok().map(|trust| trust.pin);
+    ensure!(
+        pinned.as_ref().is_none_or(|pinned| pinned == pin),
+        "this host has pinned another key or cluster: run `kubeadm fleet disable` first"
+    );
+    if pinned.is_none() || State::read().is_err() {
+        systemctl("stop", &[AGENT_UNIT])?;
+        files::private_dir(local::DIR.as_ref())?;
+        State { id: hex::encode(rand::random::<[u8; 16]>()), ..State::default() }.enter(Phase::Idle, "")?;
+    }
+    Trust { pin: pin.clone(), package_dir }.write()?;
+    systemctl("enable", &[AGENT_UNIT])?;
+    systemctl("restart", &[AGENT_UNIT])?;
+    println!("This host now follows signed fleet orders.");
+    Ok(())
+}
+
+fn disable(host: &dyn Host) -> anyhow::Result<()> {
+    systemctl("stop", &[AGENT_UNIT])?;
+    if local::is_step_active()? {
+        systemctl("start", &[AGENT_UNIT])?;
+        anyhow::bail!("this host is carrying out an order: wait for it, or run `kubeadm fleet cancel`");
+    }
+    systemctl("disable", &[AGENT_UNIT])?;
+    files::remove(local::DIR)?;
+    if let Err(error) = host.connect().and_then(|api| cluster::set_report(&api, host.node_name(), None)) {
+        eprintln!("warning: plans include this host until you run this command again: {error:#}");
+    }
+    println!("This host no longer follows fleet orders.");
+    Ok(())
+}
+
+/// Returns the flag, after a space, with which a joining host pins what this host has pinned.
+///
+/// It is empty unless this host has opted in to the cluster behind `api`. The pin never comes from the API.
+pub fn join_flag(api: &Api) -> String {
+    let trust = Trust::read().ok().filter(|trust| cluster::id(api).is_ok_and(|id| id == trust.pin.cluster()));
+    trust.map(|trust| format!(" --fleet-pin {}", trust.pin)).unwrap_or_default()
+}
+
+fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Options) -> anyhow::Result<()> {
+    let trust = Trust::read()?;
+    let inspect = |path: &PathBuf| package::inspect(path).with_context(|| format!("cannot use {}", path.display()));
+    let inspected = paths.iter().map(inspect).collect::<anyhow::Result<_>>()?;
+    let change = plan::change(inspected, config.map(files::text).transpose()?.as_deref())?;
+    for (path, package) in paths.iter().zip(&change.packages) {
+        println!("{}  {}", package.sha256, path.display());
+    }
+    // A newer release may have settings that the installed kubeadm cannot check.
+    if let Some(config) = change.config.as_ref().filter(|_| paths.is_empty()) {
+        let file = format!("{}/plan-{}.yaml", local::DIR, std::process::id());
+        files::write(file.as_ref(), config, PRIVATE)?;
+        let kubeadm = trust.package_dir.join("kubeadm").to_string_lossy().into_owned();
+        let diff = system::run(&kubeadm, &["upgrade", "diff", "--ignore-stored-config", "--config", &file]);
+        files::remove(file)?;
+        print!("Changes on this host:\n{}", diff.context("invalid configuration")?);
+    }
+    options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Apply(change), paths)
+}
+
+fn cancel(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
+    let pin = Trust::read()?.pin;
+    let (key, status) = (key.read_pinned(&pin)?, Status::fetch(host, &pin)?);
+    let order = new_order(&pin, &status, Action::Cancel)?;
+    status.published.replace(&host.connect()?, &key.sign(&order), &Rollout::default())?;
+    println!("The order is cancelled. A host that is already restarting its components finishes.");
+    Ok(())
+}
+
+/// Returns an order that names no host. Its sequence number follows the clock, so it increases even after a restore.
+fn new_order(pin: &Pin, status: &Status, action: Action) -> anyhow::Result<Order> {
+    let (now, published) = (Timestamp::now(), status.current().map_or(0, |(order, _)| order.sequence));
+    Ok(Order {
+        cluster: pin.cluster().to_owned(),
+        sequence: (State::read()?.sequence.max(published) + 1).max(now.as_second().try_into()?),
+        expires: now,
+        action,
+        hosts: BTreeMap::new(),
+        batch_size: 1,
+        host_timeout: SignedDuration::ZERO,
+        drain_timeout: None,
+    })
+}
+
+impl Options {
+    /// Shows the plan, publishes the order once it is confirmed, and shows its progress.
+    fn order(
+        &self,
+        host: &dyn Host,
+        pin: &Pin,
+        status: &Status,
+        action: Action,
+        paths: &[PathBuf],
+    ) -> anyhow::Result<()> {
+        let plan = plan::make(pin, &action, &status.nodes);
+        print!("\n{}\n", plan.table);
+        ensure!(
+            plan.blockers.is_empty(),
+            "every control-plane node must take part, but {} cannot",
+            plan.blockers.join(", ")
+        );
+        if !plan.has_work {
+            println!("No host has anything to do.");
+            return Ok(());
+        }
+        println!(
+            "Control-plane nodes go one at a time, each after a backup, then workers {} at a time. {}",
+            self.batch_size,
+            if self.drain { "Each node is drained first." } else { "Pods keep running." }
+        );
+        if self.dry_run {
+            return Ok(());
+        }
+        ensure!(
+            !matches!(status.current(), Some((_, Progress::Ongoing))),
+            "an order is in progress: see `kubeadm fleet status`, and wait for it or run `kubeadm fleet cancel`"
+        );
+        let key = self.key.read_pinned(pin)?;
+        ensure!(self.yes || confirm()?, "nothing was ordered");
+        let order = Order {
+            expires: Timestamp::now().checked_add(self.valid_for)?,
+            hosts: plan.hosts,
+            batch_size: self.batch_size.get(),
+            host_timeout: self.host_timeout.try_into()?,
+            drain_timeout: self.drain.then(|| SignedDuration::try_from(self.drain_timeout)).transpose()?,
+            ..new_order(pin, status, action)?
+        };
+        for (path, package) in paths.iter().zip(order.packages()) {
+            package::store(PACKAGES.as_ref(), package, File::open(path)?)?;
+        }
+        let published = status.published.replace(&host.connect()?, &key.sign(&order), &Rollout::default());
+        published.context("cannot publish the order")?;
+        println!("The order is published, and continues without this command. See `kubeadm fleet status`.");
+        if self.no_wait { Ok(()) } else { status::follow(host, pin, Some(order.sequence)) }
+    }
+}
+
+fn confirm() -> anyhow::Result<bool> {
+    print!("Are you sure you want to proceed? [y/N]: ");
+    std::io::stdout().flush()?;
+    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
+}

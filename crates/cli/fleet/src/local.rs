@@ -1,0 +1,115 @@
+//! The host's files, which `kubeadm reset` deletes, and its two units.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use host_setup::files::{self, PRIVATE};
+use host_setup::system::systemctl;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::order::{Format, Pin, Signed};
+use crate::report::{Applied, Installation, Phase};
+
+pub const AGENT_UNIT: &str = "kube-fleet";
+pub const STEP_UNIT: &str = "kube-fleet-step";
+/// The systemd units of the agent and of the step that it starts.
+pub const UNITS: [&str; 2] = [AGENT_UNIT, STEP_UNIT];
+
+pub const RELEASES: &str = "/opt/coxswain";
+pub const DIR: &str = "/opt/coxswain/fleet";
+/// Outside `/etc/kubernetes`, where `kube-certs` writes what it reads from the API. The agent cannot write it either.
+const TRUST: &str = "/opt/coxswain/fleet/trust.json";
+const STATE: &str = "/opt/coxswain/fleet/agent/state.json";
+/// Packages, named by their SHA-256.
+pub const PACKAGES: &str = "/opt/coxswain/fleet/agent/packages";
+
+fn read<T: DeserializeOwned>(path: &str) -> anyhow::Result<T> {
+    let text = files::read(path.as_ref())?
+        .context("this host has not opted in: run `kubeadm fleet init` or `kubeadm fleet enable`")?;
+    serde_json::from_str(&text).with_context(|| format!("{path} is corrupt: run `kubeadm fleet enable` again"))
+}
+
+/// What root decided when the host opted in.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Trust {
+    pub pin: Pin,
+    /// The directory of the installed package's programs.
+    pub package_dir: PathBuf,
+}
+
+impl Trust {
+    pub fn read() -> anyhow::Result<Self> {
+        read(TRUST)
+    }
+
+    pub fn write(&self) -> anyhow::Result<()> {
+        files::write(TRUST.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE)
+    }
+
+    pub fn installation(&self, state: &State) -> Installation {
+        let format = if self.package_dir.join("SHA256SUMS").exists() {
+            Format::Tarball
+        } else if Path::new("/var/lib/dpkg/info/coxswain.list").exists() {
+            Format::Deb
+        } else {
+            Format::Rpm
+        };
+        let (release, previous) = (release("current").unwrap_or_default(), release("previous"));
+        let is_interrupted = self::release("left").is_some_and(|left| left != release);
+        let is_last =
+            |applied: &Applied| previous.as_ref() == Some(&applied.from) && (release == applied.to || is_interrupted);
+        Installation {
+            format,
+            architecture: daemon::architecture().to_owned(),
+            package_version: files::text(self.package_dir.join("version")).unwrap_or_default().trim().to_owned(),
+            last_change: state.last_change.clone().filter(is_last),
+            release,
+            is_interrupted,
+        }
+    }
+}
+
+/// Returns the name of the release behind one of kubeadm's links.
+pub fn release(link: &str) -> Option<String> {
+    Some(std::fs::read_link(Path::new(RELEASES).join(link)).ok()?.to_str()?.to_owned())
+}
+
+/// The host's progress. The step writes it while its unit is active, and the agent at all other times.
+#[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct State {
+    /// In the same file as `sequence`, so that a host that loses its sequence number matches no earlier order.
+    pub id: String,
+    /// The highest sequence number that the host has seen, and that order.
+    pub sequence: u64,
+    pub order: Option<Signed>,
+    pub phase: Phase,
+    pub message: String,
+    /// How often the step has started, and the release that was active before the first time.
+    pub attempts: u32,
+    pub release_before: String,
+    /// Whether the step cordoned the Node, and so must uncordon it.
+    pub has_cordoned: bool,
+    /// The ID of the last change that was ordered, and the last change that took effect on this host.
+    pub ordered_change: Option<String>,
+    pub last_change: Option<Applied>,
+}
+
+impl State {
+    pub fn read() -> anyhow::Result<Self> {
+        read(STATE)
+    }
+
+    /// Sets the phase and the message, and saves the whole state.
+    pub fn enter(&mut self, phase: Phase, message: &str) -> anyhow::Result<()> {
+        (self.phase, self.message) = (phase, message.to_owned());
+        files::ensure(STATE.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
+    }
+}
+
+pub fn is_step_active() -> anyhow::Result<bool> {
+    Ok(!matches!(systemctl("show --value --property=ActiveState", &[STEP_UNIT])?.trim(), "inactive" | "failed"))
+}

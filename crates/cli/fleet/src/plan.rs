@@ -1,0 +1,169 @@
+//! Decides which hosts an order names, and describes it for confirmation. Pure.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use host_setup::{table, yaml};
+use serde_json::Value;
+
+use crate::cluster::Node;
+use crate::order::{Action, Change, Member, Package, Pin};
+use crate::report::{Report, Work};
+
+const SHARED_KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
+const MAX_CONFIG_BYTES: usize = 128 << 10;
+
+pub struct Plan {
+    pub hosts: BTreeMap<String, Member>,
+    pub table: String,
+    pub has_work: bool,
+    /// The control-plane nodes that cannot take part. Workers must not get ahead of them.
+    pub blockers: Vec<String>,
+}
+
+/// Replaces control characters, because a node chooses the text of its report.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// Returns the report of a host that can take orders, or why it cannot.
+pub fn report<'a>(pin: &Pin, node: &'a Node) -> anyhow::Result<&'a Report> {
+    // Releases without the agent have no release number here. After a downgrade, their Node still has a report.
+    ensure!(!node.kubelet_version.ends_with("+coxswain"), "it runs an older release: upgrade it by hand, then opt in");
+    let report = node.report.as_ref().context("it has not opted in: run `kubeadm fleet enable` on it")?;
+    ensure!(report.pin.as_ref() == Some(pin), "it has pinned another key or cluster");
+    Ok(report)
+}
+
+pub fn release(node: &Node) -> String {
+    match node.report.as_ref().map(|report| &report.installation) {
+        Some(it) if !node.kubelet_version.ends_with("+coxswain") => {
+            printable(&it.release) + if it.is_interrupted { " (partly)" } else { "" }
+        }
+        _ => printable(&node.kubelet_version),
+    }
+}
+
+pub fn make(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
+    let mut plan = Plan { hosts: BTreeMap::new(), table: String::new(), has_work: false, blockers: Vec::new() };
+    let mut rows = Vec::new();
+    for node in nodes {
+        let text = match report(pin, node).and_then(|report| Ok((report, report.installation.work(action)?))) {
+            Ok((report, work)) => {
+                plan.hosts
+                    .insert(node.name.clone(), Member { id: report.id.clone(), control_plane: node.control_plane });
+                plan.has_work |= work != Work::Nothing;
+                describe(&work) + if node.not_ready_since.is_some() { " (not Ready now)" } else { "" }
+            }
+            Err(reason) => {
+                plan.blockers.extend(node.control_plane.map(|_| node.name.clone()));
+                format!("SKIP: {reason}")
+            }
+        };
+        rows.push([node.name.clone(), node.role().to_owned(), release(node), printable(&text)]);
+    }
+    Plan { table: table::render(["NODE", "ROLE", "RELEASE", "PLAN"], rows.into_iter()), ..plan }
+}
+
+fn describe(work: &Work<'_>) -> String {
+    match work {
+        Work::Nothing => "nothing to do".to_owned(),
+        Work::Rollback { to } => format!("roll back to {to}"),
+        Work::Apply { package, version, config } => {
+            let settings = if config.is_some() { " with the new configuration" } else { "" };
+            match package {
+                Some(package) => {
+                    format!("install the {} {} of {version}{settings}", package.architecture, package.format)
+                }
+                None => format!("restart the installed version {version}{settings}"),
+            }
+        }
+    }
+}
+
+/// Combines inspected packages and their versions with a configuration file.
+pub fn change(inspected: Vec<(Package, String)>, config: Option<&str>) -> anyhow::Result<Change> {
+    let mut change = Change { config: config.map(shared_documents).transpose()?, ..Change::default() };
+    for (package, version) in inspected {
+        let first = change.version.get_or_insert_with(|| version.clone());
+        ensure!(*first == version, "the packages have different versions: {first} and {version}");
+        let Package { format, architecture, .. } = &package;
+        let is_repeated = change.packages.iter().any(|one| one.format == *format && one.architecture == *architecture);
+        ensure!(!is_repeated, "more than one {architecture} {format} was given");
+        change.packages.push(package);
+    }
+    Ok(change)
+}
+
+/// Leaves out an InitConfiguration: it describes one host and can hold tokens, and every node can read the order.
+fn shared_documents(text: &str) -> anyhow::Result<String> {
+    ensure!(text.len() <= MAX_CONFIG_BYTES, "the configuration is larger than {} KiB", MAX_CONFIG_BYTES >> 10);
+    let mut kept = Vec::new();
+    for document in yaml::documents(text) {
+        let value: Value = daemon::config::yaml(&document)
+            .map_err(|error| anyhow::anyhow!("invalid configuration: {}", error.without_snippet()))?;
+        match value["kind"].as_str().unwrap_or_default() {
+            "InitConfiguration" => {}
+            kind if SHARED_KINDS.contains(&kind) => kept.push(document.trim_start_matches('\n').to_owned()),
+            kind => {
+                bail!("the configuration has kind {kind:?}, but only {} apply to all hosts", SHARED_KINDS.join(", "))
+            }
+        }
+    }
+    ensure!(!kept.is_empty(), "the configuration has none of {}", SHARED_KINDS.join(", "));
+    Ok(kept.join("---\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::order::Format;
+    use crate::order::tests::key;
+    use crate::report::tests::{installation, upgrade};
+
+    #[test]
+    fn hosts_that_cannot_take_part_are_named_and_left_out() -> anyhow::Result<()> {
+        let node = |name: &str, seed, format| {
+            let installation = installation(format, "amd64", "1");
+            let report = Some(Report { pin: key(seed).pin("c").ok(), installation, ..Report::default() });
+            Node { name: name.into(), report, ..Node::default() }
+        };
+        let nodes = [
+            Node { control_plane: Some([192, 0, 2, 1].into()), ..node("rpm", 1, Format::Rpm) },
+            node("fits", 1, Format::Tarball),
+            node("other", 2, Format::Tarball),
+            Node { report: None, ..node("out", 1, Format::Tarball) },
+            Node { kubelet_version: "\x1b+coxswain".into(), ..node("old", 1, Format::Tarball) },
+        ];
+        let plan = make(&key(1).pin("c")?, &upgrade("2"), &nodes);
+        assert_eq!(Vec::from_iter(plan.hosts.keys()), ["fits"]);
+        assert_eq!(plan.blockers, ["rpm"]);
+        let expected = [".rpm of 2", "install the amd64 tarball", "another key", "not opted in", "older release"];
+        for (line, expected) in plan.table.lines().skip(1).zip(expected) {
+            assert!(line.contains(expected) && !line.contains('\x1b'), "{line}");
+        }
+        assert!(plan.has_work && !make(&key(1).pin("c")?, &upgrade("1"), &nodes).has_work);
+        Ok(())
+    }
+
+    #[test]
+    fn packages_must_have_one_version_and_differ_in_format_or_architecture() {
+        let package = |architecture: &str, version: &str| {
+            let package =
+                Package { format: Format::Deb, architecture: architecture.into(), sha256: "".into(), size: 0 };
+            (package, version.to_owned())
+        };
+        for (architecture, version, is_valid) in [("arm64", "2", true), ("arm64", "3", false), ("amd64", "2", false)] {
+            assert_eq!(change(vec![package("amd64", "2"), package(architecture, version)], None).is_ok(), is_valid);
+        }
+    }
+
+    #[test]
+    fn only_documents_for_all_hosts_enter_the_order() -> anyhow::Result<()> {
+        let init = "kind: InitConfiguration\ncertificateKey: sesame\n";
+        let shared = "kind: ClusterConfiguration\n---\nkind: KubeletConfiguration\n";
+        assert_eq!(shared_documents(&format!("{init}---\n{shared}"))?, shared);
+        assert!([init, "kind: JoinConfiguration", "a: ["].iter().all(|text| shared_documents(text).is_err()));
+        Ok(())
+    }
+}

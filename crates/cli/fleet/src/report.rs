@@ -1,0 +1,164 @@
+//! What a host reports in its Node, and what an order means for it. Pure.
+
+use anyhow::{bail, ensure};
+use serde::{Deserialize, Serialize};
+
+use crate::order::{Action, Format, Package, Pin};
+
+/// Only the host itself can write its report. Unknown fields are ignored, because hosts run different releases.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Report {
+    pub pin: Option<Pin>,
+    pub id: String,
+    pub installation: Installation,
+    /// The last order that the host accepted, to which `phase` and `message` belong.
+    pub sequence: u64,
+    pub phase: Phase,
+    pub message: String,
+    /// Why the host refuses the published order.
+    pub refusal: Option<String>,
+}
+
+/// A host's progress in an order. A newer order starts again at `Idle` or `Fetching`, but never during `Running`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
+pub enum Phase {
+    /// The order does not name the host.
+    #[default]
+    Idle,
+    /// Leads to `Waiting`, to `Done` if the host has nothing to do, or to `Failed` if it cannot take part.
+    Fetching,
+    /// Leads to `Running` on the host's turn.
+    Waiting,
+    /// Leads to `Done` or `Failed`, or back to `Waiting` if the rollout stops before the host switches releases.
+    Running,
+    Done,
+    Failed,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Installation {
+    pub format: Format,
+    pub architecture: String,
+    /// The version of the installed package, which need not be running.
+    pub package_version: String,
+    /// The name of the active release: a version, a hyphen and a digest of the settings.
+    pub release: String,
+    /// Whether some daemons may still run another release.
+    pub is_interrupted: bool,
+    /// The ordered change that `kubeadm upgrade rollback` would undo.
+    pub last_change: Option<Applied>,
+}
+
+/// A change that moved a host from one release to another.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+pub struct Applied {
+    pub change: String,
+    pub from: String,
+    pub to: String,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Work<'a> {
+    Nothing,
+    /// Installs the package, if there is one, and applies the installed version.
+    Apply {
+        package: Option<&'a Package>,
+        version: &'a str,
+        config: Option<&'a str>,
+    },
+    Rollback {
+        to: &'a str,
+    },
+}
+
+impl Installation {
+    /// Returns what the host must do for an action, or why it cannot take part.
+    pub fn work<'a>(&'a self, action: &'a Action) -> anyhow::Result<Work<'a>> {
+        let change = match action {
+            Action::Apply(change) => change,
+            Action::Rollback { change } => {
+                let applied = self.last_change.as_ref().filter(|applied| applied.change == *change);
+                return Ok(applied.map_or(Work::Nothing, |applied| Work::Rollback { to: &applied.from }));
+            }
+            Action::Cancel => return Ok(Work::Nothing),
+        };
+        let Some((running, _)) = self.release.rsplit_once('-') else { bail!("it has no active release") };
+        let version = change.version.as_deref().unwrap_or(running);
+        if version == running && change.config.is_none() && !self.is_interrupted {
+            return Ok(Work::Nothing);
+        }
+        let Self { format, architecture, package_version, .. } = self;
+        let package = change.packages.iter().find(|one| one.format == *format && one.architecture == *architecture);
+        // Applying settings with another installed version would be an upgrade that nobody ordered.
+        ensure!(
+            package.is_some() || package_version == version,
+            "it has version {package_version} installed: {} the {architecture} {format} of {version}",
+            if *format == Format::Rpm { "first install on it" } else { "also pass" }
+        );
+        Ok(Work::Apply { package, version, config: change.config.as_deref() })
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use crate::order::Change;
+
+    pub fn installation(format: Format, architecture: &str, installed: &str) -> Installation {
+        let (architecture, package_version) = (architecture.to_owned(), installed.to_owned());
+        Installation { format, architecture, package_version, release: "1-0a0a0a0a".into(), ..Default::default() }
+    }
+
+    /// An upgrade with tarballs for two architectures.
+    pub fn upgrade(version: &str) -> Action {
+        let tarball =
+            |name: &str| Package { format: Format::Tarball, architecture: name.into(), sha256: name.into(), size: 1 };
+        let packages = vec![tarball("amd64"), tarball("arm64")];
+        Action::Apply(Change { version: Some(version.into()), packages, config: None })
+    }
+
+    #[test]
+    fn a_host_needs_the_package_of_its_format_and_architecture_unless_that_version_is_installed() {
+        let action = upgrade("2");
+        for (format, architecture, installed, expected) in [
+            (Format::Tarball, "arm64", "1", r#"sha256: "arm64""#),
+            (Format::Tarball, "amd64", "2", r#"sha256: "amd64""#),
+            (Format::Tarball, "riscv64", "1", "also pass the riscv64 tarball of 2"),
+            (Format::Deb, "amd64", "1", "also pass the amd64 .deb of 2"),
+            (Format::Rpm, "amd64", "1", "first install on it the amd64 .rpm of 2"),
+            (Format::Rpm, "amd64", "2", r#"package: None, version: "2""#),
+        ] {
+            let host = installation(format, architecture, installed);
+            let work = host.work(&action).map_or_else(|error| error.to_string(), |work| format!("{work:?}"));
+            assert!(work.contains(expected), "{work}");
+        }
+    }
+
+    #[test]
+    fn a_host_at_the_version_does_nothing_unless_it_was_interrupted() -> anyhow::Result<()> {
+        let mut host = installation(Format::Tarball, "amd64", "3");
+        assert_eq!(host.work(&upgrade("1"))?, Work::Nothing);
+        host.is_interrupted = true;
+        assert_ne!(host.work(&upgrade("1"))?, Work::Nothing);
+        Ok(())
+    }
+
+    #[test]
+    fn new_settings_never_activate_a_package_that_is_only_installed() {
+        let action = Action::Apply(Change { config: Some("a".into()), ..Change::default() });
+        let expected = Work::Apply { package: None, version: "1", config: Some("a") };
+        assert_eq!(installation(Format::Deb, "amd64", "1").work(&action).ok(), Some(expected));
+        assert!(installation(Format::Deb, "amd64", "2").work(&action).is_err());
+    }
+
+    #[test]
+    fn a_rollback_undoes_only_the_named_change() -> anyhow::Result<()> {
+        let mut host = installation(Format::Deb, "amd64", "1");
+        host.last_change = Some(Applied { change: "a".into(), from: "0-x".into(), to: "1-x".into() });
+        assert_eq!(host.work(&Action::Rollback { change: "a".into() })?, Work::Rollback { to: "0-x" });
+        assert_eq!(host.work(&Action::Rollback { change: "b".into() })?, Work::Nothing);
+        Ok(())
+    }
+}

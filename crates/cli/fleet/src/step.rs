@@ -1,0 +1,257 @@
+//! The unit `kube-fleet-step`: carries out the accepted order on this host, as root and without a sandbox.
+//!
+//! It verifies the signature and the digest again, and can be repeated after an interruption at any point.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use host_setup::files::{self, PRIVATE};
+use host_setup::rest::Api;
+use host_setup::system::until;
+use jiff::Timestamp;
+
+use crate::cluster::Published;
+use crate::host::Host;
+use crate::local::{self, PACKAGES, State, Trust};
+use crate::order::{Action, Format, Order, Package};
+use crate::report::{Applied, Installation, Phase, Work};
+use crate::{drain, package};
+
+const WORK_DIR: &str = "/opt/coxswain/fleet/step";
+const ROLLBACK_BACKUP: &str = "/var/lib/kubeadm/snapshots/before-rollback.tar";
+/// A step that keeps crashing the host must end.
+const MAX_ATTEMPTS: u32 = 3;
+const MAX_MESSAGE_CHARS: usize = 500;
+const RETRY: Duration = Duration::from_secs(2);
+const UNCORDON_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the rollout was stopped, cancelled or has expired")]
+struct Withdrawn;
+
+struct Step<'a> {
+    host: &'a dyn Host,
+    trust: Trust,
+    state: State,
+}
+
+pub fn run(host: &dyn Host) -> anyhow::Result<()> {
+    let mut step = Step { host, trust: Trust::read()?, state: State::read()? };
+    ensure!(step.state.phase == Phase::Running, "it is not this host's turn");
+    step.state.attempts += 1;
+    step.announce("starting")?;
+    let outcome = step.carry_out();
+    let cleaned = step.clean_up();
+    match outcome.and(cleaned) {
+        Ok(()) => {
+            if host.control_plane_address().is_none() {
+                package::prune(PACKAGES.as_ref(), &[]).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
+            }
+            step.state.enter(Phase::Done, "")
+        }
+        Err(error) if error.is::<Withdrawn>() => step.state.enter(Phase::Waiting, ""),
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            step.state.enter(Phase::Failed, &shortened(&format!("{error:#}")))
+        }
+    }
+}
+
+fn shortened(message: &str) -> String {
+    message.chars().take(MAX_MESSAGE_CHARS).collect()
+}
+
+impl Step<'_> {
+    fn installation(&self) -> Installation {
+        self.trust.installation(&self.state)
+    }
+
+    fn announce(&mut self, message: &str) -> anyhow::Result<()> {
+        let message = shortened(message);
+        if message != self.state.message {
+            println!("[fleet] {message}");
+        }
+        self.state.enter(Phase::Running, &message)
+    }
+
+    fn carry_out(&mut self) -> anyhow::Result<()> {
+        ensure!(self.state.attempts <= MAX_ATTEMPTS, "the step was interrupted {MAX_ATTEMPTS} times");
+        let signed = self.state.order.as_ref().context("no order was accepted")?;
+        let order = signed.verify(&self.trust.pin, self.state.sequence).context("refused the order")?;
+        ensure!(order.member(self.host.node_name(), &self.state.id).is_some(), "the order does not name this host");
+
+        // Once an earlier attempt has begun to switch releases, the step finishes whatever the cluster says.
+        let mut installation = self.installation();
+        let has_begun = self.state.attempts > 1
+            && (installation.is_interrupted || installation.release != self.state.release_before);
+        installation.is_interrupted |= has_begun;
+        let work = installation.work(&order.action)?;
+        if work == Work::Nothing {
+            return Ok(());
+        }
+        if !has_begun {
+            self.wait(&order, Duration::MAX, "waiting for the store", &|step, _| step.host.check_store())?;
+            self.drain(&order)?;
+        }
+        files::remove(WORK_DIR).and_then(|()| files::private_dir(WORK_DIR.as_ref()))?;
+        if let Work::Apply { package: Some(package), version, .. } = work {
+            self.announce(&format!("installing {version}"))?;
+            self.install(package)?;
+        }
+        if !has_begun {
+            self.wait(&order, Duration::MAX, "waiting for the store", &|step, _| step.host.check_store())?;
+        }
+        match (work, &order.action) {
+            (Work::Apply { version, config, .. }, Action::Apply(change)) => {
+                let outcome = self.apply(version, config);
+                self.record(change.id());
+                outcome
+            }
+            (Work::Rollback { to }, _) => {
+                self.announce(&format!("rolling back to {to}"))?;
+                if !has_begun && self.host.control_plane_address().is_some() {
+                    self.kubeadm(&["backup", ROLLBACK_BACKUP])?;
+                }
+                self.kubeadm(&["upgrade", "rollback"])
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Repeats `attempt` until it succeeds or `limit` has passed, and only while it is still this host's turn.
+    fn wait(
+        &mut self,
+        order: &Order,
+        limit: Duration,
+        activity: &str,
+        attempt: &dyn Fn(&mut Self, &Api) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let started = Instant::now();
+        loop {
+            ensure!(Timestamp::now() < order.expires, Withdrawn);
+            let outcome = self.host.connect().and_then(|api| {
+                let Published { signed, rollout, .. } = Published::fetch(&api)?;
+                ensure!(signed == self.state.order && rollout.allows(self.host.node_name()), Withdrawn);
+                attempt(self, &api)
+            });
+            match outcome {
+                Err(error) if !error.is::<Withdrawn>() && started.elapsed() < limit => {
+                    self.announce(&format!("{activity}: {error:#}"))?
+                }
+                outcome => return outcome.with_context(|| format!("timed out {activity}")),
+            }
+            std::thread::sleep(RETRY);
+        }
+    }
+
+    fn drain(&mut self, order: &Order) -> anyhow::Result<()> {
+        let Some(limit) = order.drain_timeout else { return Ok(()) };
+        self.wait(order, limit.unsigned_abs(), "draining", &|step, api| {
+            let node = step.host.node_name();
+            if !drain::is_cordoned(api, node)? {
+                step.state.has_cordoned = true;
+                step.announce("draining")?;
+                drain::set_cordoned(api, node, true)?;
+            }
+            drain::evict(api, node)
+        })
+    }
+
+    fn install(&self, package: &Package) -> anyhow::Result<()> {
+        let file = package::path(PACKAGES.as_ref(), package)?;
+        if let Err(error) = package::copy_verified(package, File::open(&file)?, std::io::sink()) {
+            files::remove(&file)?;
+            return Err(error.context("the stored package is corrupt"));
+        }
+        match package.format {
+            Format::Tarball => {
+                let dir = Path::new(WORK_DIR).join("release");
+                let prefix =
+                    self.trust.package_dir.ancestors().nth(2).context("cannot find the installation prefix")?;
+                package::unpack(&file, &dir).context("cannot unpack the tarball")?;
+                execute(Command::new("sh").arg(dir.join("install.sh")).arg("--prefix").arg(prefix))?;
+                files::remove(dir)
+            }
+            Format::Deb => execute(Command::new("dpkg").arg("--install").arg(file)),
+            Format::Rpm => bail!("this release cannot install an .rpm"),
+        }
+    }
+
+    fn apply(&mut self, version: &str, config: Option<&str>) -> anyhow::Result<()> {
+        let installed = self.installation().package_version;
+        ensure!(installed == version, "version {installed} is installed instead of {version}");
+        self.announce(&format!("restarting with {version}"))?;
+        let (file, mut args) = (format!("{WORK_DIR}/kubeadm.yaml"), vec!["upgrade", "apply", "--ignore-stored-config"]);
+        if let Some(config) = config {
+            files::write(file.as_ref(), config, PRIVATE)?;
+            args.extend(["--config", &file]);
+        }
+        let Err(error) = self.kubeadm(&args) else { return Ok(()) };
+        // kubeadm undoes its own failures, but not an upgrade that a power cut interrupted.
+        if !self.installation().is_interrupted {
+            return Err(error);
+        }
+        match self.kubeadm(&["upgrade", "rollback"]) {
+            Ok(()) => Err(error.context("the host was rolled back")),
+            Err(second) => Err(error.context(format!("the host could not be rolled back ({second:#})"))),
+        }
+    }
+
+    /// Remembers the change if it has made another release active.
+    fn record(&mut self, change: String) {
+        if let (Some(from), Some(to)) = (local::release("previous"), local::release("current"))
+            && to != self.state.release_before
+        {
+            self.state.last_change = Some(Applied { change, from, to });
+        }
+    }
+
+    fn kubeadm(&self, args: &[&str]) -> anyhow::Result<()> {
+        execute(Command::new(self.trust.package_dir.join("kubeadm")).args(args))
+    }
+
+    /// A host that is left between two releases stays cordoned.
+    fn clean_up(&mut self) -> anyhow::Result<()> {
+        if self.state.has_cordoned && !self.installation().is_interrupted {
+            until(UNCORDON_TIMEOUT, || drain::set_cordoned(&self.host.connect()?, self.host.node_name(), false))
+                .context("cannot uncordon the node")?;
+            self.state.has_cordoned = false;
+        }
+        files::remove(WORK_DIR)
+    }
+}
+
+/// Runs a program with its output in the journal.
+fn execute(command: &mut Command) -> anyhow::Result<()> {
+    let output = command.stdin(Stdio::null()).stdout(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    eprint!("{errors}");
+    ensure!(output.status.success(), "{} ({})", summary(&errors), output.status);
+    Ok(())
+}
+
+/// Returns a program's error message in one line. kubeadm's can follow, and include, a failed daemon's own errors.
+fn summary(errors: &str) -> String {
+    let start =
+        ["error: upgrade failed", "error: the upgrade and", "error: "].iter().find_map(|text| errors.find(text));
+    let message = start.map_or(errors, |start| &errors[start + "error: ".len()..]);
+    Vec::from_iter(message.split_whitespace()).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_starts_with_kubeadms_own_error() {
+        let errors =
+            "[rollback] kubelet failed to start:\nerror: no\nerror: upgrade failed and was rolled back:\nerror: no\n";
+        assert_eq!(summary(errors), "upgrade failed and was rolled back: error: no");
+        assert_eq!(summary("warning: a\nerror: b\n"), "b");
+        assert_eq!(summary("killed\n"), "killed");
+    }
+}
