@@ -24,7 +24,8 @@ use crate::local::PACKAGES;
 use crate::order::Package;
 use crate::package;
 
-const PORT: u16 = 10247;
+/// The TCP port on which control-plane nodes serve packages.
+pub const PORT: u16 = 10247;
 const CA: &str = "/etc/kubernetes/pki/ca.crt";
 const SERVER_CERT: &str = "/etc/kubernetes/pki/kubelet.crt";
 const SERVER_KEY: &str = "/etc/kubernetes/pki/kubelet.key";

@@ -16,6 +16,7 @@ pub fn needs(host: &Host) -> Needs {
     needs.from_nodes = used(&[
         (!cluster.podnet.is_off(), &[Udp(4789)]),
         (host.has_store(), &[Tcp(2379), Tcp(2380)]),
+        (is_control_plane, &[Tcp(fleet::PORT)]),
         (is_control_plane && !cluster.metrics.is_off(), &[Tcp(4443)]),
     ]);
     needs.from_nodes_and_pods = used(&[
@@ -38,5 +39,6 @@ mod tests {
         let (worker, control_plane) = (needs(&host(false)), needs(&host(true)));
         assert_eq!([worker.from_nodes, worker.from_nodes_and_pods], [[Udp(4789)], [Tcp(10250)]]);
         assert_eq!(control_plane.from_nodes_and_pods, [Tcp(10250), Tcp(6443), Tcp(53), Udp(53)]);
+        assert_eq!(control_plane.from_nodes, [Udp(4789), Tcp(2379), Tcp(2380), Tcp(10247), Tcp(4443)]);
     }
 }

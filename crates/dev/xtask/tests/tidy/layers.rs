@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use proc_macro2::{TokenStream, TokenTree};
 
 const MAX_CRATE_LINES: usize = 12_000;
-/// The crates that are checked besides the layers of the API server and the kubelet.
-const OTHERS: [&str; 8] =
-    ["backup-storage", "coxswain", "diagnosis", "host-setup", "kubeadm", "scheduler", "scheduling", "store-recovery"];
+/// The crates that are checked besides the layers of the API server and the kubelet, and the `cli` group.
+const OTHERS: [&str; 3] = ["diagnosis", "scheduler", "scheduling"];
 
 /// The names at the crate root that each top-level module refers to.
 type Graph = BTreeMap<String, BTreeSet<String>>;
@@ -92,7 +91,8 @@ fn check(src: &Path) -> usize {
 fn layers_are_small_and_have_no_import_cycles() {
     let is_layer = |path: &PathBuf| {
         let name = path.file_name().expect("a name").to_string_lossy();
-        name.starts_with("apiserver") || name.starts_with("kubelet") || OTHERS.contains(&&*name)
+        let is_cli = path.parent().is_some_and(|group| group.ends_with("cli"));
+        is_cli || name.starts_with("apiserver") || name.starts_with("kubelet") || OTHERS.contains(&&*name)
     };
     let groups = entries(&super::root().join("crates"));
     let layers = Vec::from_iter(groups.flat_map(|group| entries(&group)).filter(is_layer));
