@@ -28,5 +28,5 @@ mod transfer;
 pub use cli::{Fleet, enable, join_flag};
 pub use host::Host;
 pub use local::UNITS;
-pub use transfer::PORT;
 pub use order::Pin;
+pub use transfer::PORT;
