@@ -14,6 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+import reexports
+
 RUSTDOC = "rustdoc -Zunstable-options --output-format=json --document-private-items --document-hidden-items".split()
 # Without a release type, a new version number would permit breaking changes.
 CHECK = ["cargo-semver-checks", "semver-checks", "--release-type", "minor"]
@@ -40,6 +42,12 @@ def differ(old, new, *paths):
     return any(subprocess.run(["diff", "-rq", *pair], capture_output=True).returncode for pair in pairs)
 
 
+def build_script(package):
+    """Returns the text of build.rs without `../`, which only reflects where the crate is."""
+    file = directory(package) / "build.rs"
+    return file.exists() and file.read_text().replace("../", "")
+
+
 class Build:
     """The compiled libraries and build script outputs of the current tree."""
 
@@ -47,6 +55,8 @@ class Build:
         host = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
         graph = metadata(tree, "--all-features", "--filter-platform", host)["resolve"]["nodes"]
         self.dependencies = {node["id"]: node["deps"] for node in graph}
+        own = (node for node in graph if node["id"].startswith("path+"))
+        self.used_in_workspace = {dependency["name"]: dependency for node in own for dependency in node["deps"]}
         self.files, self.out_dirs = {}, {}
         for message in messages:
             if message["reason"] == "build-script-executed":
@@ -55,11 +65,15 @@ class Build:
                 files = [file for file in message["filenames"] if file.endswith((".rmeta", ".so"))]
                 self.files.setdefault(message["package_id"], []).extend(map(Path, files))
 
-    def externs(self, package_id):
+    def externs(self, package, package_id):
         own = self.files[package_id][0]
         yield f"-Ldependency={own.parent}"
         linked = own.read_bytes()
-        for dependency in self.dependencies[package_id]:
+        # The release may need a library that only another crate still uses.
+        names = {(wanted["rename"] or wanted["name"]).replace("-", "_") for wanted in package["dependencies"]}
+        dependencies = {name: self.used_in_workspace[name] for name in names & self.used_in_workspace.keys()}
+        dependencies.update((dependency["name"], dependency) for dependency in self.dependencies[package_id])
+        for dependency in dependencies.values():
             if files := self.files.get(dependency["pkg"]):
                 # Build scripts can have a second copy. A library's metadata has the file suffix of the one it uses.
                 file = max(files, key=lambda file: file.stem.rpartition("-")[2].encode() in linked)
@@ -76,11 +90,24 @@ class Build:
         env = {f"CARGO_PKG_{key.upper()}": package[key] or "" for key in ("name", "version", "rust_version")}
         env.update(CARGO_MANIFEST_DIR=str(directory(package)), OUT_DIR=self.out_dirs.get(package_id, ""))
         command = [*RUSTDOC, target["src_path"], "--crate-type=lib", "--cap-lints=allow", "-o", out / "partial"]
-        command += ["--crate-name", target["name"], "--edition", target["edition"], *self.externs(package_id)]
+        command += ["--crate-name", target["name"], "--edition", target["edition"], *self.externs(package, package_id)]
         command += [f'--cfg=feature="{feature}"' for feature in package["features"]]
         if subprocess.run(command, env={**os.environ, **env, "RUSTC_BOOTSTRAP": "1"}).returncode:
             return None
         return (out / "partial" / file.name).rename(file)
+
+
+def inline_moved_items(build, file, new_crates, out):
+    """Adds to `file` the items that it re-exports from `new_crates`, the libraries that the release does not have."""
+
+    def document(name):
+        package = new_crates.get(name)
+        other = package and build.document(package, package["id"], out)
+        return other and json.loads(other.read_text())
+
+    crate = json.loads(file.read_text())
+    reexports.inline(crate, document)
+    file.write_text(json.dumps(crate))
 
 
 def main(release, current, selected):
@@ -89,6 +116,7 @@ def main(release, current, selected):
     if unknown := set(selected) - set(old_libraries):
         return f"the release has no library named {', '.join(unknown)}"
     cache = release.parent / f"rustdoc-{hashlib.sha256(subprocess.check_output(['rustdoc', '-V'])).hexdigest()[:8]}"
+    new_crates = {library(new)["name"]: new for name, new in new_libraries.items() if name not in old_libraries}
     failed, checked = [], 0
     for name in selected or old_libraries:
         old, new = old_libraries[name], new_libraries.get(name)
@@ -96,7 +124,7 @@ def main(release, current, selected):
             failed.append(f"{name} (removed)")
             continue
         directories = directory(old), directory(new)
-        regenerated = differ(*directories, "build.rs")
+        regenerated = build_script(old) != build_script(new)
         regenerated |= new["id"] in build.out_dirs and differ(release, current, "proto")
         if not regenerated and not differ(*directories, "src", "Cargo.toml"):
             continue
@@ -105,10 +133,12 @@ def main(release, current, selected):
             reusable = not regenerated and old["features"].keys() <= new["features"].keys()
             before = reusable and build.document(old, new["id"], cache)
             if after := before and build.document(new, new["id"], Path(out)):
+                inline_moved_items(build, after, new_crates, Path(out))
                 inputs = ["--baseline-rustdoc", before, "--current-rustdoc", after]
             else:
                 print(f"cannot reuse the build for {name}; compiling its dependencies", flush=True)
-                inputs = ["--baseline-root", directories[0], "--manifest-path", new["manifest_path"]]
+                # An unpublished crate is skipped silently, unless it is named.
+                inputs = ["--baseline-root", directories[0], "--manifest-path", new["manifest_path"], "--package", name]
             checked += 1
             if subprocess.run([*CHECK, *inputs]).returncode:
                 failed.append(name)
