@@ -14,6 +14,7 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Body};
 
 use super::settings::S3;
+use crate::checksum::sha256;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -66,7 +67,7 @@ impl Folder {
         // Without this header, a refusal would show as a connection reset during the upload.
         let request = self.agent.put(url.as_str()).header("expect", "100-continue");
         body(request.send(File::open(file)?)).with_context(|| format!("cannot upload {name} to S3"))?;
-        let (sent, stored) = (super::sha256(File::open(file)?)?, super::sha256(self.get(name)?)?);
+        let (sent, stored) = (sha256(File::open(file)?)?, sha256(self.get(name)?)?);
         ensure!(sent.as_ref() == stored.as_ref(), "{name} in S3 differs from the uploaded file");
         Ok(())
     }

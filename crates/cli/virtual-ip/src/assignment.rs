@@ -9,8 +9,8 @@ use podnet::addresses::Addresses;
 use tokio::sync::watch;
 
 use crate::link::Link;
+use crate::node::{LOG, Node};
 use crate::policy::{Actions, Heard, Ingress, Input, Policy, TICK};
-use crate::{LOG, Node};
 
 /// How often the list of peers is read, an address that something else removed is restored, and a failure is retried.
 const REFRESH_TICKS: u32 = 10;

@@ -7,8 +7,8 @@ use client::leader::{self, Election};
 use daemon::CancellationToken;
 use tokio::sync::watch;
 
+use crate::node::{LOG, Node};
 use crate::policy::Ingress;
-use crate::{LOG, Node};
 
 const LEASE_DURATION: Duration = Duration::from_secs(6);
 /// Outlasts an election in the store.

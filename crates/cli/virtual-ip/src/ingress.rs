@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::node::{LOG, Node};
 use crate::policy::Ingress;
-use crate::{LOG, Node};
 
 const PORT: u16 = 80;
 const PERIOD: Duration = Duration::from_secs(1);

@@ -11,6 +11,7 @@ mod election;
 mod frames;
 mod ingress;
 mod link;
+mod node;
 mod policy;
 
 use std::net::IpAddr;
@@ -18,24 +19,7 @@ use std::net::IpAddr;
 use daemon::CancellationToken;
 use tokio::sync::watch;
 
-/// The log target, which `RUST_LOG=kubeadm=debug` selects like the rest of the program.
-const LOG: &str = "kubeadm::virtual_ip";
-
-/// The control-plane node that this process runs on.
-pub trait Node {
-    /// Returns the node's name.
-    fn name(&self) -> &str;
-    /// Returns the node's address. The virtual IP goes on the same interface.
-    fn address(&self) -> IpAddr;
-    /// Returns the last known addresses of the other control-plane nodes, without using the API.
-    fn peers(&self) -> Vec<IpAddr>;
-    /// Returns whether an ingress controller should respond on port 80 of the control-plane nodes.
-    fn has_ingress(&self) -> bool;
-    /// Connects to this node's API server, and never to another one.
-    fn client(&self) -> anyhow::Result<client::kube::Client>;
-    /// Returns a value that changes when [`Node::client`] would use other credentials, or `None` if they are unreadable.
-    fn credentials(&self) -> Option<String>;
-}
+pub use node::Node;
 
 /// Takes part in holding `ip` until `shutdown` is cancelled, and then removes it from this node.
 ///
