@@ -176,6 +176,7 @@ impl Plan {
             .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
             .api("control-plane", host)
             .upload("upload-config", host, Step::FoundCluster(true))
+            .then("upload-config", [Step::Try(Box::new(Step::DeleteLeaderLeases))])
             .then("addon", [Step::Addons(false)])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])

@@ -70,6 +70,7 @@ pub enum Step {
     Backup(PathBuf),
     ScheduleBackups,
     FirstBackup,
+    DeleteLeaderLeases,
     StopBackups,
     RemoveConfiguration,
     SaveKeys(PathBuf),
@@ -142,6 +143,7 @@ impl std::fmt::Display for Step {
             }
             Self::ScheduleBackups => write!(f, "enable kube-backup.timer if the cluster has scheduled backups"),
             Self::FirstBackup => write!(f, "take the first scheduled backup, if they are enabled"),
+            Self::DeleteLeaderLeases => write!(f, "delete the restored Leases of the controller manager and scheduler"),
             Self::StopBackups => write!(f, "disable kube-backup.timer"),
             Self::RemoveConfiguration => {
                 write!(f, "remove the keys, kubeconfigs and static pod manifests in {}", paths::ETC)
@@ -248,6 +250,7 @@ impl Step {
             Self::UploadCerts(key) => asked(&|api| token::upload_certs(api, host, key)),
             Self::ScheduleBackups => asked(&backup::schedule::follow_cluster_default),
             Self::FirstBackup => backup::schedule::take_first(host),
+            Self::DeleteLeaderLeases => delete_leader_leases(host),
             Self::StopBackups => backup::schedule::disable(),
             Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
             Self::SaveKeys(to) => backup::pack(host, to, &[]),
@@ -391,6 +394,14 @@ fn await_node(host: &Host, patience: Duration) -> anyhow::Result<()> {
         eprintln!("warning: the node cannot become Ready until admission accepts the kubelet's writes: {refused}");
     }
     Ok(())
+}
+
+/// Their holders are gone after a restore. Waiting for them to expire would stop controllers, and so joins, for a minute.
+fn delete_leader_leases(host: &Host) -> anyhow::Result<()> {
+    let api = host.api()?.with_write_limit(Duration::from_secs(10));
+    ["kube-controller-manager", "kube-scheduler"].into_iter().try_for_each(|name| {
+        api.delete(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}")).map(drop)
+    })
 }
 
 /// Checks the node and its daemons. A Node stays Ready for a while after its kubelet stops, so the Lease must be fresh.
