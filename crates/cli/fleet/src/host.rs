@@ -1,4 +1,4 @@
-//! What this crate needs from kubeadm.
+//! The interface to kubeadm, which runs this crate.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

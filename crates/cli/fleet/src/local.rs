@@ -31,7 +31,7 @@ fn read<T: DeserializeOwned>(path: &str) -> anyhow::Result<T> {
     serde_json::from_str(&text).with_context(|| format!("{path} is corrupt: run `kubeadm fleet enable` again"))
 }
 
-/// What root decided when the host opted in.
+/// The settings that root saved when the host opted in.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trust {

@@ -15,7 +15,7 @@ use serde_json::json;
 const SIGNATURE_CONTEXT: &str = "coxswain fleet order v1\n";
 const MAX_CLUSTER_ID: usize = 64;
 
-/// What a host trusts: a cluster's ID and an Ed25519 public key, written as `CLUSTER:KEY`. It is not secret.
+/// The cluster ID and Ed25519 public key that a host trusts, written as `CLUSTER:KEY`. It is not secret.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Pin {

@@ -1,4 +1,4 @@
-//! What a host reports in its Node, and what an order means for it. Pure.
+//! The report in a host's Node, and the work that an order requires of the host. Pure.
 
 use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};

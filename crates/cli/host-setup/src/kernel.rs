@@ -61,7 +61,7 @@ const MODULE_ADVICE: &str = "install the distribution's extra kernel modules (li
 const MEMORY_ADVICE: &str = "on Raspberry Pi OS, append `cgroup_memory=1 cgroup_enable=memory` to the line in \
     /boot/firmware/cmdline.txt (/boot/cmdline.txt before Debian 12), and reboot";
 
-/// What the host reveals about its kernel.
+/// The available information about the host's kernel.
 #[derive(Default)]
 struct Kernel {
     loaded: BTreeSet<String>,

@@ -20,9 +20,9 @@ pub struct Finding {
     pub severity: Severity,
     /// The component or object.
     pub subject: String,
-    /// What would happen.
+    /// The effect of switching without a fix.
     pub problem: String,
-    /// What to do about it.
+    /// The recommended action.
     pub fix: &'static str,
 }
 

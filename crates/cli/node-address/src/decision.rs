@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use crate::moves::Moves;
 use crate::record::Record;
 
-/// What depends on a node's address.
+/// The node's role, which determines whether its address can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
@@ -36,7 +36,7 @@ pub struct Node {
     pub reserved: Vec<IpAddr>,
 }
 
-/// Who asks for a change.
+/// The source of a request to change the address.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Request<'a> {

@@ -15,7 +15,7 @@ pub enum Port {
     Udp(u16),
 }
 
-/// What a node needs from its firewall.
+/// The addresses and ports that a node's firewall rules are derived from.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Needs {
