@@ -60,6 +60,16 @@ pub async fn pin_mac(handle: &Handle, index: u32) -> Result<(), rtnetlink::Error
 
 /// The MTU of the links that have the node's addresses; none if no link has one, as behind NAT.
 pub async fn uplink_mtu(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<Option<u32>> {
+    netlink.least_mtu(uplinks(netlink, own).await?).await.context("failed to read the node's network interface")
+}
+
+/// Returns the names of the links that have the node's addresses.
+pub async fn uplink_names(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<Vec<String>> {
+    let name = |index| nix::net::if_::if_indextoname(index).ok()?.into_string().ok();
+    Ok(uplinks(netlink, own).await?.into_iter().filter_map(name).collect())
+}
+
+async fn uplinks(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<BTreeSet<u32>> {
     let all: Vec<AddressMessage> = netlink
         .handle()
         .address()
@@ -69,6 +79,5 @@ pub async fn uplink_mtu(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Re
         .await
         .context("failed to list the node's IP addresses")?;
     let ours = all.iter().filter(|message| address(message).is_some_and(|ip| own.contains(&ip)));
-    let links = ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK);
-    netlink.least_mtu(links.collect()).await.context("failed to read the node's network interface")
+    Ok(ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK).collect())
 }

@@ -13,7 +13,7 @@ use crate::policy::table::Table;
 use crate::routes::{Netlink, Routes};
 use crate::rules;
 use crate::sync::iptables;
-use crate::vxlan;
+use crate::{vxlan, wireguard};
 
 pub async fn run(flags: &Flags) -> anyhow::Result<()> {
     cni::remove(&flags.cni_conf_dir)?;
@@ -40,7 +40,12 @@ pub async fn run(flags: &Flags) -> anyhow::Result<()> {
     for link in vxlan::DEVICES.into_iter().chain([flags.bridge_name.as_str()]) {
         netlink.delete_link(link).await?;
     }
-    Ok(())
+    wireguard::remove(&netlink).await
+}
+
+/// `--cleanup --wireguard-only`: for a rollback to a release that cannot undo the `wireguard` mode itself.
+pub async fn remove_wireguard() -> anyhow::Result<()> {
+    wireguard::remove(&Netlink::connect(Arc::new(Notify::new()))?).await
 }
 
 /// `--cleanup --load-balancer-only`: removes the pool's addresses from this node, and nothing else.

@@ -52,7 +52,7 @@ pub struct Flags {
     /// IP address and port of the metrics and health server; empty to disable
     #[arg(long, default_value = "127.0.0.1:10244")]
     pub metrics_bind_address: String,
-    /// Remove the pod network's bridge, VXLAN interfaces, routes, firewall rules and CNI configuration, then exit
+    /// Remove the pod network's bridge, tunnel interfaces, routes, firewall rules and CNI configuration, then exit
     #[arg(long, default_value_t = false, boolean())]
     pub cleanup: bool,
     #[command(flatten)]
@@ -68,6 +68,8 @@ pub enum Mode {
     Direct,
     /// Use VXLAN for all nodes, as networks that check source and destination addresses require
     Vxlan,
+    /// Encrypt with WireGuard, and block the traffic that cannot be encrypted
+    Wireguard,
 }
 
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Makes the creation of pod sandboxes fail unless kube-podnet is running and enforces policies.
+//! Makes the creation of pod sandboxes fail unless kube-podnet is running and enforces policies or encryption.
 //!
 //! The CNI configuration outlasts the daemon and a reboot. It therefore names a `resolvConf` file, without which the
 //! host-local plugin fails ADD but not DEL. That file is empty, and is reached by a symlink through a file descriptor
@@ -8,12 +8,14 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
 
 /// Users see this name in the `FailedCreatePodSandBox` Event.
 const LINK: &str = "kube-podnet-is-ready";
 const EMPTY_FILE: &str = ".kube-podnet-gate";
+const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 /// The path for the CNI configuration.
 pub fn path(state_dir: &Path) -> PathBuf {
@@ -40,6 +42,16 @@ impl Gate {
             self.held = Some(self.open(&link).with_context(failed)?);
         }
         Ok(())
+    }
+
+    /// Opens the gate, and opens it again if its link is removed. Never returns.
+    pub async fn keep_open(mut self) {
+        loop {
+            if let Err(error) = self.set_open(true) {
+                tracing::error!(error = format!("{error:#}"), "failed to allow new pods; will retry");
+            }
+            tokio::time::sleep(CHECK_PERIOD).await;
+        }
     }
 
     fn open(&self, link: &Path) -> io::Result<File> {

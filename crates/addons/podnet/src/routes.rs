@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use futures::{StreamExt, TryStreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType};
+use netlink_packet_route::rule::RuleAttribute;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_connection};
@@ -15,6 +16,7 @@ use tokio::sync::Notify;
 
 /// `proto 99` in `ip route`: not among those that rtnetlink.h or FRR name.
 pub const PROTOCOL: RouteProtocol = RouteProtocol::Other(99);
+const UNREACHABLE: (RouteProtocol, RouteType) = (RouteProtocol::Kernel, RouteType::Unreachable);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -77,7 +79,8 @@ pub struct Netlink {
 impl Netlink {
     /// `lost` is notified when a route of ours may be missing.
     pub fn connect(lost: std::sync::Arc<Notify>) -> Result<Self, Error> {
-        let groups = [MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route];
+        let groups =
+            [MulticastGroup::Ipv4Route, MulticastGroup::Ipv6Route, MulticastGroup::Ipv4Rule, MulticastGroup::Ipv6Rule];
         let (connection, handle, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
         tokio::spawn(connection);
         tokio::spawn(async move {
@@ -174,11 +177,14 @@ impl Netlink {
     }
 }
 
-/// IPv4 routes go without a word when their link goes down or loses its address. What the kernel does tell is that the
-/// link's own route is back.
+/// The kernel sends no message for IPv4 routes that go with their link or its address, only for the link's own route
+/// when it returns. The unreachable routes and the rules of the `wireguard` mode have the protocol `kernel`.
 fn tells_of_loss(message: &RouteNetlinkMessage) -> bool {
     match message {
-        RouteNetlinkMessage::DelRoute(route) => route.header.protocol == PROTOCOL,
+        RouteNetlinkMessage::DelRoute(route) => {
+            route.header.protocol == PROTOCOL || (route.header.protocol, route.header.kind) == UNREACHABLE
+        }
+        RouteNetlinkMessage::DelRule(rule) => rule.attributes.contains(&RuleAttribute::Protocol(RouteProtocol::Kernel)),
         RouteNetlinkMessage::NewRoute(route) => {
             route.header.protocol == RouteProtocol::Kernel && route.header.address_family == AddressFamily::Inet
         }

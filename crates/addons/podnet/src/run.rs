@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::informer::{Informer, Key};
 use client::recorder::Recorder;
+use futures::FutureExt as _;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
@@ -16,15 +17,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::balancers::Balancers;
 use crate::config::{Config, Mode};
+use crate::encryption::{self, Encryption};
 use crate::gate::Gate;
 use crate::metrics::Metrics;
 use crate::plan::plan;
 use crate::policy::marks;
-use crate::policy::run::{Enforcer, restrict_vxlan_only};
+use crate::policy::run::{Enforcer, restrict_tunnels_only};
 use crate::ports::Ports;
 use crate::sync::Network;
 use crate::warning::Warning;
-use crate::{cni, precedence, status};
+use crate::wireguard::peers::{self, Remotes};
+use crate::{cni, precedence, status, wireguard};
 
 /// How often to look whether somebody flushed the rules or changed a setting; the kernel does not tell.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
@@ -59,10 +62,13 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
     let balancing = Arc::new(Notify::new());
     let filtering = policies.as_ref().map(Enforcer::waker).unwrap_or_default();
     let nodes = watch(&api, [wake.clone(), filtering.clone()], &balancing, &token);
+    let is_encrypted = mode == Mode::Wireguard;
+    let chains = is_encrypted.then(|| wireguard::filter::chains(&config.bridge_name, &config.cluster_cidrs));
+    let chains = chains.unwrap_or_default();
     if netfilter::nft::finds("").await.is_err_and(|error| error.is_not_installed()) {
         tracing::warn!("nft is not installed, so VXLAN is accepted from any host");
     } else if let Some(policies) = &mut policies {
-        policies.restrict_vxlan(nodes.clone());
+        policies.restrict_tunnels(nodes.clone(), chains);
         // Not in direct mode: the filter would outlast a rollback to a release that does not restore the marks.
         if mode == Mode::Vxlan {
             policies.always_mark();
@@ -72,7 +78,8 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
             tracing::error!(error = format!("{error:#}"), "failed to block pods until NetworkPolicies are listed");
         }
     } else {
-        tokio::spawn(restrict_vxlan_only(config.bridge_name.clone(), nodes.clone(), filtering, token.clone()));
+        let bridge = config.bridge_name.clone();
+        tokio::spawn(restrict_tunnels_only(bridge, nodes.clone(), chains, filtering, token.clone()));
     }
     let pool = config.load_balancer_addresses.clone();
     let balancers = if pool.is_empty() {
@@ -88,6 +95,11 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
     let warning = |reason| Warning::new(&recorder, &config.node_name, reason);
     // Separate tasks, so that a long sync does not delay a new pod's filters. Dropping the set stops them.
     let mut guards = tokio::task::JoinSet::new();
+    let encryption = is_encrypted.then(|| Encryption::new(warning("PodTrafficBlocked")));
+    let (sealed, gate) = (encryption::sealed(encryption.as_ref()), Gate::closed(&config.cni_state_dir));
+    if is_encrypted || policies.is_some() {
+        network.require_gate();
+    }
     let isolated = policies.is_some().then(Arc::<AtomicBool>::default);
     if let Some((policies, isolated)) = policies.as_ref().zip(isolated.clone()) {
         let wake = wake.clone();
@@ -96,17 +108,32 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
                 wake.notify_one();
             }
         };
-        network.require_gate();
-        let gate = Gate::closed(&config.cni_state_dir);
-        guards.spawn(Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed"), on_safe));
+        let ports = Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed"), on_safe);
+        guards.spawn(sealed.then(|()| ports));
         guards.spawn(precedence::run(config.cni_conf_dir.clone(), warning("CNIConfigConflict")));
-    } else if let Err(error) = remove_guards(&config).await {
-        tracing::warn!(error = format!("{error:#}"), "failed to clean up after NetworkPolicy enforcement");
+    } else {
+        if let Err(error) = remove_guards(&config).await {
+            tracing::warn!(error = format!("{error:#}"), "failed to clean up after NetworkPolicy enforcement");
+        }
+        if is_encrypted {
+            guards.spawn(sealed.then(|()| gate.keep_open()));
+        }
     }
     let (api, foreign_routes) = (Api::all(as_node), warning("PodCIDRNotRouted"));
     let Config { node_name, cluster_cidrs, .. } = config;
-    let network =
-        Loop { node_name, cluster_cidrs, foreign_routes, network, nodes, api, wake, metrics, synced, isolated };
+    let network = Loop {
+        node_name,
+        cluster_cidrs,
+        foreign_routes,
+        encryption,
+        network,
+        nodes,
+        api,
+        wake,
+        metrics,
+        synced,
+        isolated,
+    };
     daemon::notify::ready();
     tokio::select! {
         () = token.cancelled() => {}
@@ -195,19 +222,22 @@ fn watch<const N: usize>(
         .start(token.clone())
 }
 
-/// What of a Node a sync depends on.
+/// Returns the parts of a Node that a sync depends on.
 fn relevant(node: &Node) -> impl PartialEq {
     let spec = node.spec.as_ref().map(|spec| (spec.pod_cidr.clone(), spec.pod_cidrs.clone()));
     let status = node.status.as_ref();
     let available = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
     let available = available.filter(|condition| condition.type_ == "NetworkUnavailable").cloned().collect::<Vec<_>>();
-    (spec, status.and_then(|status| status.addresses.clone()), crate::plan::provided_ips(node), available)
+    let peer = (peers::key(node).cloned(), peers::is_control_plane(node));
+    (spec, status.and_then(|status| status.addresses.clone()), crate::plan::provided_ips(node), available, peer)
 }
 
 struct Loop {
     node_name: String,
     cluster_cidrs: Vec<IpNet>,
     foreign_routes: Warning,
+    /// `None` unless the mode is `wireguard`.
+    encryption: Option<Encryption>,
     network: Network,
     nodes: Informer<Node>,
     api: Api<Node>,
@@ -254,7 +284,14 @@ impl Loop {
         let describe = || format!("pod CIDRs {foreign:?} are outside --cluster-cidr and are not routed");
         self.foreign_routes.set((!foreign.is_empty()).then(describe));
         self.metrics.routes.set(i64::try_from(plan.routes.len()).unwrap_or(i64::MAX));
-        if let Err(error) = self.network.sync(&plan).await {
+        if self.encryption.is_some() {
+            self.network.tunnel.remotes = Remotes::of(&plan, nodes.iter().map(AsRef::as_ref));
+        }
+        let synced = self.network.sync(&plan).await;
+        if let Some(encryption) = &mut self.encryption {
+            encryption.update(&self.network.tunnel, synced.as_ref().err());
+        }
+        if let Err(error) = synced {
             // A broken route must not keep other nodes relying on isolation that was turned off.
             if let Some(node) = self.own_node().filter(|node| status::reports_isolation(node))
                 && let Err(error) = self.report(&node).await
@@ -268,6 +305,8 @@ impl Loop {
             tracing::info!(pod_cidrs = ?plan.pod_cidrs, routes = plan.routes.len(), "the pod network is set up");
         }
         if let Some(node) = self.own_node() {
+            // Before the condition, so that other nodes do not take this one for a node without encryption.
+            encryption::publish_key(&self.api, &node, self.network.tunnel.public_key.as_ref()).await?;
             self.report(&node).await?;
         }
         Ok(())

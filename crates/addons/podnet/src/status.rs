@@ -21,6 +21,11 @@ fn reports(node: &Node, reason: &str) -> bool {
     condition(node).is_some_and(|condition| condition.status == "False" && condition.reason.as_deref() == Some(reason))
 }
 
+/// Returns whether the node reports that its pod network is set up.
+pub(crate) fn reports_network(node: &Node) -> bool {
+    condition(node).is_some_and(|condition| condition.status == "False")
+}
+
 /// Returns whether the node reports that it blocks an address that the API shows for several of its pods.
 pub(crate) fn reports_isolation(node: &Node) -> bool {
     reports(node, ISOLATION_REASON)

@@ -15,10 +15,11 @@ use crate::cni;
 use crate::config::{Config, Mode};
 use crate::plan::Plan;
 use crate::ports;
-use crate::routes::Netlink;
+use crate::routes::{Netlink, Routes};
 use crate::rules;
 use crate::sysctl;
 use crate::vxlan;
+use crate::wireguard::{self, Tunnel};
 
 pub struct Network {
     config: Config,
@@ -29,6 +30,10 @@ pub struct Network {
     /// As detected at the last sync.
     pod_mtu: Option<u32>,
     mode: Mode,
+    /// Used in [`Mode::Wireguard`] only.
+    pub(crate) tunnel: Tunnel,
+    /// Whether an earlier process in [`Mode::Wireguard`] may have left its interface and routes.
+    may_have_wireguard: bool,
     requires_tunnel_mark: bool,
     gate: Option<PathBuf>,
     random_fully: bool,
@@ -52,6 +57,8 @@ impl Network {
             pod_cidrs: Vec::new(),
             pod_mtu: None,
             mode: Mode::Direct,
+            tunnel: Tunnel::default(),
+            may_have_wireguard: true,
             requires_tunnel_mark: false,
             gate: None,
             random_fully,
@@ -80,17 +87,42 @@ impl Network {
         self.apply_settings()?;
         self.sync_rules(plan).await?;
         // A route that cannot be made yet, as its node is down, must not keep local pods from starting.
+        let routed =
+            if self.mode == Mode::Wireguard { self.route_encrypted(plan).await } else { self.route_plain(plan).await };
+        let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
+        let link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
+        self.pod_mtu = match self.mode {
+            Mode::Direct => link_mtu,
+            Mode::Vxlan => Some(vxlan::pod_mtu(link_mtu, &self.pod_cidrs)),
+            Mode::Wireguard => Some(wireguard::mtu(link_mtu, plan)),
+        };
+        self.write_cni().await?;
+        routed.and(freed)
+    }
+
+    async fn route_plain(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        // First, because its interface has the address that the VXLAN interfaces need.
+        if self.may_have_wireguard {
+            wireguard::remove(&self.netlink).await?;
+            self.may_have_wireguard = false;
+        }
         let (handle, is_required) = (self.netlink.handle(), self.requires_tunnel_mark);
         let guard = |link| ports::guard_tunnel(handle, link, is_required).boxed();
         let (routes, tunnelled) = vxlan::sync_with(&self.netlink, plan, self.mode, &guard).await;
         self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
-        let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
-        let link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
-        self.pod_mtu =
-            if self.mode == Mode::Vxlan { Some(vxlan::pod_mtu(link_mtu, &self.pod_cidrs)) } else { link_mtu };
-        self.write_cni().await?;
-        tunnelled.and(routed.map_err(anyhow::Error::from)).and(freed)
+        tunnelled.and(routed.map_err(anyhow::Error::from))
+    }
+
+    /// Closes every unencrypted path before it opens the tunnel, which may fail.
+    async fn route_encrypted(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        self.tunnel.seal(&self.netlink, plan, &self.config.cluster_cidrs).await?;
+        self.netlink.sync(&Routes::new()).await?;
+        for link in vxlan::DEVICES {
+            self.netlink.delete_link(link).await?;
+        }
+        self.tunnel.is_sealed = true;
+        self.tunnel.open(&self.netlink, plan, &self.config.cluster_cidrs).await
     }
 
     /// After a sync that succeeded: is another one due? The cost grows with neither nodes nor Services. Settings and the CNI

@@ -27,6 +27,16 @@ pub fn apply(ipv6: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Makes strict reverse path filtering on these links follow the same marks as routing does.
+pub(crate) fn use_marks_in_strict_source_checks(links: &[String]) -> anyhow::Result<()> {
+    const STRICT: u8 = 1;
+    let mode = |link: &str| {
+        std::fs::read_to_string(path(&format!("net/ipv4/conf/{link}/rp_filter"))).ok()?.trim().parse::<u8>().ok()
+    };
+    let mut strict = links.iter().filter(|link| mode(link).max(mode("all")) == Some(STRICT));
+    strict.try_for_each(|link| set(&format!("net/ipv4/conf/{link}/src_valid_mark"), "1"))
+}
+
 /// The links with a default route that the kernel has from a router's advertisement.
 fn advertised(routes: &str) -> impl Iterator<Item = &str> {
     const RTF_ADDRCONF: u32 = 0x4_0000;

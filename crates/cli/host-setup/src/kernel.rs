@@ -19,13 +19,15 @@ pub enum Feature {
     PodIsolation,
     /// kube-podnet's `vxlan` mode.
     Vxlan,
+    /// kube-podnet's `wireguard` mode.
+    Wireguard,
     /// kube-proxy's `iptables` mode.
     IptablesProxy,
     /// kube-proxy's `nftables` mode.
     NftablesProxy,
 }
 
-use Feature::{IptablesProxy, NftablesProxy, Overlay, PodIsolation, PodNetwork, Vxlan};
+use Feature::{IptablesProxy, NftablesProxy, Overlay, PodIsolation, PodNetwork, Vxlan, Wireguard};
 
 /// Each module, its option in the kernel's configuration, and the features that need it.
 const MODULES: &[(&str, &str, &[Feature])] = &[
@@ -34,6 +36,7 @@ const MODULES: &[(&str, &str, &[Feature])] = &[
     ("br_netfilter", "BRIDGE_NETFILTER", &[PodNetwork]),
     ("veth", "VETH", &[PodNetwork]),
     ("vxlan", "VXLAN", &[Vxlan]),
+    ("wireguard", "WIREGUARD", &[Wireguard]),
     ("sch_ingress", "NET_SCH_INGRESS", &[PodIsolation]),
     ("cls_bpf", "NET_CLS_BPF", &[PodIsolation]),
     ("nf_conntrack", "NF_CONNTRACK", &[PodNetwork, IptablesProxy, NftablesProxy]),

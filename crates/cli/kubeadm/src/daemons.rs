@@ -254,7 +254,11 @@ fn proxy(host: &Host) -> (Flags, &[Arg]) {
 }
 
 fn podnet(host: &Host) -> (Flags, &[Arg]) {
-    let mode = (host.cluster.podnet.mode == Some(PodnetMode::Vxlan)).then_some("vxlan");
+    let mode = match host.cluster.podnet.mode {
+        None | Some(PodnetMode::Direct) => None,
+        Some(PodnetMode::Vxlan) => Some("vxlan"),
+        Some(PodnetMode::Wireguard) => Some("wireguard"),
+    };
     (shared(host).podnet(host.name(), host.address().ip(), mode), &[])
 }
 

@@ -14,7 +14,7 @@ pub fn needs(host: &Host) -> Needs {
     let mut needs = Needs::default();
     (needs.addresses, needs.pods) = (host.addresses().collect(), cluster.networking.pod_subnet.all().to_vec());
     needs.from_nodes = used(&[
-        (!cluster.podnet.is_off(), &[Udp(4789)]),
+        (!cluster.podnet.is_off(), &[Udp(if cluster.podnet.is_encrypted() { 51844 } else { 4789 })]),
         (host.has_store(), &[Tcp(2379), Tcp(2380)]),
         (is_control_plane, &[Tcp(fleet::PORT)]),
         (is_control_plane && !cluster.metrics.is_off(), &[Tcp(4443)]),

@@ -211,12 +211,18 @@ impl Plan {
     }
 
     /// Removes the pod network if `new` disables it: its CNI configuration would take precedence over most others.
-    /// Also removes the addresses of a load balancer pool that `new` no longer has.
+    /// Also removes the load balancer pool's addresses and the WireGuard routes, if `new` no longer has them.
     pub fn retire(old: &Host, new: &Host) -> Self {
         let is_retired = new.cluster.podnet.is_off() && !old.cluster.podnet.is_off();
-        Self::default()
+        Self::stop_encrypting(old, new)
             .then("switch", is_retired.then_some(Step::CleanUpAfter("kube-podnet")))
             .then("switch", Self::withdraw_pool(old).filter(|_| !new.cluster.has_address_pool()))
+    }
+
+    /// The kube-podnet of `new` may be from a release that cannot remove the WireGuard routes.
+    pub fn stop_encrypting(old: &Host, new: &Host) -> Self {
+        let is_stopped = old.cluster.podnet.is_encrypted() && !new.cluster.podnet.is_encrypted();
+        Self::default().then("switch", is_stopped.then(|| Step::Try(Box::new(Step::RemoveWireguard))))
     }
 
     /// Announced addresses stay on a host when its daemon stops, so that a restart does not interrupt Services.

@@ -92,6 +92,7 @@ pub enum Step {
     CleanUpAfter(&'static str),
     /// Removes the load balancer's addresses from the host. Holds the flags that name its pool.
     WithdrawPool(Vec<String>),
+    RemoveWireguard,
     Remove(Vec<&'static str>),
     /// What goes wrong is told, and the rest is done.
     Try(Box<Step>),
@@ -133,6 +134,7 @@ impl std::fmt::Display for Step {
             Self::UpgradeConfigFormat => write!(f, "update the format of ConfigMap kube-system/kubeadm-config"),
             Self::CleanUpAfter(daemon) => write!(f, "remove the network configuration of {daemon}, which is disabled"),
             Self::WithdrawPool(_) => write!(f, "remove the addresses of LoadBalancer Services from this node"),
+            Self::RemoveWireguard => write!(f, "remove the WireGuard interface: pod traffic is no longer encrypted"),
             Self::TakeBackConfig(_) => write!(f, "revert the configuration in kubeadm-config if this node uploaded it"),
             Self::Addons(_) => write!(f, "apply RBAC rules, cluster-info, and the DNS and metrics Services"),
             Self::Announce => write!(f, "register this API server in ConfigMap kube-system/kubeadm-config"),
@@ -237,6 +239,7 @@ impl Step {
             Self::WithdrawPool(pool) => {
                 clean_up_with("kube-podnet", &[&["--load-balancer-only".into()], &pool[..]].concat())
             }
+            Self::RemoveWireguard => clean_up_with("kube-podnet", &["--wireguard-only".into()]),
             Self::TakeBackConfig(left) => {
                 Write::Config.defer_if_refused(host, patience, &|api| shared::take_back(api, left))
             }

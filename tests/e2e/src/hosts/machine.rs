@@ -8,7 +8,7 @@ use super::machines::Hosts;
 use crate::cluster::{PATIENCE, contains, eventually};
 
 /// Debian's own configuration of containerd stays, but for where images come from.
-const IMAGES: &str = r#"mkdir -p /etc/containerd/certs.d/_default
+pub const IMAGES: &str = r#"mkdir -p /etc/containerd/certs.d/_default
 echo '[host."http://172.31.0.1:5000"]' >/etc/containerd/certs.d/_default/hosts.toml
 cat >>/etc/containerd/config.toml <<END
 [plugins."io.containerd.grpc.v1.cri".registry]
@@ -24,7 +24,7 @@ options = { SystemdCgroup = true }
 END
 systemctl restart containerd"#;
 
-const UNTAINT: &str = "kubectl taint node node-1 node-role.kubernetes.io/control-plane-";
+pub const UNTAINT: &str = "kubectl taint node node-1 node-role.kubernetes.io/control-plane-";
 
 /// Those of the tour that depend on the node's kernel.
 const TOUR: [&str; 8] = [

@@ -22,7 +22,7 @@ const PREFIX: &str = "fd00:31::";
 pub struct Hosts {
     /// The `power-on` process of each host that is on.
     running: Mutex<BTreeMap<&'static str, Child>>,
-    emulated: Mutex<Option<Background>>,
+    emulated: Mutex<BTreeMap<&'static str, Background>>,
     _registry: Background,
     /// For the cases that need kubectl and nothing else.
     pub cluster: Cluster,
@@ -45,6 +45,10 @@ fn shell(mut command: Command, script: &str) -> anyhow::Result<String> {
 
 fn outside(script: &str) -> anyhow::Result<String> {
     shell(Command::new("bash"), script)
+}
+
+fn machine_dir() -> anyhow::Result<PathBuf> {
+    std::env::var_os("COXSWAIN_MACHINE").map(PathBuf::from).context("run hack/test machine")
 }
 
 fn host_command(cluster: &Cluster, dir: &Path, args: &[&str]) -> Command {
@@ -131,12 +135,25 @@ impl Hosts {
 
     /// The machine whose disk is in `COXSWAIN_MACHINE`. One that runs loses its power first.
     pub fn boot_emulated(&self) -> anyhow::Result<()> {
-        let dir = std::env::var_os("COXSWAIN_MACHINE").context("run hack/test machine")?;
-        if self.emulated.lock().take().is_none() {
-            outside(&format!("ip tuntap add {0} mode tap; ip link set {0} master hosts up", emulator::TAP))?;
+        self.boot_machines(&[emulator::NAME], "")
+    }
+
+    /// Like [`Self::boot_emulated`], for one or both machines.
+    pub fn boot_machines(&self, hosts: &[&'static str], kernel_arguments: &str) -> anyhow::Result<()> {
+        for host in hosts {
+            self.emulated.lock().remove(host);
+            let tap = emulator::tap(host);
+            outside(&format!("ip link show {tap} || ip tuntap add {tap} mode tap; ip link set {tap} master hosts up"))?;
+            self.emulated.lock().insert(host, emulator::start(&machine_dir()?, host, kernel_arguments)?);
         }
-        *self.emulated.lock() = Some(emulator::start(dir.as_ref())?);
-        eventually(5 * PATIENCE, || emulator::sh("systemctl is-active containerd").map(drop))
+        let is_up = |host: &&str| emulator::sh(host, "systemctl is-active containerd").map(drop);
+        eventually(10 * PATIENCE, || hosts.iter().try_for_each(is_up))
+    }
+
+    /// Powers off both machines, and discards the changes to their disks.
+    pub fn clear_machines(&self) -> anyhow::Result<()> {
+        self.emulated.lock().clear();
+        [emulator::NAME, emulator::SECOND].into_iter().try_for_each(|host| emulator::wipe(&machine_dir()?, host))
     }
 
     /// As if none had ever been on.
@@ -169,8 +186,8 @@ impl Hosts {
     }
 
     pub fn sh(&self, host: &str, script: &str) -> anyhow::Result<String> {
-        if host == emulator::NAME && self.emulated.lock().is_some() {
-            return emulator::sh(script).context("on the machine");
+        if self.emulated.lock().contains_key(host) {
+            return emulator::sh(host, script).with_context(|| format!("on the machine {host}"));
         }
         let mut command = self.command(&["run", host, "timeout", "400", "bash"]);
         command.env("KUBECONFIG", "/etc/kubernetes/admin.conf");
@@ -206,9 +223,9 @@ impl Hosts {
         let _ = fs::remove_dir_all(&kept);
         let _ = fs::create_dir_all(&kept);
         let _ = self.call(&["journals", &format!("{}/", kept.display())]);
-        if self.emulated.lock().is_some() {
-            let journal = emulator::sh("journalctl --no-pager").unwrap_or_else(|error| format!("{error:#}"));
-            let _ = fs::write(kept.join(format!("{}.log", emulator::NAME)), journal);
+        for host in self.emulated.lock().keys() {
+            let journal = emulator::sh(host, "journalctl --no-pager").unwrap_or_else(|error| format!("{error:#}"));
+            let _ = fs::write(kept.join(format!("{host}.log")), journal);
         }
         kept
     }

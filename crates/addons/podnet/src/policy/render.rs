@@ -61,6 +61,11 @@ pub(crate) fn render_with_nodes(plan: &Plan, bridge: &str, nodes: Option<&BTreeS
     Some(text + &tunnel_guard(bridge) + "}\n")
 }
 
+/// Adds `chains` to a rendered table.
+pub(crate) fn with_chains(table: Option<String>, chains: &str) -> Option<String> {
+    table.map(|table| format!("{}{chains}}}\n", table.strip_suffix("}\n").unwrap_or(&table)))
+}
+
 /// Drops our VXLAN unless a node sent it. This is part of the policy table so that a rollback removes it.
 fn tunnel_sources(nodes: &BTreeSet<IpAddr>) -> String {
     let (mut text, vxlan) = (String::new(), format!("udp dport {PORT} @th,96,24 {VNI}"));

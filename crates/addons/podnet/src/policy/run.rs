@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::marks::Marks;
 use super::plan::{Direction, Filter, Plan};
 use super::pods;
-use super::render::render_with_nodes;
+use super::render::{render_with_nodes, with_chains};
 use super::subjects::{Subjects, Watcher};
 use super::table::{self, Table};
 use crate::config::Config;
@@ -45,6 +45,8 @@ pub struct Enforcer {
     table: Table,
     marks: Marks,
     always_marks: bool,
+    /// Chains of the pod network that are part of the table.
+    extra_chains: String,
     applied: watch::Sender<Option<Plan>>,
     metrics: PolicyMetrics,
     enforced: watch::Sender<bool>,
@@ -86,6 +88,7 @@ impl Enforcer {
             table,
             marks: Marks::default(),
             always_marks: false,
+            extra_chains: String::new(),
             applied: watch::Sender::new(None),
             metrics,
             enforced,
@@ -106,9 +109,10 @@ impl Enforcer {
         self.watcher.wake.clone()
     }
 
-    /// Accepts VXLAN only from `nodes`. The caller triggers a sync when their addresses change.
-    pub(crate) fn restrict_vxlan(&mut self, nodes: Informer<Node>) {
-        self.nodes = Some(nodes);
+    /// Accepts VXLAN only from `nodes`, and adds `extra_chains` to the table. The caller triggers a sync when the
+    /// nodes' addresses change.
+    pub(crate) fn restrict_tunnels(&mut self, nodes: Informer<Node>, extra_chains: String) {
+        (self.nodes, self.extra_chains) = (Some(nodes), extra_chains);
     }
 
     /// Marks packets even while there are no policies, for the filter on the VXLAN devices.
@@ -171,7 +175,8 @@ impl Enforcer {
 
     async fn sync(&mut self, plan: Plan, started: Instant) -> anyhow::Result<()> {
         let nodes = self.nodes.as_ref().map(|nodes| node_addresses(&nodes.list()));
-        if self.table.sync(render_with_nodes(&plan, &self.bridge_name, nodes.as_ref())).await? {
+        let table = render_with_nodes(&plan, &self.bridge_name, nodes.as_ref());
+        if self.table.sync(with_chains(table, &self.extra_chains)).await? {
             self.metrics.writes.inc();
         }
         if self.always_marks || !plan.is_empty() {
@@ -245,10 +250,11 @@ impl Enforcer {
     }
 }
 
-/// Accepts VXLAN only from `nodes`, on a node that does not enforce policies. Returns when the daemon stops.
-pub(crate) async fn restrict_vxlan_only(
+/// Like [`Enforcer::restrict_tunnels`], on a node that does not enforce policies. Returns when the daemon stops.
+pub(crate) async fn restrict_tunnels_only(
     bridge: String,
     nodes: Informer<Node>,
+    extra_chains: String,
     wake: Arc<Notify>,
     token: CancellationToken,
 ) {
@@ -256,7 +262,7 @@ pub(crate) async fn restrict_vxlan_only(
     let mut table = Table::default();
     while !token.is_cancelled() {
         let wanted = render_with_nodes(&Plan::new(), &bridge, Some(&node_addresses(&nodes.list())));
-        if let Err(error) = table.is_intact().await.and(table.sync(wanted).await) {
+        if let Err(error) = table.is_intact().await.and(table.sync(with_chains(wanted, &extra_chains)).await) {
             tracing::error!(error = format!("{error:#}"), "failed to restrict VXLAN to nodes; will retry");
         }
         let _ = tokio::time::timeout(CHECK_PERIOD, wake.notified()).await;

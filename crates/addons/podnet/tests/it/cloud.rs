@@ -10,11 +10,11 @@ use crate::node::{Node, bridge_config, pod};
 use crate::vxlan::{podnet_in, transfer};
 use crate::wire::Host;
 
-const REMOTE: [&str; 2] = ["10.244.1.2", "fd00:0:0:1::2"];
-const CLUSTER_CIDR: &str = "--cluster-cidr=10.244.0.0/16,fd00::/56";
+pub const REMOTE: [&str; 2] = ["10.244.1.2", "fd00:0:0:1::2"];
+pub const CLUSTER_CIDR: &str = "--cluster-cidr=10.244.0.0/16,fd00::/56";
 
 /// Returns the first node, and a pod on the second.
-fn cluster() -> (Node, Host) {
+pub fn cluster() -> (Node, Host) {
     let node = Node::new();
     {
         let mut lists = node.api.lists.lock();
@@ -32,7 +32,7 @@ fn cluster() -> (Node, Host) {
     (node, remote)
 }
 
-fn sync_second_node(node: &Node, mode: Mode) {
+pub fn sync_second_node(node: &Node, mode: Mode) {
     let nodes: Vec<_> = serde_json::from_value(node.api.lists.lock()["nodes"].clone()).expect("Nodes");
     podnet_in(mode, &node.outside, Some(plan("node-2", &nodes).expect("a plan")));
 }

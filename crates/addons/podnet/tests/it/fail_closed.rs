@@ -1,7 +1,7 @@
 //! Isolation holds through reboots, crashes, firewall reloads, other CNI configurations and forged addresses.
 
 use std::io::Read;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub fn delivers(sender: &UdpSocket, receiver: &UdpSocket) -> bool {
     receiver.set_read_timeout(Some(SILENCE)).expect("an option");
     let source: SocketAddr = sender.local_addr().expect("an address");
     // A pod's address is masqueraded. Any other datagram is left over from an earlier attempt.
-    let is_masqueraded = |from: SocketAddr| from.ip() == IpAddr::from([172, 16, 0, 1]);
+    let is_masqueraded = |from: SocketAddr| ["172.16.0.1", "fd01::1"].contains(&from.ip().to_string().as_str());
     std::iter::from_fn(|| receiver.recv_from(&mut [0; 8]).ok()).any(|(_, from)| from == source || is_masqueraded(from))
 }
 

@@ -76,6 +76,9 @@ struct ClusterArgs {
     /// without authentication
     #[arg(long)]
     monitoring: bool,
+    /// Encrypt pod traffic between nodes with WireGuard, which every node's kernel must have
+    #[arg(long)]
+    encrypt_pod_traffic: bool,
     /// Extra Subject Alternative Names (DNS names or IP addresses) for the API server's serving certificate
     #[arg(long, value_delimiter = ',')]
     apiserver_cert_extra_sans: Vec<String>,
@@ -98,6 +101,11 @@ impl ClusterArgs {
         set(&mut host.cluster.ingress_image, &self.ingress_image.clone().map(Some));
         host.cluster.ingress_image.take_if(|image| image == host_setup::ingress::DEFAULT_IMAGE);
         set(&mut host.cluster.monitoring, &self.monitoring.then_some(Some(true)));
+        set(&mut host.cluster.podnet.mode, &self.encrypt_pod_traffic.then_some(Some(config::PodnetMode::Wireguard)));
+        ensure!(
+            host.cluster.podnet.is_encrypted() || host.cluster.podnet.mode != Some(config::PodnetMode::Wireguard),
+            "pod traffic cannot be encrypted while kube-podnet is disabled: use your CNI plugin's encryption"
+        );
         set(&mut host.cluster.networking.service_subnet, &self.service_cidr);
         set(&mut host.cluster.networking.pod_subnet, &self.pod_network_cidr);
         set(&mut host.cluster.networking.dns_domain, &self.service_dns_domain);

@@ -302,6 +302,7 @@ fn switch(from: &str, (new, to): (&Host, &str), timeouts: &Timeouts, dry_run: bo
         release::point(LEFT, to)?;
         Plan::switch(&old, None, from)
             .run(&old, false)
+            .and(Plan::stop_encrypting(new, &old).run(&old, false))
             .context("the upgrade and its automatic rollback both failed")?;
         before.map_or_else(|| files::remove(PREVIOUS), |before| release::point(PREVIOUS, &before))?;
         files::remove(LEFT)?;

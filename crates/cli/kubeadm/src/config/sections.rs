@@ -110,6 +110,10 @@ section!(Podnet {
 } besides image_repository, image_tag);
 
 impl Podnet {
+    pub fn is_encrypted(&self) -> bool {
+        !self.is_off() && self.mode == Some(PodnetMode::Wireguard)
+    }
+
     pub fn is_off(&self) -> bool {
         self.disabled == Some(true)
     }
@@ -121,6 +125,7 @@ impl Podnet {
 pub enum PodnetMode {
     Direct,
     Vxlan,
+    Wireguard,
 }
 
 section!(Dns {

@@ -13,6 +13,7 @@ pub fn features(host: &Host) -> anyhow::Result<String> {
         (Feature::PodNetwork, has_podnet),
         (Feature::PodIsolation, has_podnet && !own_flags.contains("--network-policy=")),
         (Feature::Vxlan, has_podnet && host.cluster.podnet.mode == Some(PodnetMode::Vxlan)),
+        (Feature::Wireguard, host.cluster.podnet.is_encrypted()),
         (if host.proxy["mode"] == "nftables" { Feature::NftablesProxy } else { Feature::IptablesProxy }, has_proxy),
     ];
     let used = Vec::from_iter(used.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)));

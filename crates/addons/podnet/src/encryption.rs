@@ -1,0 +1,65 @@
+//! Reports the state of the `wireguard` mode to other nodes, to operators, and to the task that admits new pods.
+
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use serde_json::json;
+use tokio::sync::watch;
+
+use crate::warning::Warning;
+use crate::wireguard::Tunnel;
+use crate::wireguard::peers::{self, KEY_ANNOTATION};
+
+/// The most nodes that one Event names.
+const MAX_NAMED_NODES: usize = 10;
+
+pub struct Encryption {
+    blocked: Warning,
+    is_sealed: watch::Sender<bool>,
+}
+
+impl Encryption {
+    pub fn new(blocked: Warning) -> Self {
+        Self { blocked, is_sealed: watch::Sender::new(false) }
+    }
+
+    /// Reports the outcome of a sync.
+    pub fn update(&mut self, tunnel: &Tunnel, error: Option<&anyhow::Error>) {
+        self.is_sealed.send_replace(tunnel.is_sealed);
+        let problem = error.map(|error| format!("pod traffic to other nodes may be blocked: {error:#}"));
+        self.blocked.set(problem.or_else(|| describe(&tunnel.blocked)));
+    }
+}
+
+fn describe(nodes: &[String]) -> Option<String> {
+    let named = nodes[..nodes.len().min(MAX_NAMED_NODES)].join(", ");
+    let more = if nodes.len() > MAX_NAMED_NODES { " and others" } else { "" };
+    (!nodes.is_empty()).then(|| {
+        format!(
+            "pod traffic to {named}{more} is blocked, because no valid and unique WireGuard key is published for them; \
+             run kube-podnet in wireguard mode there"
+        )
+    })
+}
+
+/// Completes when pods can no longer send unencrypted traffic to other nodes, or at once without `encryption`.
+pub fn sealed(encryption: Option<&Encryption>) -> impl Future<Output = ()> + use<> {
+    let receiver = encryption.map(|encryption| encryption.is_sealed.subscribe());
+    async move {
+        // The sender is dropped only when the daemon stops.
+        if let Some(mut receiver) = receiver
+            && receiver.wait_for(|is_sealed| *is_sealed).await.is_err()
+        {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Sets or removes the Node's key, if it differs. The status subresource needs no permission besides the condition's.
+pub async fn publish_key(nodes: &Api<Node>, node: &Node, key: Option<&String>) -> Result<(), kube::Error> {
+    if peers::key(node) == key {
+        return Ok(());
+    }
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {KEY_ANNOTATION: key}}}));
+    nodes.patch_status(&node.name_any(), &PatchParams::default(), &patch).await.map(drop)
+}
