@@ -154,11 +154,12 @@ pub const MACHINE: &[Case] = cases![
     machine::volumes_are_mounted_by_nfs,
     machine::a_worker_joins_and_the_machine_loses_power,
     machine::systemd_keeps_the_cgroups_of_a_hardened_cluster,
+    wireguard::wireguard_is_needed_to_hide_pod_payloads,
     wireguard::wireguard_leaves_no_pod_payload_in_a_capture,
     wireguard::wireguard_serves_node_ports_to_control_plane_hosts,
     wireguard::wireguard_keeps_network_policy,
     wireguard::wireguard_blocks_the_traffic_that_it_cannot_encrypt,
-    wireguard::wireguard_is_switched_off_and_on,
+    wireguard::wireguard_is_removed_by_a_rollback_and_a_reset,
     selinux::selinux_is_enforced_while_the_installer_serves_a_deployment,
 ];
 

@@ -1,23 +1,31 @@
 //! The installer on an emulated machine that enforces Debian's SELinux policy.
 
 use super::emulator::NAME;
-use super::founding::{DEPLOY, SERVES};
+use super::founding::SERVES;
 use super::machine::{IMAGES, UNTAINT};
 use super::machines::Hosts;
-use super::wireguard::INIT_CONFIG;
-use crate::cluster::contains;
+use crate::cluster::{PATIENCE, contains, eventually};
 
-const INSTALL: &str = "dpkg --purge coxswain; cd /root
-tar -xzOf coxswain-*.tar.gz --wildcards '*/install.sh' >install.sh; sh install.sh coxswain-*.tar.gz";
+/// An emulated CPU is too slow for leader election.
+const UNPACK: &str = "dpkg --purge coxswain; cd /root
+cat >kubeadm.yaml <<END
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+scheduler: {extraArgs: [{name: leader-elect, value: 'false'}]}
+controllerManager: {extraArgs: [{name: leader-elect, value: 'false'}]}
+END
+tar -xf coxswain-*.tar.gz";
+const INIT: &str = "cd /root; sh coxswain-*/install.sh init --config kubeadm.yaml --encrypt-pod-traffic";
 
 pub fn selinux_is_enforced_while_the_installer_serves_a_deployment(h: &Hosts) -> anyhow::Result<()> {
     h.clear()?;
     h.clear_machines()?;
-    h.boot_machines(&[NAME], "security=selinux enforcing=1")?;
+    h.boot_machines(&[NAME], "maxcpus=2 security=selinux enforcing=1")?;
     contains(&h.sh(NAME, "getenforce")?, &["Enforcing"])?;
-    h.sh(NAME, &format!("{IMAGES}\n{INIT_CONFIG}"))?;
-    h.sh(NAME, &format!("{INSTALL} init --config /root/kubeadm.yaml; {UNTAINT}"))?;
-    h.sh(NAME, DEPLOY)?;
-    h.awaits(NAME, &format!("{SERVES}; kubeadm doctor"))?;
+    [IMAGES, UNPACK, INIT].iter().try_for_each(|script| h.sh(NAME, script).map(drop))?;
+    let deploy = "kubectl create deployment kept --image=coxswain/web:v1 --port=8080";
+    for script in [UNTAINT, deploy, "kubectl expose deployment kept", SERVES, "ip link show cox-wg"] {
+        eventually(10 * PATIENCE, || h.sh(NAME, script))?;
+    }
     contains(&h.sh(NAME, "getenforce")?, &["Enforcing"])
 }
