@@ -88,6 +88,19 @@ subjects:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
+metadata: {name: "kubeadm:nodes-kubeadm-registries", namespace: kube-system}
+rules:
+- {apiGroups: [""], resources: [secrets], resourceNames: [kubeadm-registries], verbs: [get, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "kubeadm:nodes-kubeadm-registries", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "kubeadm:nodes-kubeadm-registries"}
+subjects:
+- {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:nodes"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
 metadata: {name: "kubeadm:kubeadm-certs", namespace: kube-system}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [kubeadm-certs], verbs: [get]}

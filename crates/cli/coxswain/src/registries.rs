@@ -1,14 +1,15 @@
 //! Registry and proxy settings, and the containerd configuration that they result in.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use host_setup::registries::syntax;
+pub use host_setup::registries::syntax::{loopback, parse_url, quote};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use url::{Host, Position, Url};
 
 type Registries = BTreeMap<String, Registry>;
 
@@ -57,26 +58,13 @@ impl Proxy {
     }
 }
 
-/// Parses a URL whose scheme may be omitted.
-pub fn parse_url(text: &str) -> Option<Url> {
-    let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    Url::parse(&full).ok().filter(Url::has_host)
-}
-
 pub fn validate(host: &str, registry: &Registry) -> anyhow::Result<()> {
-    let is_host = host.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:".contains(c));
-    ensure!(is_host && parse_url(host).is_some(), "invalid registry {host:?}; use HOST or HOST:PORT, without a scheme");
+    syntax::validate_name(host)?;
     ensure!(
         registry.username.is_some() == registry.password.is_some(),
         "registry {host} needs both username and password"
     );
-    for mirror in &registry.mirrors {
-        let is_valid =
-            Url::parse(mirror).is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.username().is_empty());
-        ensure!(is_valid, "each mirror of {host} must be an http:// or https:// URL without credentials");
-    }
-    Ok(())
+    registry.mirrors.iter().try_for_each(|mirror| syntax::validate_mirror(host, mirror))
 }
 
 /// Adds the credentials in the text of a Docker `config.json`.
@@ -101,67 +89,29 @@ pub fn add_credentials(registries: &mut Registries, json: &str) -> anyhow::Resul
     Ok(())
 }
 
-/// A TOML string. Its escapes are those of JSON.
-pub fn quote(text: &str) -> String {
-    Value::from(text).to_string()
-}
-
-/// The host that containerd contacts for a registry.
-fn endpoint(host: &str) -> &str {
-    if host == "docker.io" { "registry-1.docker.io" } else { host }
-}
-
 /// The `hosts.toml` of one registry. It expects each host's CA as `ca.crt` beside that host's own `hosts.toml`.
 pub fn hosts_toml(host: &str, registries: &Registries) -> String {
-    let tls = |host: &str| match registries.get(host) {
-        Some(Registry { insecure: true, .. }) => "skip_verify = true\n".to_owned(),
-        Some(Registry { ca_file: Some(_), .. }) => format!("ca = {}\n", quote(&format!("../{host}/ca.crt"))),
-        _ => String::new(),
+    let tls = |host: &str| match registries.get(host)? {
+        Registry { insecure: true, .. } => Some("skip_verify = true\n".to_owned()),
+        Registry { ca_file: Some(_), .. } => Some(format!("ca = {}\n", quote(&format!("../{host}/ca.crt")))),
+        _ => None,
     };
-    let server = format!("https://{}", endpoint(host));
-    let mut urls = registries[host].mirrors.clone();
-    urls.push(server.clone());
-    let allows_http = registries[host].insecure || loopback(host).is_some();
-    let fallback = if allows_http { format!("http://{}", endpoint(host)) } else { server.clone() };
-    let mut text =
-        format!("{HEADER}server = {}\n{}", quote(&fallback), if allows_http { String::new() } else { tls(host) });
-    let mut seen = BTreeSet::new();
-    for url in urls.iter().filter(|url| seen.insert(*url)) {
-        let authority = parse_url(url).map(|url| url[Position::BeforeHost..Position::AfterPort].to_owned());
-        let tls = tls(authority.as_deref().filter(|_| *url != server).unwrap_or(host));
-        text += &format!("\n[host.{}]\ncapabilities = [\"pull\", \"resolve\"]\n{tls}", quote(url));
-    }
-    text
+    let registry = &registries[host];
+    format!("{HEADER}{}", syntax::hosts_toml(Some(host), &registry.mirrors, registry.insecure, &tls))
 }
 
 /// The credential sections of containerd's `config.toml`.
 pub fn auth_toml(registries: &Registries) -> String {
-    let pairs = registries.iter().filter_map(|(host, registry)| {
-        Some((quote(endpoint(host)), (quote(registry.username.as_ref()?), quote(registry.password.as_ref()?))))
-    });
-    let section = |(host, (username, password)): (String, (String, String))| {
-        let table = format!("plugins.\"io.containerd.grpc.v1.cri\".registry.configs.{host}.auth");
-        format!("\n[{table}]\n  username = {username}\n  password = {password}\n")
-    };
-    BTreeMap::from_iter(pairs).into_iter().map(section).collect()
+    let logins = registries
+        .iter()
+        .filter_map(|(host, registry)| Some((&**host, registry.username.as_deref()?, registry.password.as_deref()?)));
+    syntax::auth_toml(syntax::CRI_PLUGIN, logins)
 }
 
 /// The registries, mirrors and proxies on the host's loopback interface, which nodes reach through a forwarder.
 pub fn loopback_endpoints(registries: &Registries, proxy: &Proxy) -> BTreeSet<SocketAddr> {
     let mirrors = registries.values().flat_map(|registry| &registry.mirrors);
     registries.keys().chain(mirrors).chain(proxy.urls()).filter_map(|url| loopback(url)).collect()
-}
-
-/// The address of a URL, if it is on a loopback interface.
-pub fn loopback(url: &str) -> Option<SocketAddr> {
-    let url = parse_url(url)?;
-    let address: IpAddr = match url.host()? {
-        Host::Domain("localhost") => Ipv4Addr::LOCALHOST.into(),
-        Host::Domain(other) => other.parse().ok()?,
-        Host::Ipv4(address) => address.into(),
-        Host::Ipv6(address) => address.into(),
-    };
-    address.is_loopback().then_some(SocketAddr::new(address, url.port_or_known_default()?))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The host and cluster setup that `kubeadm` and `coxswain` share.
 //!
 //! - For the daemons: [`daemon_flags`], and the files of the API server's [`security`] settings.
-//! - On the host: [`files`], [`system`], [`certs`], the container [`runtime`], [`cni`] plugins, the [`firewall`] and
-//!   local [`volumes`].
+//! - On the host: [`files`], [`system`], [`certs`], the container [`runtime`], [`cni`] plugins, the [`firewall`],
+//!   [`registries`] and local [`volumes`].
 //! - Blocking clients: [`rest`] for the API server and [`store_client`] for the store.
 //! - In the cluster: [`built_ins`], [`dns_pods`], [`ingress`], [`monitoring`] and the [`stored_config`].
 //!
@@ -23,6 +23,7 @@ pub mod ingress;
 pub mod kernel;
 pub mod lease_override;
 pub mod monitoring;
+pub mod registries;
 pub mod rest;
 pub mod rollback;
 pub mod runtime;

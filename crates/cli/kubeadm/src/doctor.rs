@@ -177,6 +177,12 @@ const CHECKS: &[Check] = &[
         crate::deferred::check,
         "start the webhook, or exempt these objects from it or the policy; kube-certs retries at least every 30 s",
     ),
+    check(
+        "Registries",
+        When::Running,
+        |host| host_setup::registries::cluster::check(host.api(), host.name()),
+        "run `kubeadm registries sync` here, or `kubeadm registries apply FILE` on a control-plane node",
+    ),
     check("Clock", When::Running, clock, "run `timedatectl set-ntp true` on both hosts"),
     check("Node", When::Running, node, "check `kubectl describe node` and `journalctl -u kubelet`"),
     check(

@@ -31,6 +31,7 @@ mod members;
 mod node_addresses;
 mod paths;
 mod plan;
+mod registries;
 mod release;
 mod removal;
 mod revocation;

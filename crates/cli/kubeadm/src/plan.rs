@@ -28,6 +28,12 @@ impl Plan {
         self
     }
 
+    /// Adds a step to the end of a phase that the plan has.
+    pub fn add_to(mut self, phase: &str, step: Option<Step>) -> Self {
+        self.0.iter_mut().rfind(|(name, _)| *name == phase).expect("the plan has the phase").1.extend(step);
+        self
+    }
+
     fn check_known(&self, named: &str) -> anyhow::Result<()> {
         let mut known: Vec<&str> = self.0.iter().map(|(phase, _)| *phase).collect();
         known.dedup();
@@ -120,7 +126,8 @@ impl Plan {
     }
 
     fn node(self, host: &Host) -> Self {
-        self.images("kubelet-start/images")
+        self.then("kubelet-start/registries", [Step::ApplyRegistries])
+            .images("kubelet-start/images")
             .pod_network("kubelet-start", host)
             .then("kubelet-start", [Step::Start(daemons::names(host))])
             .then("kubelet-start/wait", [Step::AwaitNode])
@@ -258,6 +265,7 @@ impl Plan {
             .then("cleanup-node", [attempt(Step::StopBackups), attempt(Step::CloseFirewall)])
             .then("cleanup-node", [Step::Stop(daemons::all()), attempt(Step::RemovePods), attempt(Step::RemoveRules)])
             .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([attempt(Step::UndoCniSetup)]))
+            .then("cleanup-node", [attempt(Step::RemoveRegistries)])
             .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain(remove))
     }
 }

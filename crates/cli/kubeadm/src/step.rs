@@ -9,7 +9,7 @@ use host_setup::certs::{self, Renew};
 use host_setup::firewall::{self, remove_kubelet_chains};
 use host_setup::rest::{Api, NodeProbe, Refused};
 use host_setup::system::{self, systemctl, until};
-use host_setup::{cni, dns_pods, files, monitoring, security};
+use host_setup::{cni, dns_pods, files, monitoring, registries, security};
 use jiff::Timestamp;
 
 use crate::config::{self, Host, Timeouts};
@@ -83,6 +83,9 @@ pub enum Step {
     EnableForwarding,
     UseCniDir(String),
     UndoCniSetup,
+    UploadRegistries(registries::settings::Settings),
+    ApplyRegistries,
+    RemoveRegistries,
     LoadDnsImage,
     LoadMonitoringImage,
     ImportImages,
@@ -168,6 +171,11 @@ impl std::fmt::Display for Step {
                 write!(f, "copy the standard CNI plugins into {dir}, and make containerd search it")
             }
             Self::UndoCniSetup => write!(f, "undo any sysctl and containerd settings for another CNI plugin"),
+            Self::UploadRegistries(_) => {
+                write!(f, "upload the registry settings to Secret kube-system/kubeadm-registries")
+            }
+            Self::ApplyRegistries => write!(f, "configure containerd with the cluster's registry settings, if any"),
+            Self::RemoveRegistries => write!(f, "remove the cluster's registry settings from containerd, if any"),
             Self::LoadDnsImage => write!(f, "load the image {}", dns_pods::image::NAME),
             Self::LoadMonitoringImage => write!(f, "load the image {}", monitoring::IMAGE),
             Self::ImportImages => write!(f, "import any image archives in {}", paths::IMAGES),
@@ -271,6 +279,13 @@ impl Step {
             Self::EnableForwarding => cni::setup::enable_forwarding(),
             Self::UseCniDir(dir) => cni::setup::use_dir(&host.local.node_registration.cri_socket, dir),
             Self::UndoCniSetup => cni::setup::undo(),
+            Self::UploadRegistries(settings) => asked(&|api| registries::cluster::upload(api, settings)),
+            Self::ApplyRegistries => registries::cluster::apply_before_start(
+                || host.api(),
+                &host.local.node_registration.cri_socket,
+                patience,
+            ),
+            Self::RemoveRegistries => registries::node::remove(&host.local.node_registration.cri_socket),
             Self::LoadDnsImage => images::load_dns(&host.local.node_registration.cri_socket),
             Self::LoadMonitoringImage => {
                 images::load_pause(&host.local.node_registration.cri_socket, monitoring::IMAGE)

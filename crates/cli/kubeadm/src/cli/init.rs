@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Args;
 use host_setup::files;
+use host_setup::registries::settings::Settings;
 use jiff::{SignedDuration, Timestamp};
 
 use super::certs::{self, DirArgs};
@@ -44,6 +45,9 @@ pub struct Init {
     /// Do not print the key that encrypts the uploaded certificates
     #[arg(long)]
     skip_certificate_key_print: bool,
+    /// YAML file with registry mirrors, CAs and credentials for all nodes; `kubeadm registries apply` changes them
+    #[arg(long, value_name = "FILE")]
+    registries: Option<PathBuf>,
     #[command(flatten)]
     dirs: DirArgs,
     #[command(flatten)]
@@ -178,8 +182,10 @@ impl Init {
             );
             return Ok(());
         }
+        let registries = self.registries.as_deref().map(Settings::read).transpose()?;
         let plan = self.cluster.local.preflight(&host, &run)?;
-        carry_out(plan.init(&host, Release::of(&host)?, tokens.clone(), key.clone()), phase.as_deref(), &run, &host)?;
+        let plan = plan.init(&host, Release::of(&host)?, tokens.clone(), key.clone());
+        carry_out(plan.add_to("upload-config", registries.map(Step::UploadRegistries)), phase.as_deref(), &run, &host)?;
         // A token that was thought up just now has not been made.
         let is_given = self.token.is_some() || run.bootstrap_tokens.first().is_some_and(|first| first.token.is_some());
         self.skip_token_print |= !is_given && phase.as_deref() == Some("show-join-command");

@@ -70,6 +70,9 @@ enum Command {
     Upgrade(upgrade::Upgrade),
     /// Upgrade, reconfigure or roll back all hosts with one command
     Fleet(fleet::Fleet),
+    /// Set registry mirrors, CAs and credentials for all nodes
+    #[command(subcommand)]
+    Registries(host_setup::registries::command::Registries),
     /// Back up the cluster's store, CAs, keys and configuration to a tar archive
     Backup {
         /// Path of the backup archive to write; it contains the cluster's private keys
@@ -359,6 +362,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Kubeconfig(args) => args.run(),
         Command::Upgrade(args) => args.run(),
         Command::Fleet(args) => args.run(std::sync::Arc::new(Host::current()?)),
+        Command::Registries(args) => args.run(&crate::registries::ThisNode),
         Command::Backup { file, dry_run } => {
             Plan::default().then("backup", [Step::Backup(file)]).run(&Host::control_plane()?, dry_run)
         }

@@ -83,6 +83,8 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     let (wake, woken) = mpsc::sync_channel(1);
     keeper.watch(&wake);
     address::watch(keeper.host.clone(), |host, message| Keeper::event(host, "Warning", "NodeAddressLost", message));
+    let host = keeper.host.clone();
+    host_setup::registries::cluster::follow(move || host.api());
     watch_files(wake)?;
     keep(keeper, &woken)
 }
