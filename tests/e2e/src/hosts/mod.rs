@@ -25,6 +25,7 @@ mod numa;
 mod offline_images;
 mod orphans;
 mod production;
+mod registries;
 mod removal;
 mod rollback;
 mod sa_rotation;
@@ -111,6 +112,12 @@ pub const ALL: &[Case] = cases![
     cloud::cloud_defaults_spare_an_existing_cluster,
     firewall::firewall_of_ufw_is_opened_and_closed,
     firewall::firewall_of_firewalld_is_opened_and_closed,
+    registries::registries_reach_hosts_before_their_first_pull,
+    registries::registries_rotate_a_credential_from_one_place,
+    registries::registries_show_credentials_only_to_nodes_and_their_own_host,
+    registries::registries_keep_their_settings_until_they_are_removed,
+    registries::registries_are_removed_by_reset,
+    registries::registries_work_with_newer_containerds,
     habits::habits_found_a_cluster_on_an_external_etcd,
     habits::habits_switch_addons_and_restore,
     habits::built_ins_yield_to_add_ons_across_upgrades,
