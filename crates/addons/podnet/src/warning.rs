@@ -17,9 +17,10 @@ pub struct Warning {
 
 impl Warning {
     pub fn new(recorder: &Recorder, node_name: &str, reason: &'static str) -> Self {
-        // As in the kubelet's Events, the name stands for the UID.
+        // As in the kubelet's Events, the name stands for the UID. `kubectl events --for` selects by API version too.
         let (kind, name) = (Some("Node".to_owned()), Some(node_name.to_owned()));
-        let node = ObjectReference { kind, uid: name.clone(), name, ..ObjectReference::default() };
+        let api_version = Some("v1".to_owned());
+        let node = ObjectReference { api_version, kind, uid: name.clone(), name, ..ObjectReference::default() };
         Self { recorder: recorder.clone(), node, reason, reported: None }
     }
 
