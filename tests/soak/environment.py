@@ -9,7 +9,7 @@ import workloads
 from checker import select
 from machines import Failure, Machines, eventually, require
 from observers import History, Observers, read_rows
-from schedule import CONTROL_PLANES, HOSTS
+from schedule import CONTROL_PLANES, HOSTS, WORKERS
 
 # By default, a node keeps its disk-pressure taint for the whole five minutes in which writes must resume.
 CONFIGURATION = """apiVersion: kubelet.config.k8s.io/v1beta1
@@ -34,6 +34,8 @@ class Environment:
         # The node port of each replica, and the host and path of its volume.
         self.ports: dict[str, int] = {}
         self.volumes: dict[str, tuple[str, str]] = {}
+        # The workers that the old release joined. They follow a new address only after `kubeadm change-address`.
+        self.fixed_addresses: set[str] = set()
 
     @contextmanager
     def recording(self, step: str) -> Iterator[None]:
@@ -80,6 +82,8 @@ class Environment:
         self.apply(workloads.DENY_ALL)
         for host in HOSTS[1:]:
             self.join(host)
+        if package == "old":
+            self.fixed_addresses.update(WORKERS)
         self.apply(workloads.probes("denied") + workloads.probes("open"))
         self.add_database("main", HOSTS)
 
@@ -99,7 +103,7 @@ class Environment:
         self.apply(manifest)
         for i in range(len(hosts)):
             self.ports[f"{name}/db-{i}"] = first_port + i
-            self.observers.start(self.observers.write_rows, f"{name}/db-{i}", first_port + i)
+            self.observers.start(self.observers.write_rows, f"{name}/db-{i}", first_port + i, self.machines.addresses)
         self.settle()
         self.audit()
         return manifest
@@ -152,4 +156,5 @@ class Environment:
         for db, port in self.ports.items():
             with self.recording(f"reading {db}"):
                 began = self.history.now()
-                self.history.add("rows", db=db, began=began, rows=eventually(partial(read_rows, port), 120))
+                rows = eventually(partial(read_rows, self.machines.addresses["cp-1"], port), 120)
+                self.history.add("rows", db=db, began=began, rows=rows)

@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -9,13 +10,15 @@ from functools import partial
 
 import workloads
 from environment import Environment
-from machines import WAIT_SECONDS, address, eventually, require, shell
-from schedule import CONTROL_PLANES, HOSTS, Fault
+from machines import WAIT_SECONDS, Failure, eventually, require, shell
+from schedule import CONTROL_PLANES, HOSTS, Fault, spare_address
 
 # More than two of the intervals at which a kubelet looks for volumes to reclaim.
 ORPHAN_SECONDS = 70
 OFFLINE_BOOT_SECONDS = 20
 VIRTUAL_IP = "172.31.0.100"
+MIB = 1 << 20
+BALLAST_BYTES = MIB // 2
 
 
 def kill(env: Environment, fault: Fault) -> None:
@@ -56,7 +59,8 @@ def partition(env: Environment, fault: Fault) -> None:
     if fault.kind == "partition":
         pairs = [(a, b) for a, b in pairs if (a in fault.hosts) != (b in fault.hosts)]
     with dropping(f"--physdev-in {a} --physdev-out {b}" for a, b in pairs):
-        env.machines.sh(pairs[0][0], f"! timeout 3 bash -c ': </dev/tcp/{address(pairs[0][1])}/10250'")
+        source, target = pairs[0]
+        env.machines.sh(source, f"! timeout 3 bash -c ': </dev/tcp/{env.machines.addresses[target]}/10250'")
         time.sleep(fault.seconds)
     repaired(env, fault)
 
@@ -111,6 +115,127 @@ def full_disk(env: Environment, fault: Fault) -> None:
     require(0 in available, f"the disk always had {min(available)} free blocks")
 
 
+def new_address(env: Environment, fault: Fault) -> None:
+    """Follows docs/install.md. A worker that needs the command moves twice, and the second time must follow unaided."""
+    machines, [host] = env.machines, fault.hosts
+    machines.power_off(host)
+    time.sleep(fault.seconds)
+    address = machines.addresses[host] = spare_address(machines.addresses[host], machines.addresses.values())
+    env.history.log(f"  {host} boots at {address}")
+    machines.boot(host)
+    needs_command = host in env.fixed_addresses
+    if needs_command:
+        with env.recording(f"diagnosing {host}"):
+            machines.retry(host, "(kubeadm doctor || true) | grep 'FAIL  Address'")
+        env.operate(host, "kubeadm change-address")
+        env.fixed_addresses.remove(host)
+    repaired(env, fault)
+    listed = f"""kubectl get node {host} -o jsonpath='{{..addresses[?(@.type=="InternalIP")].address}}'"""
+    # The API server needs the new address in the Node, and in the kubelet's certificate.
+    machines.retry("cp-1", f'test "$({listed})" = {address}; kubectl get --raw /api/v1/nodes/{host}/proxy/healthz')
+    if needs_command:
+        env.settle()
+        new_address(env, fault)
+
+
+@contextmanager
+def store_quota_of(env: Environment, size: int) -> Iterator[None]:
+    def on_each_member(script: str) -> None:
+        for host in CONTROL_PLANES:
+            env.operate(host, f"{script} /etc/default/kube-store; systemctl restart kube-store")
+
+    try:
+        on_each_member(f"echo ARGS=--quota-backend-bytes={size} >")
+        yield
+    finally:
+        on_each_member("rm -f")
+
+
+def fill_store(env: Environment, host: str, quota: int) -> list[str]:
+    """Creates ConfigMaps from /root/ballast until the store refuses one. Returns those that were acknowledged."""
+    created = []
+    for name in (f"ballast-{i}" for i in range(2 * quota // BALLAST_BYTES)):
+        try:
+            env.machines.sh(host, f"kubectl create configmap -n ballast {name} --from-file=/root/ballast")
+            created.append(name)
+        except Failure as failure:
+            if "database space exceeded" in str(failure):
+                require(created, "the store was full before the first ConfigMap")
+                return created
+            env.history.log(f"  attempt failed {failure}")
+    raise Failure(f"the store accepted {len(created)} ConfigMaps, and never reached its quota")
+
+
+def store_quota(env: Environment, fault: Fault) -> None:
+    """Lowers the quota, fills the store, and follows docs/recovery.md."""
+    machines, [host], recover = env.machines, fault.hosts, "kubeadm recover quota"
+
+    def verify(names: list[str]) -> None:
+        read = "kubectl get configmap -n ballast $name -o jsonpath={.binaryData.ballast}"
+        with env.recording("reading the acknowledged ConfigMaps"):
+            machines.retry(host, f"for name in {' '.join(names)}; do {read} | base64 -d | cmp - /root/ballast; done")
+
+    env.apply(workloads.namespace("ballast"))
+    machines.sh(host, f"head -c {BALLAST_BYTES} /dev/urandom >/root/ballast")
+    [used] = re.findall(r"([\d.]+) MiB in use", machines.retry(host, f"{recover} --dry-run"))
+    # Half of this is left for ConfigMaps, so deleting them is enough.
+    quota = int((2 * float(used) + 8) * MIB)
+    with store_quota_of(env, quota):
+        names = fill_store(env, host, quota)
+        env.history.log(f"  the store is full after {len(names)} ConfigMaps")
+        with env.recording("diagnosing the store"):
+            machines.retry(host, "(kubeadm doctor || true) | grep NOSPACE")
+        time.sleep(fault.seconds)
+        try:
+            env.history.log(f"  {host}: {recover}")
+            machines.sh(host, recover)
+        except Failure as failure:
+            require("still too full" in str(failure), str(failure))
+            verify(names)
+            names, discarded = names[:1], " ".join(names[1:])
+            env.operate(host, f"kubectl delete configmap -n ballast --ignore-not-found {discarded}")
+            env.operate(host, recover)
+        repaired(env, fault)
+        verify(names)
+        # The cluster must recover before the members are restarted with their usual quota.
+        machines.kubectl("annotate --overwrite namespace ballast recovered=$(date +%s)")
+        env.settle()
+    machines.kubectl("delete configmaps -n ballast --all")
+
+
+def fleet_upgrade(env: Environment, fault: Fault) -> None:
+    """Follows docs/upgrade.md. One host loses power while its daemons run two releases, and no other restarts a pod."""
+    machines, [victim], package = env.machines, fault.hosts, "/mnt/shared/newer.deb"
+
+    def containers() -> set[str]:
+        pods = [pod for pod in env.objects("pods") if pod["spec"].get("nodeName") != victim]
+        return {status.get("containerID") for pod in pods for status in pod["status"].get("containerStatuses", [])}
+
+    release = f"/opt/coxswain/{machines.sh('cp-1', f'dpkg-deb --field {package} Version').strip()}-"
+    enable = env.operate("cp-1", "kubeadm fleet init").splitlines()[-1].strip()
+    for host in HOSTS[1:]:
+        env.operate(host, enable)
+    machines.retry("cp-1", f"test $(kubeadm fleet status | grep -c 'Idle$') = {len(HOSTS)}")
+    before = containers()
+    env.operate("cp-1", f"kubeadm fleet apply --yes --no-wait {package}")
+    with env.recording(f"interrupting the upgrade of {victim}"):
+        # The link `left` exists until all daemons run the new release. Stopping the step keeps it there.
+        midway = f"[[ -L /opt/coxswain/left && $(readlink -f /opt/coxswain/current) == {release}* ]]"
+        machines.sh(victim, f"until {midway}; do sleep 0.2; done; systemctl kill -s STOP kube-fleet-step; {midway}")
+    env.history.log(f"  {victim} loses power during its turn")
+    machines.power_off(victim)
+    time.sleep(fault.seconds)
+    machines.boot(victim)
+    repaired(env, fault)
+    machines.sh("cp-1", "kubeadm fleet status --wait")
+    units = "kube-fleet $(basename -s .env /opt/coxswain/current/*.env)"
+    program = "readlink /proc/$(systemctl show -P MainPID $unit)/exe"
+    for host in HOSTS:
+        machines.retry(host, f"for unit in {units}; do {program} | grep -F {release}; done")
+    require(containers() == before, f"containers were restarted on hosts other than {victim}")
+    repaired(env, fault)
+
+
 def upgrade(env: Environment, fault: Fault) -> None:
     for host in fault.hosts:
         env.install(host, "new")
@@ -162,6 +287,9 @@ INJECTORS = {
     "power-cut": power_cut,
     "drain": drain,
     "full-disk": full_disk,
+    "new-address": new_address,
+    "store-quota": store_quota,
+    "fleet-upgrade": fleet_upgrade,
 }
 
 

@@ -47,16 +47,14 @@ def eventually(attempt: Callable[[], T], seconds: int = WAIT_SECONDS) -> T:
     return attempt()
 
 
-def address(host: str) -> str:
-    return f"172.31.0.{11 + HOSTS.index(host)}"
-
-
 class Machines:
     """The process must have its own mount and network namespaces, which release the disks and links when it exits."""
 
     def __init__(self, work: Path) -> None:
         self.work, self.shared = work, work / "shared"
         self.running: dict[str, subprocess.Popen[bytes]] = {}
+        # The address with which each host boots.
+        self.addresses = {host: f"172.31.0.{11 + i}" for i, host in enumerate(HOSTS)}
         self.program = Path(__file__).parent / "../hosts/host"
         mirror = f"http://{offline.ADDRESS}:{offline.REGISTRY_PORT}"
         options = ["--mirror", mirror, "--timeout", str(WAIT_SECONDS)]
@@ -73,7 +71,7 @@ class Machines:
     def boot(self, host: str) -> None:
         """Call this from the main thread: a host is killed when the thread that started it exits."""
         require(host not in self.running, f"{host} is already on")
-        command: list[str | Path] = [self.program, self.work, "power-on", host, address(host)]
+        command: list[str | Path] = [self.program, self.work, "power-on", host, self.addresses[host]]
         self.running[host] = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
         self.call("wait", host, str(self.running[host].pid))
 

@@ -7,13 +7,13 @@ import subprocess
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from checker import Event
-from machines import address, shell
+from machines import shell
 from schedule import HOSTS
 from workloads import POSTGRES
 
@@ -46,12 +46,12 @@ class History:
             print(line, file=file)
 
 
-def connection(host: str, port: int) -> str:
-    return f"postgresql://postgres@{address(host)}:{port}?connect_timeout=5&sslmode=disable&gssencmode=disable"
+def connection(address: str, port: int) -> str:
+    return f"postgresql://postgres@{address}:{port}?connect_timeout=5&sslmode=disable&gssencmode=disable"
 
 
-def read_rows(port: int) -> list[int]:
-    query = f"{' '.join(PSQL)} '{connection('cp-1', port)}' -c 'select id from ledger'"
+def read_rows(address: str, port: int) -> list[int]:
+    query = f"{' '.join(PSQL)} '{connection(address, port)}' -c 'select id from ledger'"
     return [int(row) for row in shell(query, seconds=30).split()]
 
 
@@ -86,11 +86,11 @@ class Observers:
         for thread in self.threads:
             thread.join()
 
-    def write_rows(self, db: str, port: int) -> None:
+    def write_rows(self, db: str, port: int, addresses: Mapping[str, str]) -> None:
         """Inserts a row every second, through each host's node port in turn. No row is sent twice."""
         rows, hosts = itertools.count(), itertools.cycle(HOSTS)
         while not self.stopping.wait(1):
-            command = ["timeout", "30", *PSQL, connection(next(hosts), port)]
+            command = ["timeout", "30", *PSQL, connection(addresses[next(hosts)], port)]
             for row in itertools.islice(rows, ROWS_PER_CONNECTION):
                 # psql reaches the echo only if the insert has committed.
                 insert = f"insert into ledger values ({row}, repeat('x', 1500))"

@@ -2,19 +2,20 @@
 
 import itertools
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 CONTROL_PLANES = ("cp-1", "cp-2", "cp-3")
-HOSTS = (*CONTROL_PLANES, "node-1", "node-2")
+WORKERS = ("node-1", "node-2")
+HOSTS = (*CONTROL_PLANES, *WORKERS)
 NODE_UNITS = ("containerd", "kubelet", "kube-proxy", "kube-podnet", "kube-certs")
 CONTROL_PLANE_UNITS = (
     "kube-store", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-dns", "kube-metrics",
     "kube-dashboard", "kube-virtual-ip",
 )  # fmt: skip
-ONCE = ("upgrade", "restore")
+ONCE = ("upgrade", "restore", "fleet-upgrade")
 KINDS = (
-    *ONCE, "partition", "partition-all", "reboot", "power-cut", "drain", "full-disk",
+    *ONCE, "partition", "partition-all", "reboot", "power-cut", "drain", "full-disk", "new-address", "store-quota",
     *(f"kill-{unit}" for unit in NODE_UNITS + CONTROL_PLANE_UNITS),
 )  # fmt: skip
 
@@ -45,8 +46,23 @@ def draw(kind: str, rng: random.Random) -> Fault:
             return Fault(kind, some(HOSTS, 1), rng.randint(40, 70))
         case "reboot" | "drain":
             return Fault(kind, some(HOSTS, 1), rng.randint(5, 20))
+        case "new-address":
+            return Fault(kind, some(WORKERS, 1), rng.randint(5, 20))
+        case "store-quota":
+            # The host on which the operator recovers the store.
+            return Fault(kind, some(CONTROL_PLANES, 1), rng.randint(20, 70))
+        case "fleet-upgrade":
+            # All hosts are upgraded. This one loses power during its turn.
+            return Fault(kind, some(HOSTS, 1), rng.randint(5, 60))
     hosts = HOSTS if kind.removeprefix("kill-") in NODE_UNITS else CONTROL_PLANES
     return Fault(kind, some(hosts, len(hosts)))
+
+
+def spare_address(current: str, taken: Collection[str]) -> str:
+    """Returns the next free address after `current`, among those that end in 20 to 99."""
+    network, _, last = current.rpartition(".")
+    candidates = (f"{network}.{20 + (int(last) - 20 + step) % 80}" for step in range(1, 80))
+    return next(address for address in candidates if address not in taken)
 
 
 def plan(seed: int, kinds: Sequence[str]) -> tuple[list[Fault], Iterator[Fault]]:

@@ -20,6 +20,12 @@ from schedule import KINDS, Fault, plan
 from workloads import Images
 
 CLONE_NEWNS = 0x20000
+# The programs of new.deb with a higher version, so that --package needs no second file.
+NEWER_PACKAGE = """dpkg-deb --raw-extract shared/new.deb tree
+sed -i '/^Version:/s/$/+fleet/' tree/DEBIAN/control
+sed -i 's/$/+fleet/' tree/usr/lib/coxswain/version
+dpkg-deb -Znone --build tree shared/newer.deb
+rm -r tree"""
 
 
 def arguments() -> argparse.Namespace:
@@ -48,6 +54,8 @@ def copy_inputs(args: argparse.Namespace, machines: Machines) -> None:
     else:
         shell(f"mv $(BUILT=1 hack/package --format deb --version 1 --out {work}) {shared}/new.deb")
     shell(f"dpkg-deb --fsys-tarfile {shared}/new.deb | tar -xO ./usr/lib/coxswain/pause >{work}/pause")
+    if "fleet-upgrade" in args.only:
+        shell(f"cd {work}\n{NEWER_PACKAGE}")
     offline.serve(Images(work / "pause", work / "blobs"))
 
 

@@ -5,7 +5,7 @@ from itertools import islice
 from pathlib import Path
 
 from checker import gaps, violations
-from schedule import KINDS, ONCE, plan
+from schedule import CONTROL_PLANES, HOSTS, KINDS, ONCE, WORKERS, plan, spare_address
 
 DB = "main/db-0"
 GOOD = [
@@ -73,6 +73,26 @@ class Schedule(unittest.TestCase):
     def test_a_plan_without_repeatable_faults_ends(self):
         required, more = plan(1, ["restore"])
         self.assertEqual([fault.kind for fault in [*required, *more]], ["restore"])
+
+    def test_faults_choose_one_host_of_every_suitable_role(self):
+        for kind, hosts in [("new-address", WORKERS), ("store-quota", CONTROL_PLANES), ("fleet-upgrade", HOSTS)]:
+            with self.subTest(kind):
+                self.assertIn(kind, KINDS)
+                chosen = {plan(seed, [kind])[0][0].hosts for seed in range(200)}
+                self.assertEqual(chosen, {(host,) for host in hosts})
+
+    def test_the_fleet_is_upgraded_once_and_addresses_and_quota_repeat(self):
+        required, more = plan(1, ["fleet-upgrade", "new-address", "store-quota"])
+        kinds = [fault.kind for fault in [*required, *islice(more, 20)]]
+        self.assertEqual([kinds.count(kind) for kind in ("fleet-upgrade", "new-address", "store-quota")], [1, 11, 11])
+
+    def test_a_new_address_is_free_and_not_the_virtual_ip(self):
+        addresses = {host: f"172.31.0.{11 + i}" for i, host in enumerate(HOSTS)}
+        for host in ["node-1", *["node-2"] * 300]:
+            new = spare_address(addresses[host], addresses.values())
+            self.assertNotIn(new, addresses.values())
+            self.assertRegex(new, r"^172\.31\.0\.[1-9][0-9]$")
+            addresses[host] = new
 
     def test_every_packaged_daemon_is_killed(self):
         units = (Path(__file__).resolve().parents[2] / "deploy/systemd").glob("*.service")
