@@ -32,10 +32,10 @@ const IS_REMOVED: &str =
 /// Every request and DNS query of these cases contains this text.
 const PAYLOAD: &str = "pod-payload";
 
-/// Returns the packets between the machines while `traffic` runs, as text.
+/// Returns the packets of the second machine while `traffic` runs, as text, without the scripts of this test.
 fn capture(h: &Hosts, traffic: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<String> {
     let mut tcpdump = Command::new("tcpdump");
-    tcpdump.args(["-nlA", "--immediate-mode", "-i", &emulator::tap(SECOND)]);
+    tcpdump.args(["-nlA", "--immediate-mode", "-i", &emulator::tap(SECOND), "not tcp port 2222"]);
     let running = Background::start(tcpdump)?;
     // Datagrams between the hosts are not encrypted, so they show that the capture covers the whole period.
     let reaches = |marker: &str| {
