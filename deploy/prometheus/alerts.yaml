@@ -15,7 +15,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The store changed its leader over 5 times in an hour. Check disks and network.
-      runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#store-messages
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#slow-store-or-frequent-elections
   - alert: StoreQuotaNearlyFull
     expr: etcd_mvcc_db_total_size_in_use_in_bytes / etcd_server_quota_backend_bytes > 0.85
     for: 5m
@@ -29,7 +29,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Over 1% of WAL syncs take more than 0.5 s. Use a faster or dedicated disk.
-      runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#store-messages
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#slow-store-or-frequent-elections
 - name: coxswain-control-plane
   rules:
   - alert: DaemonDown
@@ -47,7 +47,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Over 5% of API requests fail. Check /readyz?verbose.
-      runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#other-symptoms
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#api-requests-fail
   - alert: SeparateStoreDown
     expr: apiserver_storage_override_up == 0
     for: 5m
@@ -61,21 +61,21 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The API server cannot encrypt or decrypt {{ $labels.resource }}. Restore the key or KMS plugin.
-      runbook_url: file:///usr/share/doc/coxswain/security.md#encryption-at-rest
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#encryption-at-rest-fails
   - alert: AggregatedAPIUnavailable
     expr: aggregator_unavailable_apiservice == 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: The APIService {{ $labels.name }} is unavailable.
-      runbook_url: file:///usr/share/doc/coxswain/api-server.md#aggregation
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#an-apiservice-is-unavailable
   - alert: NoLeaderElected
     expr: max by (name) (leader_election_master_status) == 0
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: No {{ $labels.name }} is the leader.
-      runbook_url: file:///usr/share/doc/coxswain/controllers.md#leader-election
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#no-leader-is-elected
   - alert: PodsUnschedulable
     expr: scheduler_pending_pods{queue="unschedulable"} > 0
     for: 15m
@@ -89,14 +89,14 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The certificate {{ $labels.name }} expires within a week. Check the log of kube-certs.
-      runbook_url: file:///usr/share/doc/coxswain/certificates.md#automatic-renewal
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-certificate-expires-soon
   - alert: BackupOverdue
     expr: time() - coxswain_backup_last_success_timestamp_seconds > 25 * 3600
     for: 15m
     labels: {severity: critical}
     annotations:
       summary: The last scheduled backup is over 25 hours old. Check the log of kube-backup.
-      runbook_url: file:///usr/share/doc/coxswain/backup-restore.md#scheduled-backups
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-backup-is-overdue
 - name: coxswain-nodes
   rules:
   - alert: NodesNotReady
@@ -105,14 +105,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Nodes are not Ready. Run kubectl get nodes.
-      runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#other-symptoms
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-node-is-not-ready
   - alert: VolumeNearlyFull
     expr: kubelet_volume_stats_available_bytes / kubelet_volume_stats_capacity_bytes < 0.1
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: The PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has less than 10% free space.
-      runbook_url: file:///usr/share/doc/coxswain/storage.md#default-storageclass
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-volume-is-nearly-full
   - alert: OrphanedLocalVolumes
     expr: kubelet_orphaned_local_volumes > 0
     for: 15m
@@ -128,11 +128,11 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: kube-proxy does not apply changes to Services. Check its log.
-      runbook_url: file:///usr/share/doc/coxswain/networking.md#kube-proxy
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#service-or-networkpolicy-rules-are-stale
   - alert: NetworkPolicySyncFails
     expr: rate(kubepodnet_policy_sync_errors_total[3m]) > 0
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: kube-podnet cannot update NetworkPolicy rules. Check its log.
-      runbook_url: file:///usr/share/doc/coxswain/networking.md#failures-and-spoofing
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#service-or-networkpolicy-rules-are-stale

@@ -24,7 +24,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: The store changed its leader over 5 times in an hour. Check disks and network.
-        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#store-messages
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#slow-store-or-frequent-elections
 - interval: 1m
   input_series:
   - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{instance="bad"}', values: '90+0x60'}
@@ -54,7 +54,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: Over 1% of WAL syncs take more than 0.5 s. Use a faster or dedicated disk.
-        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#store-messages
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#slow-store-or-frequent-elections
 - interval: 1m
   input_series:
   - {series: 'up{instance="bad", job="kube-store"}', values: '0+0x60'}
@@ -80,7 +80,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: Over 5% of API requests fail. Check /readyz?verbose.
-        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#other-symptoms
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#api-requests-fail
 - interval: 1m
   input_series:
   - {series: 'apiserver_storage_transformation_operations_total{instance="bad", resource="secrets", status="unknown-non-grpc"}', values: '0+1x60'}
@@ -94,7 +94,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, resource: secrets}
       exp_annotations:
         summary: The API server cannot encrypt or decrypt secrets. Restore the key or KMS plugin.
-        runbook_url: file:///usr/share/doc/coxswain/security.md#encryption-at-rest
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#encryption-at-rest-fails
 - interval: 1m
   input_series:
   - {series: 'aggregator_unavailable_apiservice{instance="bad", name="v1.example.com"}', values: '1+0x60'}
@@ -106,7 +106,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad, name: v1.example.com}
       exp_annotations:
         summary: The APIService v1.example.com is unavailable.
-        runbook_url: file:///usr/share/doc/coxswain/api-server.md#aggregation
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#an-apiservice-is-unavailable
 - interval: 1m
   input_series:
   - {series: 'apiserver_storage_override_up{instance="bad", storage_cluster_id="etcd-1"}', values: '0+0x60'}
@@ -132,7 +132,7 @@ tests:
     - exp_labels: {severity: critical, name: kube-scheduler}
       exp_annotations:
         summary: No kube-scheduler is the leader.
-        runbook_url: file:///usr/share/doc/coxswain/controllers.md#leader-election
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#no-leader-is-elected
 - interval: 1m
   input_series:
   - {series: 'scheduler_pending_pods{instance="bad", queue="unschedulable"}', values: '2+0x60'}
@@ -156,7 +156,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, name: kubelet.conf}
       exp_annotations:
         summary: The certificate kubelet.conf expires within a week. Check the log of kube-certs.
-        runbook_url: file:///usr/share/doc/coxswain/certificates.md#automatic-renewal
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-certificate-expires-soon
 - interval: 1m
   input_series:
   - {series: 'coxswain_backup_last_success_timestamp_seconds{instance="bad"}', values: '-90000+0x60'}
@@ -168,7 +168,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: The last scheduled backup is over 25 hours old. Check the log of kube-backup.
-        runbook_url: file:///usr/share/doc/coxswain/backup-restore.md#scheduled-backups
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-backup-is-overdue
 - interval: 1m
   input_series:
   - {series: 'node_collector_unhealthy_nodes_in_zone{instance="bad"}', values: '1+0x60'}
@@ -180,7 +180,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: Nodes are not Ready. Run kubectl get nodes.
-        runbook_url: file:///usr/share/doc/coxswain/troubleshooting.md#other-symptoms
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-node-is-not-ready
 - interval: 1m
   input_series:
   - {series: 'kubelet_volume_stats_available_bytes{instance="bad", namespace="shop", persistentvolumeclaim="db"}', values: '5+0x60'}
@@ -194,7 +194,7 @@ tests:
     - exp_labels: {severity: critical, instance: bad, namespace: shop, persistentvolumeclaim: db}
       exp_annotations:
         summary: The PVC shop/db has less than 10% free space.
-        runbook_url: file:///usr/share/doc/coxswain/storage.md#default-storageclass
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-volume-is-nearly-full
 - interval: 1m
   input_series:
   - {series: 'kubelet_orphaned_local_volumes{instance="bad"}', values: '1+0x60'}
@@ -220,7 +220,7 @@ tests:
     - exp_labels: {severity: warning, instance: bad}
       exp_annotations:
         summary: kube-proxy does not apply changes to Services. Check its log.
-        runbook_url: file:///usr/share/doc/coxswain/networking.md#kube-proxy
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#service-or-networkpolicy-rules-are-stale
 - interval: 1m
   input_series:
   - {series: 'kubepodnet_policy_sync_errors_total{instance="bad"}', values: '0+1x60'}
@@ -232,4 +232,4 @@ tests:
     - exp_labels: {severity: critical, instance: bad}
       exp_annotations:
         summary: kube-podnet cannot update NetworkPolicy rules. Check its log.
-        runbook_url: file:///usr/share/doc/coxswain/networking.md#failures-and-spoofing
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#service-or-networkpolicy-rules-are-stale

@@ -18,12 +18,20 @@ fn prose(page: &Path) -> String {
     fs::read_to_string(page).expect("readable").split("```").step_by(2).collect()
 }
 
+fn anchor_of(line: &str) -> Option<String> {
+    let title = line.strip_prefix('#')?.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    Some(title.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), ""))
+}
+
 fn anchors(page: &Path) -> Vec<String> {
-    let slug = |line: &str| {
-        let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        title.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
-    };
-    prose(page).lines().filter(|line| line.starts_with('#')).map(slug).collect()
+    prose(page).lines().filter_map(anchor_of).collect()
+}
+
+/// The numbers of the list items between a heading and the next one.
+fn step_numbers(page: &Path, anchor: &str) -> Vec<usize> {
+    let text = prose(page);
+    let rest = text.lines().skip_while(|line| anchor_of(line).as_deref() != Some(anchor)).skip(1);
+    rest.take_while(|line| !line.starts_with('#')).filter_map(|line| line.split_once(". ")?.0.parse().ok()).collect()
 }
 
 #[test]
@@ -48,15 +56,20 @@ fn links_lead_to_existing_pages_and_headings() {
 }
 
 #[test]
-fn every_alert_links_to_an_existing_heading() {
+fn every_alert_links_to_a_heading_with_numbered_steps() {
     let rules = fs::read_to_string(root().join("deploy/prometheus/alerts.yaml")).expect("readable");
     let alerts = Vec::from_iter(rules.split("- alert: ").skip(1));
     assert!(alerts.len() > 10, "the alerts were found");
+    let mut without_steps = Vec::new();
     for alert in alerts {
         let link = alert.lines().find_map(|line| line.trim().strip_prefix("runbook_url: file:///usr/share/doc/"));
         let (page, anchor) = link.and_then(|link| link.strip_prefix("coxswain/")?.split_once('#')).expect(alert);
-        assert!(anchors(&root().join("docs").join(page)).iter().any(|found| found == anchor), "{alert}");
+        let numbers = step_numbers(&root().join("docs").join(page), anchor);
+        if numbers.len() < 2 || !numbers.iter().copied().eq(1..=numbers.len()) {
+            without_steps.push(format!("{}: {page}#{anchor}", alert.lines().next().unwrap_or_default()));
+        }
     }
+    assert!(without_steps.is_empty(), "{without_steps:#?}");
 }
 
 #[test]
