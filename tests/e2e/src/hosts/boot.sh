@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Boots a host: this machine's files under a layer of its own, and systemd as the first process of new namespaces.
+# Boots a host: a writable layer over DIR/NAME/lower or this machine's files, and systemd as PID 1 of new namespaces.
 #   boot.sh DIR NAME CGROUP NETNS
 # It ends with that process, and takes its mounts along.
 set -euo pipefail
@@ -18,11 +18,11 @@ if [ $$ != 1 ]; then
 fi
 
 hierarchies="$(awk '$3 ~ /^cgroup2?$/ { print $2, $3, $4 }' /proc/mounts)"
-root="$dir/$name/root"
+root="$dir/$name/root" lower="$(readlink "$dir/$name/lower" || echo /)"
 mkdir -p "$dir/$name"/{root,upper,work,containerd}
 # A host has nothing of what a power cut would lose here, so it need not wait for the disk.
 rm -rf "$dir/$name/work/work"
-mount -t overlay host -o "lowerdir=/,upperdir=$dir/$name/upper,workdir=$dir/$name/work,volatile" "$root"
+mount -t overlay host -o "lowerdir=$lower,upperdir=$dir/$name/upper,workdir=$dir/$name/work,volatile" "$root"
 cd "$root"
 mkdir -p var/lib/containerd mnt/shared
 mount --bind "$dir/$name/containerd" var/lib/containerd
@@ -45,8 +45,11 @@ if [ ! -e etc/booted ]; then
     # Nothing starts that this machine starts, and nothing that would set up the kernel which all share.
     rm -rf {etc,lib}/systemd/system/*.wants etc/{fstab,machine-id,resolv.conf,kubernetes,cni} opt/coxswain var/log/journal
     mkdir -p etc/systemd/system/multi-user.target.wants etc/containerd
-    ln -s /lib/systemd/system/{containerd,systemd-journald}.service etc/systemd/system/multi-user.target.wants/
-    cp "$dir/shared/containerd.toml" etc/containerd/config.toml
+    ln -s /lib/systemd/system/systemd-journald.service etc/systemd/system/multi-user.target.wants/
+    if [ "$lower" = / ]; then
+        ln -s /lib/systemd/system/containerd.service etc/systemd/system/multi-user.target.wants/
+        cp "$dir/shared/containerd.toml" etc/containerd/config.toml
+    fi
     echo "$name" >etc/hostname
     tr -d - </proc/sys/kernel/random/uuid >etc/machine-id
     touch etc/booted etc/resolv.conf
@@ -54,4 +57,5 @@ fi
 pivot_root . tmp
 umount -l tmp
 mount --make-rshared /
-exec env -i container=coxswain /lib/systemd/systemd --unit=multi-user.target
+# In a container, systemd's arguments stand for the kernel's. Versions 256 and 257 need this one to accept cgroups v1.
+exec env -i container=coxswain /lib/systemd/systemd --unit=multi-user.target SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1

@@ -125,6 +125,12 @@ impl Hosts {
         self.power_on(host, &format!("172.31.0.{last_byte}"))
     }
 
+    /// Like [`Self::boot`] for a new host, which has the files in `root` instead of this machine's until it is wiped.
+    pub fn boot_from(&self, host: &'static str, root: &str) -> anyhow::Result<()> {
+        self.call(&["root", host, root])?;
+        self.boot(host)
+    }
+
     fn power_on(&self, host: &'static str, address: &str) -> anyhow::Result<()> {
         ensure!(!self.running.lock().contains_key(host), "{host} is already on");
         let child = self.command(&["power-on", host, address]).stdin(Stdio::null()).spawn()?;

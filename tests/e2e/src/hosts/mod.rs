@@ -5,6 +5,7 @@ mod addresses;
 mod backups;
 mod cloud;
 mod debian_11;
+mod debian_13;
 mod disaster;
 mod emulator;
 mod families;
@@ -153,6 +154,7 @@ pub const ALL: &[Case] = cases![
     shutdown::logind_with_a_capped_delay_leaves_time_for_critical_pods,
     shutdown::slices_are_managed_over_dbus,
     debian_11::installer_hosts_may_have_old_systemd_and_cni_plugins,
+    debian_13::installer_serves_a_deployment_on_debian_13,
 ];
 
 pub const MACHINE: &[Case] = cases![
