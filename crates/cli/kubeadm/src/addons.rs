@@ -14,6 +14,7 @@ use crate::config::Host;
 use crate::{daemons, images, paths, release};
 
 pub const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+const DNS_SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices/kube-dns";
 const MANIFESTS: [&str; 5] = [
     include_str!("../../../../deploy/kubeadm/rbac.yaml"),
     include_str!("../../../../deploy/addons/rbac.yaml"),
@@ -127,9 +128,20 @@ impl Readiness {
     }
 }
 
-/// DNS and metrics run on every control plane, and count as there for as long as its API server does. Whether its DNS is ready,
-/// each says itself.
-pub fn follow_servers(api: &Api, host: &Host, dns: Option<Readiness>) -> anyhow::Result<()> {
+/// The last probe result of this host's kube-dns. Read it after the slice, so that a write cannot undo a newer result.
+pub type Probed = std::sync::Mutex<Option<Readiness>>;
+
+/// Updates only this host's conditions in the DNS slice.
+pub fn publish_readiness(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()> {
+    let Some(before) = Dns::fetch(api)?.slice().cloned() else { return Ok(()) };
+    let mut slice = before.clone();
+    set_readiness(&mut slice, &before, host, *dns.lock().expect("nothing panics with it"));
+    if slice == before { Ok(()) } else { api.put(DNS_SLICE, &slice).map(drop) }
+}
+
+/// Lists the control-plane nodes that have an API server as the endpoints of DNS and metrics. Each node sets the
+/// readiness of its own DNS endpoint.
+pub fn follow_servers(api: &Api, host: &Host, dns: &Probed) -> anyhow::Result<()> {
     let servers = api.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes")?;
     let mut applied = Vec::new();
     for mut slice in objects(host, "").into_iter().filter(|object| object["kind"] == "EndpointSlice") {
@@ -140,7 +152,7 @@ pub fn follow_servers(api: &Api, host: &Host, dns: Option<Readiness>) -> anyhow:
                 continue;
             }
             let mut before = live.slice().cloned().unwrap_or_default();
-            set_readiness(&mut slice, &before, host, dns);
+            set_readiness(&mut slice, &before, host, *dns.lock().expect("nothing panics with it"));
             slice["metadata"]["resourceVersion"] = before["metadata"]["resourceVersion"].take();
         }
         applied.push(api.apply(&slice).map(drop));

@@ -93,11 +93,14 @@ pub fn two_hosts_get_over_the_end_of_any_daemon(h: &Hosts) -> anyhow::Result<()>
     );
     h.sh("cp-1", &ended)?;
     h.sh("node-1", &ended)?;
+    // Readiness is published even while the main loop of kube-certs cannot finish.
+    h.sh("cp-1", "cd /etc/kubernetes; mv cluster.json /root; mkdir cluster.json")?;
     for (verb, ready) in [("stop", false), ("start", true)] {
         h.sh("cp-1", &format!("systemctl {verb} kube-dns"))?;
         let said = "kubectl -n kube-system get endpointslice kube-dns -o jsonpath={..ready}";
         h.awaits("cp-1", &format!("test $({said}) = {ready}"))?;
     }
+    h.sh("cp-1", "rmdir /etc/kubernetes/cluster.json; mv /root/cluster.json /etc/kubernetes")?;
     h.sh("node-1", "echo ARGS=--no-such-flag >/etc/default/kube-proxy; systemctl restart --no-block kube-proxy")?;
     h.awaits("node-1", "systemctl is-failed kube-proxy")?;
     h.sh("node-1", "rm /etc/default/kube-proxy; systemctl start kube-proxy")?;

@@ -12,8 +12,8 @@ pub mod renew;
 mod serving;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use daemon::health::Health;
@@ -46,7 +46,7 @@ struct Keeper {
     complaint: String,
     serving: serving::ServingAddresses,
     /// `None` until it is known.
-    dns: Arc<Mutex<Option<addons::Readiness>>>,
+    dns: Arc<addons::Probed>,
 }
 
 /// Ends with the process only; a file is replaced whole or not at all.
@@ -173,8 +173,7 @@ impl Keeper {
         self.restart(&known, shared)?;
         shared.remember()?;
         let api = host.api()?;
-        let dns = *self.dns.lock().expect("nothing panics with it");
-        let serve = || addons::follow_servers(&api, host, dns).and(approve::run(&api, host, &shared.servers));
+        let serve = || addons::follow_servers(&api, host, &self.dns).and(approve::run(&api, host, &shared.servers));
         let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
         let rotated = if host.is_control_plane && heard.is_ok() { sa_rotation::follow(&api, host) } else { Ok(()) };
         let shared = renewed.and(heard)?;

@@ -1,14 +1,15 @@
 //! Whether this host's kube-dns answers: what a readiness probe is to a pod of a Deployment.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use host_setup::rest::Api;
+use host_setup::system::until;
 
-use crate::addons::Readiness;
+use crate::addons::{self, Probed, Readiness};
 use crate::config::Host;
 use crate::daemons;
 use crate::health::Health;
@@ -17,11 +18,13 @@ const PERIOD: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// In a row; a restart takes less.
 const FAILURE_THRESHOLD: u32 = 3;
+/// How long a change is retried before it is left to the main loop of kube-certs.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Keeps `known` true to what it finds, and tells of each change.
-pub fn probe(host: &Host, known: Arc<Mutex<Option<Readiness>>>, changed: impl Fn() + Send + 'static) {
+/// Probes in the background. Stores each change in `known`, publishes it, and calls `changed`.
+pub fn probe(host: &Host, known: Arc<Probed>, changed: impl Fn() + Send + 'static) {
     let (server, domain) = (host.at(53), host.cluster.networking.dns_domain.clone());
-    let side_port = side_port(host);
+    let (side_port, host) = (side_port(host), host.clone());
     std::thread::spawn(move || {
         let (mut failures, mut last) = (0_u32, None);
         loop {
@@ -40,6 +43,10 @@ pub fn probe(host: &Host, known: Arc<Mutex<Option<Readiness>>>, changed: impl Fn
                     "kube-dns readiness changed"
                 );
                 *known.lock().expect("nothing panics with it") = now;
+                // On a busy host, the main loop can take longer than kube-dns keeps answering after SIGTERM.
+                let (host, known) = (host.clone(), known.clone());
+                let publish = move || addons::publish_readiness(&host.api()?, &host, &known);
+                std::thread::spawn(|| until(PUBLISH_TIMEOUT, publish).unwrap_or_default());
                 changed();
             }
             std::thread::sleep(PERIOD);
