@@ -24,13 +24,19 @@ pub struct Release {
 }
 
 impl Release {
-    /// Of the programs that came with this one.
+    /// The release of the installed package. It is the current release if it has the same version and files.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
         let from =
             std::env::current_exe()?.parent().context("cannot find the directory of the kubeadm binary")?.to_owned();
         let version = files::text(from.join("version"))
             .context("this kubeadm binary was not installed from the coxswain package (build one with hack/package)")?;
-        Self::new(host, from, version.trim())
+        let release = Self::new(host, from, version.trim())?;
+        // An address change rewrites the files of a release, so its name no longer has their digest.
+        let has_version = |name: &String| name.rsplit_once('-').is_some_and(|(own, _)| own == version.trim());
+        Ok(match behind(CURRENT).filter(has_version) {
+            Some(name) if release.changes().is_empty() => Self { name, ..release },
+            _ => release,
+        })
     }
 
     pub fn new(host: &Host, from: PathBuf, version: &str) -> anyhow::Result<Self> {

@@ -60,7 +60,7 @@ pub fn addresses_of_a_single_node_change_by_one_command(h: &Hosts) -> anyhow::Re
     contains(&h.sh("cp-1", "kubeadm change-address")?, &["The API is at 172.31.0.41:6443"])?;
     await_address(h, "cp-1", 41)?;
     h.awaits("cp-1", &format!("{SERVES}; kubectl top node cp-1; kubeadm doctor"))?;
-    contains(&h.sh("cp-1", "kubeadm upgrade plan")?, &["no flag or configuration changes"])?;
+    contains(&h.sh("cp-1", "kubeadm upgrade plan")?, &["no flag or configuration changes", "up to date"])?;
     h.sh("cp-1", "kubeadm upgrade rollback")?;
     let stored = h.sh("cp-1", "kubectl get configmaps --all-namespaces -o yaml; cat /opt/coxswain/*/*.{env,json}")?;
     ensure!(!stored.contains(&ip(11)), "the old address is still configured:\n{stored}");
