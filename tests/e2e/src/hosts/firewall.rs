@@ -79,6 +79,8 @@ fn open_and_close(h: &Hosts, firewall: &Firewall) -> anyhow::Result<()> {
     HOSTS.into_iter().try_for_each(|host| h.sh(host, reload).map(drop))?;
     h.awaits("cp-1", &works)?;
     h.awaits("node-1", "kubeadm doctor")?;
+    check_move(h, show)?;
+    h.awaits("cp-1", &works)?;
     check_other_host(h)?;
     h.sh("cp-1", &format!("kubectl apply -f - <<'END'\n{DENY_ALL}\nEND"))?;
     h.awaits(
@@ -90,6 +92,19 @@ fn open_and_close(h: &Hosts, firewall: &Firewall) -> anyhow::Result<()> {
         h.sh(host, "kubeadm reset -f; test ! -e /var/lib/kubeadm/firewall-networks")?;
         let after = h.sh(host, show)?;
         ensure!(after == before, "on {host}, before:\n{before}\nafter:\n{after}");
+    }
+    Ok(())
+}
+
+/// The worker follows its address into a smaller subnet and back, and its rules admit only the current one.
+fn check_move(h: &Hosts, show: &str) -> anyhow::Result<()> {
+    for (ip, length, former_length) in [("172.31.0.44", 25, 24), (&*address("node-1"), 24, 25)] {
+        let add = format!("ip address add {ip}/{length} dev eth0; ip route add default via 172.31.0.1");
+        h.sh("node-1", &format!("ip -4 address flush dev eth0; {add}"))?;
+        h.awaits("cp-1", &format!("kubectl get node node-1 -o wide | grep -wF {ip}"))?;
+        let rules = h.sh("node-1", show)?;
+        contains(&rules, &[&format!("172.31.0.0/{length}")])?;
+        ensure!(!rules.contains(&format!("172.31.0.0/{former_length}")), "the former subnet is admitted:\n{rules}");
     }
     Ok(())
 }

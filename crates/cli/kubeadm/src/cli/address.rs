@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use anyhow::Context as _;
 use clap::Args;
+use host_setup::firewall;
 use host_setup::system::{systemctl, until};
 use node_address::{Record, Request};
 
@@ -64,6 +65,8 @@ fn follow(host: &Host) -> anyhow::Result<()> {
     let (moves, new) = address_change::plan(host, Request::Automatic(record.as_ref()))?;
     let Some(record) = record.filter(|_| !moves.is_empty()) else { return Ok(()) };
     println!("changing the node address from {moves}");
+    // This comes first, because nothing is repeated once the new address is written.
+    firewall::update(&crate::firewall::needs(&new)).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
     address_change::write(&new, &moves, record.pinned)?;
     let units = Vec::from_iter(daemons::names(&new).into_iter().filter(|unit| *unit != KEEPER));
     systemctl("try-restart --no-block", &units).map(drop)
