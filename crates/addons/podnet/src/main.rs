@@ -16,12 +16,16 @@ struct Arguments {
     /// With --cleanup, remove only the interface, routes and routing rules of the `wireguard` mode
     #[arg(long, default_value_t = false, boolean(), requires = "cleanup", conflicts_with = "load_balancer_only")]
     wireguard_only: bool,
+    /// In `wireguard` mode, only make --cluster-cidr unreachable outside the tunnel, then exit. Run this before the
+    /// host's network starts
+    #[arg(long, default_value_t = false, boolean(), conflicts_with = "cleanup")]
+    block_only: bool,
     #[command(flatten)]
     flags: Flags,
 }
 
 fn main() -> anyhow::Result<()> {
-    let Arguments { mode, load_balancer_only, wireguard_only, flags } = daemon::empty_flags::parse();
+    let Arguments { mode, load_balancer_only, wireguard_only, block_only, flags } = daemon::empty_flags::parse();
     daemon::telemetry::init(&flags.log);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
@@ -35,6 +39,9 @@ fn main() -> anyhow::Result<()> {
             return podnet::cleanup::run(&flags).await;
         }
         let config = Config::load(flags)?;
+        if block_only {
+            return podnet::run::block_unencrypted(&config, mode).await;
+        }
         let token = daemon::shutdown::token()?;
         if load_balancer_only {
             return podnet::run::run_load_balancer_only(config, token).await;

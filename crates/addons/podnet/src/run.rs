@@ -43,6 +43,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 
 /// Like [`run`], which uses [`Mode::Direct`].
 pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken) -> anyhow::Result<()> {
+    block_unencrypted(&config, mode).await?;
     let client = client::connect(&config.kubeconfig, "kube-podnet")?;
     let health = daemon::health::Health::new();
     let metrics = health.metrics().register(Metrics::register);
@@ -144,6 +145,11 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
     }
     daemon::notify::stopping();
     Ok(())
+}
+
+/// In [`Mode::Wireguard`], makes other nodes' pods unreachable outside the tunnel. This needs no API server.
+pub async fn block_unencrypted(config: &Config, mode: Mode) -> anyhow::Result<()> {
+    if mode == Mode::Wireguard { wireguard::block_early(&config.cluster_cidrs).await } else { Ok(()) }
 }
 
 /// Only announces LoadBalancer addresses, beside another CNI plugin. The addresses stay when the token is cancelled.

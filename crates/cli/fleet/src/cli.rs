@@ -50,11 +50,20 @@ enum Command {
         /// Configuration file to apply to all hosts; its InitConfiguration is ignored [default: hosts keep their settings]
         #[arg(long)]
         config: Option<PathBuf>,
+        /// Accept packages that are older than the running release, without the checks of a rollback
+        #[arg(long)]
+        allow_downgrade: bool,
         #[command(flatten)]
         options: Options,
     },
     /// Undo the last `kubeadm fleet apply` on the hosts that it changed
-    Rollback(Options),
+    Rollback {
+        /// Undo the last apply that changed this host, although a later one was ordered
+        #[arg(long)]
+        earlier: bool,
+        #[command(flatten)]
+        options: Options,
+    },
     /// Show the last order, and each host's release and progress
     Status {
         /// Show progress until the order ends, and fail unless it completes
@@ -106,6 +115,8 @@ struct Options {
     /// Exit once the order is published, instead of showing its progress
     #[arg(long)]
     no_wait: bool,
+    #[arg(skip)]
+    allow_downgrade: bool,
 }
 
 impl Fleet {
@@ -121,14 +132,17 @@ impl Fleet {
         ensure!(is_local || host.control_plane_address().is_some(), "this command must be run on a control-plane node");
         match self.command {
             Command::Init(key) => init(&*host, &key),
-            Command::Enable { pin } => enable(&pin),
-            Command::Disable => disable(&*host),
-            Command::Apply { packages, config, options } => apply(&*host, &packages, config.as_deref(), &options),
-            Command::Rollback(options) => {
-                let pin = Trust::read()?.pin;
-                let change = State::read()?.ordered_change.context("this host has seen no `kubeadm fleet apply`")?;
-                options.order(&*host, &pin, &Status::fetch(&*host, &pin)?, Action::Rollback { change }, &[])
+            Command::Enable { pin } => {
+                // The pin never comes from the API, so an unreachable or refusing one is no obstacle.
+                let id = host.connect().and_then(|api| cluster::id(&api));
+                ensure!(id.ok().is_none_or(|id| id == pin.cluster()), "this pin is for another cluster");
+                enable(&pin)
             }
+            Command::Disable => disable(&*host),
+            Command::Apply { packages, config, allow_downgrade, options } => {
+                apply(&*host, &packages, config.as_deref(), &Options { allow_downgrade, ..options })
+            }
+            Command::Rollback { earlier, options } => roll_back(&*host, earlier, &options),
             Command::Status { wait: true } => status::follow(&*host, &Trust::read()?.pin, None),
             Command::Status { wait: false } => {
                 let pin = Trust::read()?.pin;
@@ -143,7 +157,10 @@ impl Fleet {
 
 impl Key {
     fn read(&self) -> anyhow::Result<SigningKey> {
-        let text = files::text(&self.key).context("the signing key is needed: set --key to its file")?;
+        let text = files::text(&self.key).context(
+            "the signing key is needed: set --key to its file, or if it is lost, run `kubeadm fleet disable` on all \
+             hosts and opt in again",
+        )?;
         SigningKey::parse(&text).with_context(|| format!("invalid key file {}", self.key.display()))
     }
 
@@ -239,9 +256,26 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Op
     options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Apply(change), paths)
 }
 
+fn roll_back(host: &dyn Host, earlier: bool, options: &Options) -> anyhow::Result<()> {
+    let (trust, state) = (Trust::read()?, State::read()?);
+    let applied = trust.installation(&state).last_change;
+    let ordered = state.ordered_change.context("this host has seen no `kubeadm fleet apply`")?;
+    let change = match applied {
+        Some(applied) if earlier => applied.change,
+        None if earlier => anyhow::bail!("this host has no fleet change to undo"),
+        Some(applied) if applied.change != ordered => {
+            println!("The last apply did not change this host. To return to {}, add --earlier.", applied.from);
+            ordered
+        }
+        _ => ordered,
+    };
+    options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Rollback { change }, &[])
+}
+
 fn cancel(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
     let pin = Trust::read()?.pin;
     let (key, status) = (key.read_pinned(&pin)?, Status::fetch(host, &pin)?);
+    ensure!(status.published.signed.is_some(), "there is no order to cancel");
     let order = new_order(&pin, &status, Action::Cancel)?;
     status.published.replace(&host.connect()?, &key.sign(&order), &Rollout::default())?;
     println!("The order is cancelled. A host that is already restarting its components finishes.");
@@ -280,6 +314,16 @@ impl Options {
             "every control-plane node must take part, but {} cannot",
             plan.blockers.join(", ")
         );
+        ensure!(
+            plan.without_wireguard.is_empty(),
+            "pod traffic cannot be encrypted, because the kernel of {} lacks WireGuard",
+            plan.without_wireguard.join(", ")
+        );
+        ensure!(
+            self.allow_downgrade || !plan.is_downgrade,
+            "this is a downgrade: run `kubeadm fleet rollback`, or follow \"Rollback steps by release\" in upgrade.md \
+             and add --allow-downgrade"
+        );
         if !plan.has_work {
             println!("No host has anything to do.");
             return Ok(());
@@ -290,6 +334,9 @@ impl Options {
             if self.drain { "Each node is drained first." } else { "Pods keep running." }
         );
         if self.dry_run {
+            if let Err(error) = self.key.read_pinned(pin) {
+                eprintln!("warning: the order could not be signed: {error:#}");
+            }
             return Ok(());
         }
         ensure!(

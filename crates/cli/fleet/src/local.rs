@@ -1,9 +1,11 @@
 //! The host's files, which `kubeadm reset` deletes, and its two units.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use anyhow::Context as _;
 use host_setup::files::{self, PRIVATE};
+use host_setup::kernel::{self, Feature};
 use host_setup::system::systemctl;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,9 @@ const TRUST: &str = "/opt/coxswain/fleet/trust.json";
 const STATE: &str = "/opt/coxswain/fleet/agent/state.json";
 /// Packages, named by their SHA-256.
 pub const PACKAGES: &str = "/opt/coxswain/fleet/agent/packages";
+
+static LACKS_WIREGUARD: LazyLock<bool> =
+    LazyLock::new(|| kernel::problems(&[Feature::Wireguard]).iter().any(|problem| problem.contains("wireguard")));
 
 fn read<T: DeserializeOwned>(path: &str) -> anyhow::Result<T> {
     let text = files::read(path.as_ref())?
@@ -68,6 +73,7 @@ impl Trust {
             last_change: state.last_change.clone().filter(is_last),
             release,
             is_interrupted,
+            lacks_wireguard: *LACKS_WIREGUARD,
         }
     }
 }

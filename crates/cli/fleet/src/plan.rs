@@ -13,12 +13,17 @@ use crate::report::{Report, Work};
 const SHARED_KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
 const MAX_CONFIG_BYTES: usize = 128 << 10;
 
+#[derive(Default)]
 pub struct Plan {
     pub hosts: BTreeMap<String, Member>,
     pub table: String,
     pub has_work: bool,
     /// The control-plane nodes that cannot take part. Workers must not get ahead of them.
     pub blockers: Vec<String>,
+    /// Whether some host would move to an older version, which skips the checks of a rollback.
+    pub is_downgrade: bool,
+    /// The hosts that would stop the rollout halfway and split the pod network.
+    pub without_wireguard: Vec<String>,
 }
 
 /// Replaces control characters, because a node chooses the text of its report.
@@ -45,7 +50,8 @@ pub fn release(node: &Node) -> String {
 }
 
 pub fn make(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
-    let mut plan = Plan { hosts: BTreeMap::new(), table: String::new(), has_work: false, blockers: Vec::new() };
+    let mut plan = Plan::default();
+    let encrypts = matches!(action, Action::Apply(Change { config: Some(config), .. }) if enables_wireguard(config));
     let mut rows = Vec::new();
     for node in nodes {
         let text = match report(pin, node).and_then(|report| Ok((report, report.installation.work(action)?))) {
@@ -53,7 +59,13 @@ pub fn make(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
                 plan.hosts
                     .insert(node.name.clone(), Member { id: report.id.clone(), control_plane: node.control_plane });
                 plan.has_work |= work != Work::Nothing;
-                describe(&work) + if node.not_ready_since.is_some() { " (not Ready now)" } else { "" }
+                let running = report.installation.release.rsplit_once('-').map_or("", |(version, _)| version);
+                let is_older = matches!(work, Work::Apply { version, .. } if sort_key(version) < sort_key(running));
+                plan.is_downgrade |= is_older;
+                plan.without_wireguard
+                    .extend((encrypts && report.installation.lacks_wireguard).then(|| node.name.clone()));
+                let text = if is_older { "DOWNGRADE: " } else { "" }.to_owned() + &describe(&work);
+                text + if node.not_ready_since.is_some() { " (not Ready now)" } else { "" }
             }
             Err(reason) => {
                 plan.blockers.extend(node.control_plane.map(|_| node.name.clone()));
@@ -63,6 +75,24 @@ pub fn make(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
         rows.push([node.name.clone(), node.role().to_owned(), release(node), printable(&text)]);
     }
     Plan { table: table::render(["NODE", "ROLE", "RELEASE", "PLAN"], rows.into_iter()), ..plan }
+}
+
+/// Orders versions by their numbers. A hyphen or a tilde starts a pre-release, which comes before the release.
+fn sort_key(version: &str) -> Vec<i128> {
+    const PRE_RELEASE: i128 = -2;
+    const END: i128 = -1;
+    let mut key = Vec::new();
+    for (index, part) in version.split(['-', '~']).enumerate() {
+        key.extend((index > 0).then_some(PRE_RELEASE));
+        key.extend(part.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse::<i128>().ok()));
+    }
+    key.push(END);
+    key
+}
+
+fn enables_wireguard(config: &str) -> bool {
+    let parse = |document: String| daemon::config::yaml::<Value>(&document).ok();
+    yaml::documents(config).into_iter().filter_map(parse).any(|document| document["podnet"]["mode"] == "wireguard")
 }
 
 fn describe(work: &Work<'_>) -> String {
@@ -144,6 +174,38 @@ mod tests {
         }
         assert!(plan.has_work && !make(&key(1).pin("c")?, &upgrade("1"), &nodes).has_work);
         Ok(())
+    }
+
+    fn plan_for(installation: crate::report::Installation, action: &Action) -> Plan {
+        let pin = key(1).pin("c").expect("a pin");
+        let report = Some(Report { pin: Some(pin.clone()), installation, ..Report::default() });
+        make(&pin, action, &[Node { name: "n".into(), report, ..Node::default() }])
+    }
+
+    #[test]
+    fn an_older_version_is_a_downgrade() {
+        let ascending = ["0.2.0-rc.1", "0.2.0-rc.2", "0.2.0", "0.2.0+9.1", "0.2.0+10.0", "0.9", "0.10", "2"];
+        for (from, running) in ascending.iter().enumerate() {
+            for (to, version) in ascending.iter().enumerate() {
+                let mut installation = installation(Format::Tarball, "amd64", running);
+                installation.release = format!("{running}-0a0a0a0a");
+                let plan = plan_for(installation, &upgrade(version));
+                let found = (plan.is_downgrade, plan.table.contains("DOWNGRADE"));
+                assert_eq!(found, (to < from, to < from), "{running} to {version}");
+            }
+        }
+    }
+
+    #[test]
+    fn hosts_without_wireguard_are_named_before_encryption_is_ordered() {
+        for (mode, lacks, expected) in [("wireguard", true, 1), ("wireguard", false, 0), ("vxlan", true, 0)] {
+            let config =
+                format!("kind: KubeletConfiguration\n---\nkind: ClusterConfiguration\npodnet: {{mode: {mode}}}");
+            let mut installation = installation(Format::Tarball, "amd64", "1");
+            installation.lacks_wireguard = lacks;
+            let plan = plan_for(installation, &Action::Apply(Change { config: Some(config), ..Change::default() }));
+            assert_eq!(plan.without_wireguard.len(), expected, "{mode} {lacks}");
+        }
     }
 
     #[test]

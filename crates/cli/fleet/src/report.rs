@@ -47,6 +47,8 @@ pub struct Installation {
     pub release: String,
     /// Whether some daemons may still run another release.
     pub is_interrupted: bool,
+    /// Whether the kernel is known to lack WireGuard.
+    pub lacks_wireguard: bool,
     /// The ordered change that `kubeadm upgrade rollback` would undo.
     pub last_change: Option<Applied>,
 }

@@ -151,7 +151,8 @@ const CHECKS: &[Check] = &[
         "APIServers",
         When::Running,
         servers,
-        "run `kubeadm doctor` on the listed node, or `kubeadm remove-node NAME` here if it is permanently lost",
+        "run `kubeadm doctor` on the listed node; if it has moved, run `kubeadm recover worker ADDRESS` on workers; if it \
+         is permanently lost, run `kubeadm remove-node NAME` on another control-plane node",
     ),
     check(
         "Reach",

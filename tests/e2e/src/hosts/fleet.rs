@@ -164,7 +164,7 @@ pub fn fleet_starts_with_a_manual_upgrade_from_the_old_release(h: &Hosts) -> any
         })
     })?;
     runs(h, &NAMES, "1")?;
-    delete_packages(h, "1")
+    Ok(())
 }
 
 pub fn fleet_hosts_opt_in_and_the_plan_names_the_others(h: &Hosts) -> anyhow::Result<()> {
@@ -205,6 +205,9 @@ pub fn fleet_is_upgraded_and_rolled_back_without_a_pod_restart(h: &Hosts) -> any
     NAMES.into_iter().try_for_each(|host| h.refused(host, MAX_PODS).map(drop))?;
     h.sh(CP, &format!("{stored} | sed /maxPods/d | kubectl replace -f -"))?;
     contains(&h.sh(CP, &format!("kubeadm fleet apply --yes {TARBALL}"))?, &["No host has anything to do"])?;
+    let older = "kubeadm fleet apply --yes /mnt/shared/coxswain[-_]1[-_]*.{tar.gz,deb}";
+    contains(&h.refused(CP, older)?, &["DOWNGRADE", "--allow-downgrade"])?;
+    delete_packages(h, "1")?;
 
     without_disruption(h, || {
         let output = h.sh(CP, "echo y | kubeadm fleet rollback --batch-size 2")?;
@@ -370,6 +373,7 @@ pub fn fleet_stops_at_a_kubelet_that_cannot_start(h: &Hosts) -> anyhow::Result<(
     let installed = "grep -x 2 $(dirname $(realpath $(command -v kubeadm)))/version";
     NAMES[1..].iter().try_for_each(|host| h.sh(host, installed).map(drop))?;
     contains(&h.sh(CP, "kubeadm fleet rollback --yes")?, &["No host has anything to do"])?;
+    contains(&h.sh(CP, "kubeadm upgrade diff")?, &["version\n- 2\n+ 3\n"])?;
     delete_packages(h, "3")?;
     well(h)
 }

@@ -56,6 +56,7 @@ pub const ALL: &[Case] = cases![
     founding::two_hosts_get_over_the_end_of_any_daemon,
     founding::two_hosts_are_told_what_is_wrong,
     secrecy::two_hosts_keep_no_copy_of_a_secret,
+    wireguard::two_hosts_block_unencrypted_pod_traffic_during_boot,
     backups::two_hosts_take_scheduled_backups,
     sa_rotation::two_hosts_rotate_the_service_account_key,
     founding::more_control_planes_join,

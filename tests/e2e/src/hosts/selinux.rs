@@ -22,7 +22,9 @@ pub fn selinux_is_enforced_while_the_installer_serves_a_deployment(h: &Hosts) ->
     h.clear_machines()?;
     h.boot_machines(&[NAME], "maxcpus=2 security=selinux enforcing=1")?;
     contains(&h.sh(NAME, "getenforce")?, &["Enforcing"])?;
-    [IMAGES, UNPACK, INIT].iter().try_for_each(|script| h.sh(NAME, script).map(drop))?;
+    [IMAGES, UNPACK].iter().try_for_each(|script| h.sh(NAME, script).map(drop))?;
+    // Unoptimized daemons can miss the deadline of `init` on an emulated CPU. Running it again continues.
+    h.sh(NAME, INIT).or_else(|_| h.sh(NAME, INIT))?;
     let deploy = "kubectl create deployment kept --image=coxswain/web:v1 --port=8080";
     for script in [UNTAINT, deploy, "kubectl expose deployment kept", SERVES, "ip link show cox-wg"] {
         eventually(10 * PATIENCE, || h.sh(NAME, script))?;

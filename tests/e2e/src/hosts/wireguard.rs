@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::ensure;
 
 use super::emulator::{self, NAME, SECOND};
-use super::founding::{CONFIGURATION, INIT, join};
+use super::founding::{CONFIGURATION, INIT, SERVES, join};
 use super::machine::IMAGES;
 use super::machines::{Hosts, address, address6};
 use crate::cluster::{Background, PATIENCE, contains, eventually};
@@ -168,6 +168,23 @@ pub fn wireguard_blocks_the_traffic_that_it_cannot_encrypt(h: &Hosts) -> anyhow:
     has_no_payload(&capture(h, recovery)?)?;
     ensure!(key()? != first_key, "a new interface has the old key");
     Ok(())
+}
+
+/// Needs no WireGuard in the kernel, so it runs on an ordinary test host.
+pub fn two_hosts_block_unencrypted_pod_traffic_during_boot(h: &Hosts) -> anyhow::Result<()> {
+    let early_unit = r#"printf '%s\n' '[Unit]' After=network-pre.target Before=kube-podnet.service '[Service]' \
+        Type=oneshot 'ExecStart=sh -c "ip route >/run/early-routes"' '[Install]' WantedBy=multi-user.target \
+        >/etc/systemd/system/early.service"#;
+    h.sh(
+        "node-1",
+        &format!("{early_unit}; systemctl enable early; echo ARGS=--mode=wireguard >/etc/default/kube-podnet"),
+    )?;
+    h.power_off("node-1")?;
+    h.boot("node-1")?;
+    h.awaits("node-1", "grep 'unreachable 10.244.0.0/16' /run/early-routes")?;
+    h.sh("node-1", "systemctl disable early; rm /etc/default/kube-podnet; systemctl restart kube-podnet")?;
+    h.awaits("node-1", IS_REMOVED)?;
+    h.awaits("cp-1", SERVES).map(drop)
 }
 
 pub fn wireguard_is_removed_by_a_rollback_and_a_reset(h: &Hosts) -> anyhow::Result<()> {

@@ -64,6 +64,11 @@ impl Tunnel {
     }
 }
 
+/// Adds the unreachable routes of the cluster's pods, before the Nodes are known. Removes nothing.
+pub async fn block_early(cluster_cidrs: &[IpNet]) -> anyhow::Result<()> {
+    routes::block_also(&Netlink::connect(std::sync::Arc::default())?, cluster_cidrs).await
+}
+
 /// Removes the interface, routes and rules, if there are any.
 pub async fn remove(netlink: &Netlink) -> anyhow::Result<()> {
     let removed = async {

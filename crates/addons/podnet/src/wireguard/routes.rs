@@ -49,8 +49,20 @@ pub fn destinations(plan: &Plan, cluster_cidrs: &[IpNet], remotes: &Remotes) -> 
 
 /// Makes our unreachable routes exactly `wanted`.
 pub async fn block(netlink: &Netlink, wanted: &Destinations) -> anyhow::Result<()> {
-    let route = |to| to_route(to).kind(RouteType::Unreachable).protocol(RouteProtocol::Kernel);
-    sync(netlink, wanted, (RouteProtocol::Kernel, UNREACHABLE_METRIC), route).await
+    sync(netlink, wanted, (RouteProtocol::Kernel, UNREACHABLE_METRIC), unreachable).await
+}
+
+/// Adds unreachable routes to the main table, and keeps the others.
+pub async fn block_also(netlink: &Netlink, ranges: &[IpNet]) -> anyhow::Result<()> {
+    for to in ranges {
+        let request = netlink.handle().route().add(unreachable(*to).priority(UNREACHABLE_METRIC).build());
+        request.replace().execute().await.with_context(|| format!("cannot add the unreachable route to {to}"))?;
+    }
+    Ok(())
+}
+
+fn unreachable(to: IpNet) -> RouteMessageBuilder<IpAddr> {
+    to_route(to).kind(RouteType::Unreachable).protocol(RouteProtocol::Kernel)
 }
 
 /// Makes our routes through the interface `index` exactly `wanted`.

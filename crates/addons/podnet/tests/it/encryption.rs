@@ -20,6 +20,21 @@ fn start_encrypted(node: &mut Node, flag: &str) {
 }
 
 #[test]
+fn pods_are_unreachable_before_the_api_server_answers() {
+    in_namespace(async || {
+        let (mut node, _remote) = cluster();
+        *node.api.lists.lock() = serde_json::Value::Null;
+        let blocked = || command("ip route show table all type unreachable").matches("metric 51844").count();
+        for flag in ["--block-only=true", "--block-only=false"] {
+            node.spawn(&[CLUSTER_CIDR, "--mode=wireguard", flag]);
+            eventually("both IP families are blocked", || blocked() == 2);
+            command("ip -4 route flush type unreachable");
+            command("ip -6 route flush type unreachable");
+        }
+    });
+}
+
+#[test]
 fn pod_traffic_is_blocked_instead_of_sent_unencrypted() {
     in_namespace(async || {
         let (mut node, remote) = cluster();
@@ -38,6 +53,10 @@ fn pod_traffic_is_blocked_instead_of_sent_unencrypted() {
             closed(&web, &node.outside, OTHER_NODE);
             closed(&remote, &web, WEB);
             open(&node.outside, &web, WEB);
+            let specific = ["10.244.1.0/24 via 172.16.0.2", "fd00:0:0:1::/64 via fd01::2"];
+            specific.iter().for_each(|route| drop(command(&format!("ip route add {route}"))));
+            closed(&web, &remote, REMOTE);
+            specific.iter().for_each(|route| drop(command(&format!("ip route delete {route}"))));
             node.kill();
             command("nft flush ruleset");
             closed(&web, &remote, REMOTE);

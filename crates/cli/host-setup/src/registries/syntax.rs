@@ -57,7 +57,7 @@ pub fn quote(text: &str) -> String {
 
 /// The host that containerd contacts for a registry.
 pub(super) fn endpoint(host: &str) -> &str {
-    if host == "docker.io" { "registry-1.docker.io" } else { host }
+    if matches!(host, "docker.io" | "index.docker.io") { "registry-1.docker.io" } else { host }
 }
 
 /// The host and port of a URL as they are written. containerd looks up credentials by this text.

@@ -55,6 +55,7 @@ impl ChangeAddress {
         if is_alone && !self.dry_run {
             until(Timeouts::default().api_call.unsigned_abs(), || address_change::publish(&new))?;
             println!("\nThe API is at {}. Update any copies of admin.conf.", new.public_endpoint());
+            println!("On each worker, run: kubeadm recover worker {}", new.address());
         }
         Ok(())
     }

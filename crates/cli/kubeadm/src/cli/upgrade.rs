@@ -194,7 +194,12 @@ impl Upgrade {
                 Ok(())
             }
             Self::Diff(target) => {
-                print!("{}", Release::of(&target.read(&now, |all| all.diff)?.0)?.differences());
+                let release = Release::of(&target.read(&now, |all| all.diff)?.0)?;
+                let [old, new] = [&running, &release.name].map(|name| name.rsplit_once('-').unwrap_or_default().0);
+                if old != new {
+                    println!("version\n- {old}\n+ {new}");
+                }
+                print!("{}", release.differences());
                 Ok(())
             }
             Self::Apply(apply) => apply.run(&now, running, |all| all.apply),
