@@ -29,5 +29,6 @@ pub fn selinux_is_enforced_while_the_installer_serves_a_deployment(h: &Hosts) ->
     for script in [UNTAINT, deploy, "kubectl expose deployment kept", SERVES, "ip link show cox-wg"] {
         eventually(10 * PATIENCE, || h.sh(NAME, script))?;
     }
+    h.sh(NAME, "journalctl -u kubelet | grep \"raised logind's InhibitDelayMaxSec\"")?;
     contains(&h.sh(NAME, "getenforce")?, &["Enforcing"])
 }

@@ -65,6 +65,14 @@ pub async fn delay_seconds(logind: &LogindProxy<'_>) -> anyhow::Result<u64> {
     Ok(Duration::from_micros(micros).as_secs())
 }
 
+/// Some SELinux policies give a daemon's new file in `/etc` a label that logind may not read.
+async fn restore_selinux_label() {
+    if Path::new("/sys/fs/selinux/enforce").exists() {
+        let output = tokio::process::Command::new("restorecon").arg(DROP_IN).output().await;
+        tracing::debug!(?output, file = DROP_IN, "ran restorecon");
+    }
+}
+
 /// Raises `InhibitDelayMaxSec` if it is less than `seconds`.
 pub async fn raise_delay(logind: &LogindProxy<'_>, seconds: u64) -> anyhow::Result<()> {
     if delay_seconds(logind).await? >= seconds {
@@ -73,6 +81,7 @@ pub async fn raise_delay(logind: &LogindProxy<'_>, seconds: u64) -> anyhow::Resu
     let text = format!("# Written by the kubelet for graceful node shutdown.\n[Login]\nInhibitDelayMaxSec={seconds}\n");
     let created = Path::new(DROP_IN).parent().map_or(Ok(()), std::fs::create_dir_all);
     created.and_then(|()| std::fs::write(DROP_IN, text)).with_context(|| format!("failed to write {DROP_IN}"))?;
+    restore_selinux_label().await;
     let systemd = SystemdProxy::new(logind.inner().connection()).await?;
     systemd.kill_unit("systemd-logind.service", "all", nix::libc::SIGHUP).await.context("failed to reload logind")?;
     for _ in 0..RELOAD_POLLS {
