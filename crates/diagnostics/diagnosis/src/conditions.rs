@@ -1,4 +1,4 @@
-//! Kinds without a rule of their own, such as custom resources: conventional conditions, and owned objects.
+//! Kinds without a rule of their own, such as APIServices: conventional conditions, and owned objects.
 
 use serde_json::Value;
 
@@ -6,33 +6,12 @@ use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::report::{Cause, Reference};
 use crate::source::{DAEMON_SET, DEPLOYMENT, JOB, POD, PVC, REPLICA_SET, SERVICE, STATEFUL_SET};
+use crate::status::{BAD_IF_TRUE, GOOD_IF_TRUE};
 use crate::table::Key;
-use crate::{service, text};
-
-const GOOD_IF_TRUE: [&str; 11] = [
-    "Ready",
-    "Available",
-    "Healthy",
-    "Succeeded",
-    "Synced",
-    "Established",
-    "NamesAccepted",
-    "Accepted",
-    "Programmed",
-    "AbleToScale",
-    "ScalingActive",
-];
-const BAD_IF_TRUE: [&str; 4] = ["Degraded", "Denied", "Failed", "Stalled"];
-
-pub fn has_failure(object: &Value) -> bool {
-    object.items("/status/conditions").any(|condition| match condition.text("/status") {
-        "False" => GOOD_IF_TRUE.contains(&condition.text("/type")),
-        status => status == "True" && BAD_IF_TRUE.contains(&condition.text("/type")),
-    })
-}
+use crate::{operators, service, text};
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
-    let is_built_in = api::resources::all().iter().any(|resource| resource.group == object.group());
+    let is_built_in = operators::is_built_in(object.group());
     let dependents = if is_built_in { Vec::new() } else { dependents(cx, object) };
     let found = cx.follow_all(&dependents);
     let mut has_signal = found || !dependents.is_empty();

@@ -1,7 +1,7 @@
 //! Diagnoses one object or connection.
 
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::destination::Destination;
 use crate::investigation::Investigation;
@@ -9,8 +9,8 @@ use crate::object::Object as _;
 use crate::outcome::Diagnosis;
 use crate::report::{Reference, Report};
 use crate::scan::scan;
-use crate::source::Source;
-use crate::{change, connection, field_conflict, rules};
+use crate::source::{Kind, Source};
+use crate::{change, connection, field_conflict, missing, producer, rules};
 
 /// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`. With a destination, explains why
 /// the pod `object` cannot connect to it. For an active Namespace, scans its objects.
@@ -34,6 +34,28 @@ pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, no
     };
     change::attach(&mut cx, object.namespace());
     cx.finish(Some(reference), &subject)
+}
+
+/// Explains why an object does not exist, if a custom resource should have created it and is failing.
+pub fn explain_absence(
+    source: &dyn Source,
+    kind: Kind<'_>,
+    namespace: &str,
+    name: &str,
+    now: Timestamp,
+) -> Option<Diagnosis> {
+    let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::named(kind, namespace, name));
+    producer::find(&mut cx, &reference, true)?;
+    let object = json!({"apiVersion": reference.api_version, "kind": kind.kind, "metadata": reference});
+    cx.within(&object, &mut |cx| {
+        missing::report(cx, missing::cause(kind.kind), kind, namespace, name);
+        rules::trace(cx, &object, 0);
+    });
+    let subject = reference.to_string();
+    (cx.findings.len() > 1).then(|| {
+        change::attach(&mut cx, namespace);
+        cx.finish(Some(reference), &subject)
+    })
 }
 
 /// Like [`explain`] for an object, with only the fields of a [`Report`].

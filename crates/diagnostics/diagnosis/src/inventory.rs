@@ -128,7 +128,7 @@ impl<'a> Inventory<'a> {
         self.load(kind.within(scope).fields(fields), !self.covers(namespace))
     }
 
-    fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
+    pub fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
         let scope = if self.covers(namespace) { self.namespace } else { namespace };
         self.names.read(format!("{} {scope}", kind.plural), || {
             let source = if self.covers(namespace) { self.source } else { self.remote()? };

@@ -1,10 +1,12 @@
 //! The state of one diagnosis: the path to the current object, and what has been found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::catalog::Catalog;
 use crate::inventory::Inventory;
 use crate::object::{Object as _, elapsed};
 use crate::outcome::{Diagnosis, Remarks};
@@ -48,6 +50,7 @@ pub struct Investigation<'a> {
     pub source: &'a dyn Source,
     /// In a scan, the same as `source`.
     pub inventory: Option<&'a Inventory<'a>>,
+    pub catalog: Catalog<'a>,
     pub now: Timestamp,
     /// Causes and suspicions.
     pub findings: Vec<Problem>,
@@ -59,6 +62,8 @@ pub struct Investigation<'a> {
     visited: BTreeMap<Reference, (bool, Certainty)>,
     /// Objects that were read by name. Several checks need the same ones.
     objects: BTreeMap<Reference, Result<Option<Value>, String>>,
+    /// See [`Self::remember`].
+    searches: BTreeMap<String, Rc<Vec<Value>>>,
     /// Counts causes, and repeated visits to objects that led to one.
     causes: usize,
     remarks: Remarks,
@@ -73,6 +78,7 @@ impl<'a> Investigation<'a> {
         Self {
             source,
             inventory: None,
+            catalog: Catalog::new(source, false, BTreeSet::new()),
             now,
             findings: Vec::new(),
             snapshots: 0,
@@ -80,6 +86,7 @@ impl<'a> Investigation<'a> {
             path: Vec::new(),
             visited: BTreeMap::new(),
             objects: BTreeMap::new(),
+            searches: BTreeMap::new(),
             causes: 0,
             remarks: Remarks::default(),
             is_optional: false,
@@ -338,6 +345,13 @@ impl<'a> Investigation<'a> {
             self.unchecked(&format!("all related {}", query.kind.plural), &format!("the limit is {MAX_SELECTED}"));
         }
         Some(kept)
+    }
+
+    /// Runs a search of the cluster once for each `key`, also in a scan.
+    pub fn remember(&mut self, key: String, search: impl FnOnce(&mut Self) -> Vec<Value>) -> Rc<Vec<Value>> {
+        let found = self.searches.get(&key).cloned().unwrap_or_else(|| Rc::new(search(self)));
+        self.searches.insert(key, found.clone());
+        found
     }
 
     /// Seconds since the time at `pointer`.

@@ -33,6 +33,16 @@ pub fn hint(cx: &mut Investigation<'_>, kind: Kind<'_>, namespace: &str, name: &
     cx.available(&format!("similar names of {}", kind.plural), suggest_name(cx.source, kind, namespace, name))?
 }
 
+/// The cause for a missing object of this kind.
+pub fn cause(kind: &str) -> Cause {
+    match kind {
+        "ConfigMap" => Cause::MissingConfigMap,
+        "Secret" => Cause::MissingSecret,
+        "Service" => Cause::MissingService,
+        _ => Cause::MissingReference,
+    }
+}
+
 pub fn report<'c>(
     cx: &'c mut Investigation<'_>,
     cause: Cause,

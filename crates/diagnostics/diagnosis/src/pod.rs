@@ -39,10 +39,17 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     } else if pod.text("/spec/nodeName").is_empty() {
         pending::check(cx, pod);
     } else if pod.is_finished()
+        || is_spared(cx, pod)
         || !(node::follow_readiness(cx, pod.text("/spec/nodeName")) || check_node_event(cx, pod))
     {
         check_on_node(cx, pod);
     }
+}
+
+/// Whether the pod's node lacks only a pod network, which the pod does not use. It may be the CNI plugin itself.
+fn is_spared(cx: &mut Investigation<'_>, pod: &Value) -> bool {
+    let node = pod.flag("/spec/hostNetwork").then(|| cx.read(NODE, "", pod.text("/spec/nodeName")).ok()?).flatten();
+    node.is_some_and(|it| it.condition("Ready", "False").is_some_and(|it| node::lacks_network(it.text("/message"))))
 }
 
 fn check_ready(cx: &mut Investigation<'_>, pod: &Value) {

@@ -51,6 +51,8 @@ pub struct Trace {
     pub shared: Option<String>,
     /// Another finding explains this one.
     pub is_effect: bool,
+    /// The search for an operator or CNI plugin behind this finding has run.
+    pub is_traced: bool,
     /// The objects whose absence or content is the cause.
     pub blamed: Vec<Reference>,
     /// The pod's workload, ConfigMaps and Secrets.

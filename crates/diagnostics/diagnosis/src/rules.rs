@@ -5,9 +5,9 @@ use serde_json::Value;
 use crate::investigation::{Check, Investigation};
 use crate::object::Object as _;
 use crate::{
-    autoscaler, certificate, conditions, cron, deletion, disruption, field_conflict, gateway, ingress, isolation, job,
-    neighbors, node, pod, quota, rbac, replaced, rollout, route_rules, selection, service, template, volume,
-    volume_node, webhook, workload,
+    autoscaler, certificate, conditions, controller, cron, custom, deletion, disruption, field_conflict, gateway,
+    ingress, isolation, job, monitor, neighbors, network_plugin, node, operators, pod, producer, quota, rbac, replaced,
+    rollout, route_rules, selection, service, template, volume, volume_node, webhook, workload,
 };
 use Stage::{Fallback, Main, Optional};
 
@@ -39,6 +39,7 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Main, "discovery.k8s.io", &["EndpointSlice"], service::check_endpoints),
     (Main, "gateway.networking.k8s.io", &["Gateway"], gateway::check),
     (Main, "gateway.networking.k8s.io", &["HTTPRoute", "GRPCRoute"], gateway::check_route),
+    (Main, "monitoring.coreos.com", &["ServiceMonitor", "PodMonitor"], monitor::check),
     (Main, "networking.k8s.io", &["Ingress"], ingress::check),
     (Main, "policy", &["PodDisruptionBudget"], disruption::check_budget),
     (Optional, "", &["PersistentVolume"], volume_node::check),
@@ -65,16 +66,43 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Fallback, "", &["Pod"], neighbors::check_workload),
     (Fallback, "", &["Service"], neighbors::check_service),
     (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], neighbors::check_workload),
+    (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], producer::check_managers),
 ];
 
 pub fn apply(cx: &mut Investigation<'_>, object: &Value) {
+    let first = cx.findings.len();
+    run_checks(cx, object);
+    trace(cx, object, first);
+}
+
+/// Looks for an operator or a CNI plugin behind the findings from `first` on, and puts such causes before them.
+pub fn trace(cx: &mut Investigation<'_>, object: &Value, first: usize) {
+    let end = cx.findings.len();
+    for index in first..end {
+        if !std::mem::replace(&mut cx.findings[index].trace.is_traced, true) {
+            producer::trace(cx, index);
+            if matches!(object.text("/kind"), "Pod" | "Node") {
+                network_plugin::trace(cx, object, index);
+            }
+        }
+    }
+    cx.findings[first..].rotate_left(end - first);
+}
+
+fn run_checks(cx: &mut Investigation<'_>, object: &Value) {
+    let is_custom = !operators::is_built_in(object.group());
     if object.is_deleted() {
-        return deletion::check(cx, object);
+        // Usually the controller removes the finalizers.
+        if cx.finds(|cx| deletion::check(cx, object)) && is_custom {
+            controller::check(cx, object);
+        }
+        return;
     }
     let (group, kind) = (object.group(), object.text("/kind"));
     let checks =
         |stage| RULES.iter().filter(move |it| it.0 == stage && it.1 == group && it.2.contains(&kind)).map(|it| it.3);
-    let mut found = cx.finds(|cx| checks(Main).next().unwrap_or(conditions::check)(cx, object));
+    let default: Check = if is_custom { custom::check } else { conditions::check };
+    let mut found = cx.finds(|cx| checks(Main).next().unwrap_or(default)(cx, object));
     found |= cx.optional(&mut |cx| checks(Optional).for_each(|check| check(cx, object)));
     if !found && cx.is_first() && !cx.is_scan() {
         cx.optional(&mut |cx| checks(Fallback).for_each(|check| check(cx, object)));

@@ -1,17 +1,20 @@
 //! Runs the checks on every top-level object of a namespace or cluster, and groups the results by root cause.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::catalog::{Catalog, Entry};
 use crate::inventory::{Inventory, LIMIT_REACHED};
 use crate::investigation::Investigation;
-use crate::object::Object as _;
+use crate::object::{Object as _, elapsed};
 use crate::outcome::Diagnosis;
 use crate::report::Reference;
-use crate::source::{self, Kind, Source};
-use crate::{change, conditions, field_conflict, rules};
+use crate::source::{self, Kind, Resource, Source};
+use crate::{change, field_conflict, operators, related, rules, status, text};
 
 /// A scan that cannot list one of these is inconclusive. Workloads come first, so that paths start at them.
 const REQUIRED: [Kind<'static>; 10] = [
@@ -39,7 +42,9 @@ const OPTIONAL: [Kind<'static>; 9] = [
 ];
 const CLUSTER_SCOPED: [Kind<'static>; 5] =
     [source::NAMESPACE, source::PV, source::API_SERVICE, source::VALIDATING_WEBHOOKS, source::MUTATING_WEBHOOKS];
-const MAX_CUSTOM_KINDS: usize = 50;
+/// A backup or other run that ended this long ago is history.
+const HISTORY_SECONDS: i64 = 86_400;
+const CUSTOM_WARNINGS: &str = "type=Warning,involvedObject.kind!=Pod,reason!=PolicyViolation";
 /// Problems before grouping.
 const MAX_PROBLEMS: usize = 20_000;
 
@@ -49,28 +54,22 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     let inventory = Inventory::new(source, scope, now)?;
     let mut cx = Investigation::new(&inventory, now, rules::apply);
     cx.inventory = Some(&inventory);
+    let warned = cx.available("the events of custom resources", warned(source, scope)).unwrap_or_default();
+    cx.catalog = Catalog::new(source, namespace.is_none(), warned);
     let cluster_wide = |kinds: &'static [Kind<'static>]| kinds.iter().filter(|_| namespace.is_none());
     for kind in cluster_wide(&[source::NODE]).chain(&REQUIRED) {
-        let result = examine(&mut cx, &inventory, *kind, scope, |_| true);
+        let result = examine(&mut cx, &inventory, *kind, scope);
         cx.checked(kind.plural, result);
     }
     for kind in OPTIONAL.iter().chain(cluster_wide(&CLUSTER_SCOPED)) {
-        let result = examine(&mut cx, &inventory, *kind, scope, |_| true);
-        cx.available(kind.plural, result);
+        let result = examine(&mut cx, &inventory, *kind, scope);
+        record(&mut cx, kind.plural, result);
     }
-    let definitions = cx.available("custom resources", source.names(source::CRD.within(""))).unwrap_or_default();
-    if definitions.len() > MAX_CUSTOM_KINDS {
-        cx.not_examined("all custom resources", &format!("the limit is {MAX_CUSTOM_KINDS} kinds"));
+    // These are read only through the objects that use them, and are the kinds that encryption usually covers.
+    for kind in [source::SECRET, source::CONFIG_MAP] {
+        record(&mut cx, kind.plural, inventory.all_names(kind, scope).map(drop));
     }
-    for (_, name) in definitions.iter().take(MAX_CUSTOM_KINDS) {
-        let result = inventory.resolve(name).and_then(|resource| {
-            if namespace.is_some() && !resource.namespaced {
-                return Ok(());
-            }
-            examine(&mut cx, &inventory, resource.as_kind(), scope, |it| it.is_deleted() || conditions::has_failure(it))
-        });
-        cx.available("all custom resources", result);
-    }
+    examine_custom(&mut cx, namespace);
     field_conflict::check_history(&mut cx, scope);
     change::attach(&mut cx, scope);
     let subject = namespace.map_or("the cluster".to_owned(), |namespace| format!("namespace {namespace}"));
@@ -79,27 +78,84 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     Ok(diagnosis)
 }
 
+/// Records a failed list of an optional kind. Unless the user may not read it or it is not served, the cluster may be at
+/// fault, and the scan is inconclusive.
+fn record(cx: &mut Investigation<'_>, what: &str, result: Result<(), String>) {
+    match result {
+        Ok(()) => {}
+        Err(reason) if is_refusal(&reason) => cx.not_examined(what, &reason),
+        Err(reason) => cx.unchecked(what, &reason),
+    }
+}
+
+fn is_refusal(reason: &str) -> bool {
+    ["forbidden", "403 Forbidden", "could not find the requested resource", "404 Not Found"]
+        .iter()
+        .any(|part| reason.contains(part))
+}
+
+/// The UIDs of the custom resources that have Warning events.
+fn warned(source: &dyn Source, namespace: &str) -> Result<BTreeSet<String>, String> {
+    let mut uids = BTreeSet::new();
+    source.list(source::EVENT.within(namespace).fields(CUSTOM_WARNINGS), &mut |event| {
+        let object = &event["involvedObject"];
+        uids.extend((!operators::is_built_in(object.group())).then(|| object.scalar("/uid")));
+    })?;
+    Ok(uids)
+}
+
+fn examine_custom(cx: &mut Investigation<'_>, namespace: Option<&str>) {
+    let is_done = |it: &Resource| OPTIONAL.iter().any(|kind| kind.group == it.group && kind.kind == it.kind);
+    let is_wanted = |it: &&Rc<Resource>| !is_done(it) && (it.namespaced || namespace.is_none());
+    let kinds = cx.catalog.kinds().map(|all| Vec::from_iter(all.iter().filter(is_wanted).cloned()));
+    let kinds = match kinds {
+        Ok(kinds) => kinds,
+        Err(reason) => return record(cx, "custom resources", Err(reason)),
+    };
+    let mut refused = Vec::new();
+    for (kind, list) in kinds.iter().zip(cx.catalog.list(&kinds, namespace.unwrap_or_default())) {
+        let (name, now) = (format!("{}.{}", kind.plural, kind.group), cx.now);
+        let is_current = |object: &Value| object.is_deleted() || elapsed(status::ended(object), now) < HISTORY_SECONDS;
+        let result = list.and_then(|list| {
+            list.iter().filter_map(Entry::suspect).filter(is_current).try_for_each(|object| {
+                // A controller retries such a run, and the owner's status has the outcome.
+                let owner = status::ended(&object).and_then(|_| related::owner(cx, &object));
+                if owner.is_some_and(|owner| status::has_state(&owner)) { Ok(()) } else { follow(cx, &object) }
+            })
+        });
+        match result {
+            Err(reason) if is_refusal(&reason) => refused.push((name, reason)),
+            other => record(cx, &name, other),
+        }
+    }
+    if let Some((_, reason)) = refused.first() {
+        cx.not_examined(&text::list(refused.iter().map(|(name, _)| name)), reason);
+    }
+}
+
 fn examine(
     cx: &mut Investigation<'_>,
     inventory: &Inventory<'_>,
     kind: Kind<'_>,
     namespace: &str,
-    is_wanted: fn(&Value) -> bool,
 ) -> Result<(), String> {
     let table = inventory.table(kind, namespace)?;
     let has_controller = matches!(kind.kind, "Pod" | "ReplicaSet" | "Job");
-    let rows = table.rows.iter().filter(|row| !(has_controller && row.is_dependent));
-    for object in rows.map(|row| row.parse(kind)).filter(is_wanted) {
-        let first = cx.findings.len();
-        if first >= MAX_PROBLEMS {
-            return Err(LIMIT_REACHED.to_owned());
-        }
-        cx.restart();
-        cx.follow(&object);
-        for mut problem in cx.findings.split_off(first).into_iter().filter(|problem| !problem.trace.is_effect) {
-            problem.affects.push(Reference::to(&object));
-            cx.findings.push(problem);
-        }
+    let mut rows = table.rows.iter().filter(|row| !(has_controller && row.is_dependent));
+    rows.try_for_each(|row| follow(cx, &row.parse(kind)))
+}
+
+/// Diagnoses one top-level object, and keeps only root causes.
+fn follow(cx: &mut Investigation<'_>, object: &Value) -> Result<(), String> {
+    let first = cx.findings.len();
+    if first >= MAX_PROBLEMS {
+        return Err(LIMIT_REACHED.to_owned());
+    }
+    cx.restart();
+    cx.follow(object);
+    for mut problem in cx.findings.split_off(first).into_iter().filter(|problem| !problem.trace.is_effect) {
+        problem.affects.push(Reference::to(object));
+        cx.findings.push(problem);
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::report::{Cause, Reference};
 use crate::source::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, POD, SERVICE, STATEFUL_SET};
 use crate::table::Key;
 use crate::text::{self, kubectl};
-use crate::{exposure, isolation, missing, near, port};
+use crate::{exposure, isolation, missing, near, operators, port, producer, status};
 
 /// Reads and diagnoses a Service that the current object refers to.
 pub fn follow(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> Option<Value> {
@@ -183,6 +183,9 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
             .next(workload.kubectl("get"));
         return;
     }
+    if follow_operator(cx, service, &summary) {
+        return;
+    }
     let mut closest = (0, String::new(), None);
     cx.list(POD.within(namespace), &mut |pod| {
         let score = similarity(service, &pod) + usize::from(crate::selection::nearly_matches(&selector, &pod));
@@ -209,6 +212,26 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
         .fact(closest.1)
         .fix("Correct the selector or the pods' labels.")
         .next(kubectl("get", "pods", namespace) + " --show-labels");
+}
+
+/// Follows a Service without pods to the custom resource that should create them. Returns whether that explains it.
+fn follow_operator(cx: &mut Investigation<'_>, service: &Value, summary: &str) -> bool {
+    let Some(operator) = producer::of_pods(cx, service) else {
+        let is_owned = service.items("/metadata/ownerReferences").any(|owner| !operators::is_built_in(owner.group()));
+        return is_owned.then(|| cx.unexplained("has no endpoints, and its owner could not be read")).is_some();
+    };
+    let (reference, is_owned) = (Reference::to(&operator), service.is_owned_by(&operator));
+    if cx.follow(&operator) || !status::failures(&operator).is_empty() {
+        cx.note(&format!("has no endpoints, because {reference} has no pods for it"));
+    } else if is_owned {
+        cx.report(Cause::NoEndpoints, summary)
+            .fact(format!("{reference} manages this Service and its pods"))
+            .fix(&format!("Check the number of instances of {reference}, or use another of its Services."))
+            .next(reference.kubectl("describe"));
+    } else {
+        return false;
+    }
+    true
 }
 
 /// Sums how far each value of the selector agrees with one of the pod's label values, where at least half does.

@@ -38,6 +38,15 @@ pub trait Source {
         Ok(names)
     }
 
+    /// The resource types that can be listed, in their preferred versions. Built-in ones may be left out.
+    fn kinds(&self) -> Result<Vec<Resource>, String> {
+        // A CRD that is not established has no objects to list.
+        Ok(self.names(CRD.within(""))?.iter().filter_map(|(_, name)| self.resolve(name).ok()).collect())
+    }
+
+    /// Announces the next calls of [`Self::list_json`], so that their requests can run at the same time.
+    fn prefetch(&self, _queries: &[Query<'_>]) {}
+
     /// Connects to a TCP port of a pod. Sends a plain HTTP request only if the port is expected to serve HTTP.
     fn connect(&self, _namespace: &str, _pod: &str, _port: u16, _is_http: bool) -> Result<Connection, String> {
         Err(UNSUPPORTED.to_owned())

@@ -10,7 +10,7 @@ use crate::health::is_healthy;
 use crate::object::{COPIES, Object as _, statuses};
 use crate::source::{Kind, Query, Source};
 
-const KEPT: Fields = Except(&[
+pub const KEPT: Fields = Except(&[
     (
         "metadata",
         Except(&[
@@ -118,7 +118,7 @@ pub struct Table {
     shapes: BTreeMap<String, usize>,
 }
 
-fn prune(json: &[u8], fields: Fields) -> Option<String> {
+pub fn prune(json: &[u8], fields: Fields) -> Option<String> {
     let mut kept = Vec::new();
     skim::prune(&mut skim::Skim::new(json), fields, &mut kept).ok()?;
     kept.shrink_to_fit();

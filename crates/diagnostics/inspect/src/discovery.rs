@@ -27,6 +27,31 @@ pub async fn resolve(api: &dyn Transport, name: &str) -> Result<Resource, Error>
     Err(Error::Invalid(format!("the server doesn't have a resource type {name:?}{}", failure.unwrap_or_default())))
 }
 
+/// The types in an aggregated discovery document that can be listed and watched. `None` for another document.
+pub fn watchable(discovery: &Value) -> Option<Vec<Resource>> {
+    let mut all = Vec::<Resource>::new();
+    for group in discovery.get("items").map(items)? {
+        let first = all.len();
+        // The preferred version comes first.
+        for version in items(&group["versions"]) {
+            for resource in items(&version["resources"]) {
+                let [group, version, kind, plural] = [
+                    &group["metadata"]["name"],
+                    &version["version"],
+                    &resource["responseKind"]["kind"],
+                    &resource["resource"],
+                ]
+                .map(|text| text.as_str().unwrap_or_default().to_owned());
+                let can = |verb: &&str| items(&resource["verbs"]).iter().any(|own| own == verb);
+                if ["list", "watch"].iter().all(can) && all[first..].iter().all(|known| known.plural != plural) {
+                    all.push(Resource { group, version, kind, plural, namespaced: resource["scope"] == "Namespaced" });
+                }
+            }
+        }
+    }
+    Some(all)
+}
+
 fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }

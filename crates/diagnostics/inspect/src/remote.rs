@@ -13,7 +13,7 @@ use serde_json::Value;
 use skim::Fields;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::discovery::resolve;
+use crate::discovery::{resolve, watchable};
 use crate::page;
 use crate::ports::Ports;
 use crate::target::is_path_segment;
@@ -40,8 +40,15 @@ const CONTROLLER_CHANGES: &str = "&controllers=true&sinceSeconds=300\
 const MAX_FILTER_BYTES: usize = 4 << 10;
 const ANY: &str = "application/json, */*";
 const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
+const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList, application/json";
 pub const POD: Kind<'static> = Kind { group: "", version: "v1", kind: "Pod", plural: "pods" };
 const NODE: Kind<'static> = Kind { kind: "Node", plural: "nodes", ..POD };
+const CRD: Kind<'static> = Kind {
+    group: "apiextensions.k8s.io",
+    kind: "CustomResourceDefinition",
+    plural: "customresourcedefinitions",
+    ..POD
+};
 const TIMELINE: Kind<'static> =
     Kind { group: "history.coxswain.io", version: "v1", kind: "Timeline", plural: "timeline" };
 
@@ -56,6 +63,7 @@ pub async fn run<T: Send + 'static>(
             reads,
             timeouts: RefCell::default(),
             ports: RefCell::default(),
+            prefetched: RefCell::default(),
             round_trip: Cell::new(MAX_ROUND_TRIP),
         })
     });
@@ -75,21 +83,28 @@ enum Body {
 enum Read {
     Body { path: String, accept: &'static str, limit: usize, time: Duration, reply: Reply<Body> },
     Resource { name: String, reply: Reply<Resource> },
+    Pages { paths: Vec<String>, reply: Reply<Vec<Result<Body, Error>>> },
 }
 
 async fn serve(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
     while let Some(read) = reads.recv().await {
         match read {
             Read::Body { path, accept, limit, time, reply } => {
-                _ = reply.send(match tokio::time::timeout(time, fetch(api, &path, accept, limit)).await {
-                    Ok(result) => {
-                        result.map(|response| response.map_or(Body::TooLarge, |it| Body::Complete(it.into_body())))
-                    }
-                    Err(_) => Ok(Body::TooLate),
-                });
+                _ = reply.send(read_body(api, &path, accept, limit, time).await);
+            }
+            Read::Pages { paths, reply } => {
+                let pages = paths.iter().map(|path| read_body(api, path, ANY, PAGE_BYTES, TIME_LIMIT));
+                _ = reply.send(Ok(futures::future::join_all(pages).await));
             }
             Read::Resource { name, reply } => _ = reply.send(resolve(api, &name).await),
         }
+    }
+}
+
+async fn read_body(api: &dyn Transport, path: &str, accept: &str, limit: usize, time: Duration) -> Result<Body, Error> {
+    match tokio::time::timeout(time, fetch(api, path, accept, limit)).await {
+        Ok(result) => result.map(|response| response.map_or(Body::TooLarge, |it| Body::Complete(it.into_body()))),
+        Err(_) => Ok(Body::TooLate),
     }
 }
 
@@ -97,6 +112,8 @@ struct Remote {
     reads: mpsc::Sender<Read>,
     timeouts: RefCell<BTreeMap<&'static str, usize>>,
     ports: RefCell<Ports>,
+    /// First pages by path. Each is used once.
+    prefetched: RefCell<BTreeMap<String, Result<Body, Error>>>,
     /// The time of the fastest read so far.
     round_trip: Cell<Duration>,
 }
@@ -143,7 +160,10 @@ impl Remote {
         loop {
             let (path, limit) =
                 (format!("{path}limit={items}"), if *items > 1 { PAGE_BYTES } else { MAX_RESPONSE_BYTES });
-            match self.call(|reply| Read::Body { path, accept, limit, time: TIME_LIMIT, reply })? {
+            let prefetched = self.prefetched.borrow_mut().remove(&path);
+            match prefetched
+                .unwrap_or_else(|| self.call(|reply| Read::Body { path, accept, limit, time: TIME_LIMIT, reply }))?
+            {
                 Body::Complete(body) => return Ok(body),
                 _ if *items == 1 => return Err(too_large()),
                 _ => *items = items.div_ceil(4),
@@ -232,6 +252,25 @@ impl Source for Remote {
 
     fn resolve(&self, name: &str) -> Result<Resource, String> {
         self.call(|reply| Read::Resource { name: name.to_owned(), reply }).map_err(|error| error.to_string())
+    }
+
+    fn kinds(&self) -> Result<Vec<Resource>, String> {
+        let (path, limit) = ("/apis".to_owned(), MAX_RESPONSE_BYTES);
+        let body = self.call(|reply| Read::Body { path, accept: AGGREGATED, limit, time: TIME_LIMIT, reply });
+        if let Body::Complete(body) = body.map_err(|error| error.to_string())?
+            && let Some(kinds) = watchable(&page::parse(&body)?)
+        {
+            return Ok(kinds);
+        }
+        // Servers before v1.30 have no aggregated discovery.
+        Ok(self.names(CRD.within(""))?.iter().filter_map(|(_, name)| self.resolve(name).ok()).collect())
+    }
+
+    fn prefetch(&self, queries: &[Query<'_>]) {
+        let path = |query: &Query<'_>| format!("{}?limit={PAGE_ITEMS}", query.kind.path(query.namespace, ""));
+        let paths = Vec::from_iter(queries.iter().map(path));
+        let pages = self.call(|reply| Read::Pages { paths: paths.clone(), reply }).unwrap_or_default();
+        self.prefetched.replace(paths.into_iter().zip(pages).collect());
     }
 
     fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {

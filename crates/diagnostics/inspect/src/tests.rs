@@ -69,6 +69,18 @@ async fn only_an_unreadable_target_is_an_error() {
     assert_eq!((report.verdict, &*report.unchecked[0].reason), (Verdict::Unknown, "no"));
 }
 
+#[test]
+fn aggregated_discovery_gives_each_watchable_type_once() {
+    let resource = |plural, verbs: &[&str]| json!({"resource": plural, "responseKind": {"kind": "K"}, "scope": "Cluster", "verbs": verbs});
+    let [new, old] = ["new", "old"].map(|plural| resource(plural, &["list", "watch"]));
+    let versions = json!([{"version": "v2", "resources": [new, resource("metrics", &["list"])]}, {"version": "v1", "resources": [new, old]}]);
+    let found =
+        crate::discovery::watchable(&json!({"items": [{"metadata": {"name": "a.test"}, "versions": versions}]}));
+    let paths = Vec::from_iter(found.expect("aggregated").iter().map(|it| it.path("n", "")));
+    assert_eq!(paths, ["/apis/a.test/v2/new", "/apis/a.test/v1/old"]);
+    assert!(crate::discovery::watchable(&json!({"groups": []})).is_none());
+}
+
 #[tokio::test]
 async fn ages_use_the_server_clock() {
     let report =

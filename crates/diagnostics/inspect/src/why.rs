@@ -11,7 +11,8 @@ use crate::transport::{Error, JSON, MAX_RESPONSE_BYTES, Transport, fetch, get_js
 
 /// Diagnoses an object or, with `to`, a connection from a pod. `flags` are added to the suggested commands.
 ///
-/// Fails if an argument is invalid or the object itself cannot be read. Other failed reads are listed in the result.
+/// Fails if an argument is invalid or the object itself cannot be read, unless a failing operator explains its absence.
+/// Other failed reads are listed in the result.
 pub async fn explain(
     api: &dyn Transport,
     namespace: &str,
@@ -27,6 +28,11 @@ pub async fn explain(
     let namespace = if resource.namespaced { valid(namespace)? } else { "" };
     let (object, now) = match read(api, &resource.path(namespace, &target.name)).await {
         Err(Error::Api { code: 404, message }) => {
+            if to.is_none()
+                && let Some(diagnosis) = explain_absence(api, resource.clone(), namespace, &target.name).await
+            {
+                return Ok(with_flags(diagnosis, flags));
+            }
             return Err(not_found(api, resource, namespace, target, flags, message).await);
         }
         other => other?,
@@ -35,6 +41,15 @@ pub async fn explain(
     remote::run(api, move |source| diagnosis::explain(source, &object, to.as_ref(), now))
         .await
         .map(|it| with_flags(it, flags))
+}
+
+/// Diagnoses the custom resource that should have created a missing object, if there is one and it is failing.
+async fn explain_absence(api: &dyn Transport, resource: Resource, namespace: &str, name: &str) -> Option<Diagnosis> {
+    let now = read(api, "/version").await.map_or_else(|_| Timestamp::now(), |(_, now)| now);
+    let (namespace, name) = (namespace.to_owned(), name.to_owned());
+    remote::run(api, move |source| diagnosis::explain_absence(source, resource.as_kind(), &namespace, &name, now))
+        .await
+        .ok()?
 }
 
 fn with_flags(mut diagnosis: Diagnosis, flags: &[String]) -> Diagnosis {

@@ -6,6 +6,7 @@
 //! | `expect` | The causes, or the verdict if there are none, and then each suspicion as `?CAUSE` |
 //! | `prints`, `omits` | Text that the report has or lacks |
 //! | `to`, `log`, `forbid` | A destination, every container's log, and a resource that cannot be read |
+//! | `broken`, `absent` | A resource that the server fails to read, and a missing Deployment to diagnose |
 //! | `scan` | Scans this namespace instead, or the cluster if it is empty |
 //! | `closed`, `kubelet`, `changes` | The ports that refuse connections, the kubelet's statistics, and the timeline |
 //! | `silent`, `slow`, `versions` | A port that hangs, one that times out, and every object's history |
@@ -42,12 +43,19 @@ impl Cluster {
     fn authorize(&self, resource: &str) -> Result<(), String> {
         self.requests.update(|count| count + 1);
         self.read.borrow_mut().insert(resource.to_owned());
+        if self.case["broken"] == resource {
+            return Err("cannot decrypt".to_owned());
+        }
         if resource == self.forbidden { Err("forbidden".to_owned()) } else { Ok(()) }
     }
 
     fn diagnose(&self) -> Diagnosis {
         if let Some(namespace) = self.case["scan"].as_str() {
             return crate::scan::scan(self, Some(namespace).filter(|it| !it.is_empty()), NOW).expect("readable pods");
+        }
+        if let Some(name) = self.case["absent"].as_str() {
+            return crate::diagnose::explain_absence(self, crate::source::DEPLOYMENT, "ns", name, NOW)
+                .expect("a producer");
         }
         let to = self.case["to"].as_str().map(|to| to.parse().expect("a destination"));
         explain(self, &self.objects[0], to.as_ref(), NOW)
@@ -105,6 +113,16 @@ impl Source for Cluster {
 
     fn changes(&self, _: &str, _: bool) -> Result<Vec<Value>, String> {
         self.authorize("timeline").map(|()| self.changes.clone())
+    }
+
+    fn kinds(&self) -> Result<Vec<Resource>, String> {
+        self.authorize("discovery")?;
+        let types = self.objects.iter().map(|it| (it.group(), it.text("/kind"), !it.namespace().is_empty()));
+        let resources = BTreeSet::from_iter(types).into_iter().map(|(group, kind, namespaced)| {
+            let (group, plural) = (group.to_owned(), kind.to_lowercase() + "s");
+            Resource { group, version: "v1".to_owned(), kind: kind.to_owned(), plural, namespaced }
+        });
+        Ok(resources.collect())
     }
 
     fn resolve(&self, name: &str) -> Result<Resource, String> {
@@ -165,7 +183,7 @@ fn run(table: &str, has_optional_evidence: bool) {
         if case["expect"] != outcome || !case.items("/prints").all(has) || case.items("/omits").any(has) {
             failures += &format!("--- {name}\n{report}");
         }
-        if !cluster.forbidden.is_empty() || case.has("/scan") {
+        if !cluster.forbidden.is_empty() || case.has("/scan") || case.has("/absent") {
             continue;
         }
         // Losing any one permission is reported, and never invents a cause. It leads to a healthy verdict only if
@@ -242,6 +260,43 @@ fn configuration_and_changes() {
 #[test]
 fn scans_group_by_root_cause() {
     run(include_str!("scans.yaml"), true);
+}
+
+#[test]
+fn operators_resources() {
+    run(include_str!("operators.yaml"), true);
+}
+
+#[test]
+fn a_scan_lists_each_custom_kind_once() {
+    let templates = yaml(include_str!("templates.yaml"));
+    let mut cluster = Cluster { case: json!({"scan": ""}), ..Cluster::default() };
+    for index in 0..300 {
+        let patch =
+            json!({"kind": format!("K{index:03}"), "status": {"phase": if index == 299 { "Failed" } else { "Ready" }}});
+        cluster.objects.push(object(&templates, &format!("Widget/w{index}"), &patch));
+    }
+    let report = cluster.diagnose();
+    assert_eq!(Vec::from_iter(report.findings.iter().map(|it| &*it.object.kind)), ["K299"]);
+    assert!(cluster.requests.get() < 340, "{:?}", cluster.requests);
+}
+
+#[test]
+fn random_messages_name_only_their_own_words() {
+    use rand::{Rng as _, SeedableRng as _};
+    let parts = ["Kind", "Kind/", "/", "ns", "ns/a", " ", "'", ".", "..", "é", "[", "\n"];
+    let (mut rng, mut count) = (rand::rngs::StdRng::seed_from_u64(1), 0);
+    for _ in 0..2000 {
+        let text = String::from_iter((0..rng.random_range(0..8)).map(|_| parts[rng.random_range(0..parts.len())]));
+        for link in crate::links::mentioned(&text) {
+            assert!(
+                text.contains(&link.kind) && text.contains(&format!("{}/{}", link.namespace, link.name)),
+                "{text:?}"
+            );
+            count += 1;
+        }
+    }
+    assert!(count > 20);
 }
 
 #[test]

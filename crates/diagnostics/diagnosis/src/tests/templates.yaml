@@ -83,3 +83,32 @@ GatewayClass: {metadata: {namespace: null}}
 Gateway: {apiVersion: gateway.networking.k8s.io/v1, spec: {gatewayClassName: c, listeners: [{name: l, hostname: '*.a.test'}]}}
 HTTPRoute: {apiVersion: gateway.networking.k8s.io/v1, spec: {parentRefs: [{name: g}], hostnames: [www.a.test]}, status: {parents: [{}]}}
 Change: {apiVersion: v1, namespace: ns, operation: Updated, resourceVersion: '7', user: ann, time: T-9}
+Failing: {base: Widget, kind: Widget, status: {conditions: [{type: Ready, status: 'False'}]}}
+Mounting: {base: Creating, spec: {volumes: [{name: v, secret: {secretName: tls}}]}}
+Issuer: {apiVersion: cert-manager.io/v1, status: {conditions: [{type: Ready, status: 'True'}]}}
+ClusterIssuer: {base: Issuer, metadata: {namespace: null}}
+Certificate:
+  apiVersion: cert-manager.io/v1
+  metadata: {creationTimestamp: T-100}
+  spec: {secretName: tls, issuerRef: {name: ca}}
+  status: {conditions: [{type: Ready, status: 'False', reason: DoesNotExist, message: Issuing certificate as Secret does not exist}]}
+Operator: {base: Deployment, kind: Deployment, metadata: {namespace: system}, spec: {replicas: 0}, status: null}
+Postgres:
+  apiVersion: postgresql.cnpg.io/v1
+  kind: Cluster
+  spec: {instances: 2}
+  status: {phase: Cluster in healthy state, conditions: [{type: Ready, status: 'True'}]}
+OfPostgres: {metadata: {ownerReferences: [{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, name: db, uid: db}]}}
+PostgresService: {base: OfPostgres, kind: Service, spec: {selector: {cnpg.io/cluster: db, cnpg.io/instanceRole: replica}, ports: [{port: 5432}]}}
+HelmRelease: {apiVersion: helm.toolkit.fluxcd.io/v2, spec: {chart: {spec: {sourceRef: {kind: HelmRepository, name: charts}}}}}
+HelmRepository:
+  apiVersion: source.toolkit.fluxcd.io/v1
+  status: {conditions: [{type: Ready, status: 'False', reason: Failed, message: 'failed to fetch Helm repository index'}]}
+Application: {apiVersion: argoproj.io/v1, spec: {destination: {name: in-cluster, namespace: ns}}, status: {health: {status: Healthy}}}
+ServiceMonitor: {apiVersion: monitoring.coreos.com/v1, spec: {selector: {matchLabels: {app: web}}, endpoints: [{port: metrics}]}}
+Monitored: {base: Service, kind: Service, metadata: {labels: {app: web}}, spec: {ports: [{name: metrics, port: 80}]}}
+CNI:
+  base: DaemonSet
+  kind: DaemonSet
+  metadata: {namespace: system}
+  spec: {template: {spec: {hostNetwork: true, volumes: [{hostPath: {path: /etc/cni/net.d}}]}}}

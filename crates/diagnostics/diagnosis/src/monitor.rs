@@ -1,0 +1,81 @@
+//! prometheus-operator's ServiceMonitors and PodMonitors, which usually have no status.
+
+use std::collections::BTreeSet;
+
+use api::selector::Selector;
+use serde_json::Value;
+
+use crate::investigation::Investigation;
+use crate::object::{Object as _, containers};
+use crate::problem::Certainty;
+use crate::report::{Cause, Reference};
+use crate::source::{POD, SERVICE};
+use crate::{custom, related, text};
+
+const SERVERS: [&str; 2] = ["Prometheus", "PrometheusAgent"];
+
+pub fn check(cx: &mut Investigation<'_>, monitor: &Value) {
+    custom::check_status(cx, monitor);
+    if !cx.is_scan() {
+        check_targets(cx, monitor);
+        cx.optional(&mut |cx| check_selected(cx, monitor));
+    }
+}
+
+fn check_targets(cx: &mut Investigation<'_>, monitor: &Value) -> Option<()> {
+    let (kind, endpoints) = match monitor.text("/kind") {
+        "PodMonitor" => (POD, "/spec/podMetricsEndpoints"),
+        _ => (SERVICE, "/spec/endpoints"),
+    };
+    let mut namespaces = Vec::from_iter(monitor.items("/spec/namespaceSelector/matchNames").map(|it| it.text("")));
+    if monitor.flag("/spec/namespaceSelector/any") {
+        namespaces = vec![""];
+    } else if namespaces.is_empty() {
+        namespaces.push(monitor.namespace());
+    }
+    let (selector, mut has_target, mut ports) = (monitor.selector(), false, BTreeSet::new());
+    for namespace in namespaces {
+        cx.list(kind.within(namespace).labels(&selector.to_string()), &mut |target| {
+            let declared = target.items("/spec/ports").chain(containers(&target).flat_map(|it| it.items("/ports")));
+            ports.extend(declared.map(|port| port.scalar("/name")).filter(|name| !name.is_empty()));
+            has_target = true;
+        })?;
+    }
+    let name = Reference::to(monitor);
+    if !has_target {
+        let summary = format!("{name} selects no {}: none has labels {selector}", kind.kind);
+        cx.suspect(Certainty::Latent, Cause::NoEffect, &summary)
+            .fix(&format!("Correct its selector or namespaceSelector, or the labels of the {} itself.", kind.kind))
+            .next(text::kubectl("get", kind.plural, monitor.namespace()) + " --show-labels");
+        return None;
+    }
+    let wanted = monitor.items(endpoints).filter_map(|it| it["port"].as_str());
+    for port in wanted.filter(|it| !ports.contains(*it)) {
+        let summary = format!("{name} scrapes port {port}, but no selected {} has a port of that name", kind.kind);
+        cx.report(Cause::WrongPort, &summary)
+            .fact(format!("Port names: {}", text::list(&ports)))
+            .fix("Use the name of a port, not its number.");
+    }
+    Some(())
+}
+
+fn check_selected(cx: &mut Investigation<'_>, monitor: &Value) {
+    let field = if monitor["kind"] == "PodMonitor" { "podMonitorSelector" } else { "serviceMonitorSelector" };
+    let mut servers = Vec::new();
+    for kind in related::kinds(cx, &|it| it.group == monitor.group() && SERVERS.contains(&&*it.kind)) {
+        let Some(found) = cx.select(kind.as_kind().within(""), &|_| true) else { return };
+        servers.extend(found);
+    }
+    let selects = |server: &Value| {
+        let sees_namespace = server.namespace() == monitor.namespace()
+            || !server["spec"][field.replace("Selector", "NamespaceSelector")].is_null();
+        let selector = server["spec"].get(field).and_then(|selector| Selector::from_value(selector).ok());
+        sees_namespace && selector.is_some_and(|selector| monitor.is_selected_by(&selector))
+    };
+    if !servers.is_empty() && !servers.iter().any(selects) {
+        cx.suspect(Certainty::Latent, Cause::NoEffect, &format!("No Prometheus selects {}", Reference::to(monitor)))
+            .facts(servers.iter().map(|it| format!("{} has {field} {}", Reference::to(it), it["spec"][field])))
+            .fact(format!("The monitor's labels: {}", text::labels(monitor)))
+            .fix("Add the labels that the selector requires, and check the namespace selector beside it.");
+    }
+}
