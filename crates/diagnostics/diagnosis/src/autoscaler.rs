@@ -24,9 +24,13 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
         return;
     }
     conditions::check(cx, autoscaler);
+    // Limits that the user chose are worth a mention only when the autoscaler itself is in question.
+    let is_named = cx.is_first() && !cx.is_scan();
     let (name, most) = (autoscaler.name(), autoscaler.int("/spec/maxReplicas"));
     for (direction, certainty) in [("scaleUp", Certainty::Latent), ("scaleDown", Certainty::Advice)] {
-        if autoscaler.at("/spec/behavior")[direction]["selectPolicy"] == "Disabled" {
+        if autoscaler.at("/spec/behavior")[direction]["selectPolicy"] == "Disabled"
+            && (is_named || direction == "scaleUp")
+        {
             cx.suspect(
                 certainty,
                 Cause::Misconfigured,
@@ -36,7 +40,7 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
         }
     }
     let is_held = |it: &&Value| matches!(it.text("/reason"), "ScalingDisabled" | "ScaleUpLimit" | "ScaleUpStabilized");
-    if let Some(condition) = autoscaler.items("/status/conditions").find(is_held).filter(|_| !cx.is_scan()) {
+    if let Some(condition) = autoscaler.items("/status/conditions").find(is_held).filter(|_| is_named) {
         cx.suspect(
             Certainty::Advice,
             Cause::Misconfigured,
@@ -45,8 +49,9 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
         .fact(text::condition(condition))
         .fix("Check spec.behavior. A target with zero replicas is never scaled up.");
     }
-    if let Some(condition) =
-        autoscaler.condition("ScalingLimited", "True").filter(|it| it["reason"] == "TooManyReplicas")
+    if let Some(condition) = autoscaler
+        .condition("ScalingLimited", "True")
+        .filter(|it| it["reason"] == "TooManyReplicas" && autoscaler.at("/spec/minReplicas") != most)
     {
         cx.suspect(
             Certainty::Latent,
@@ -56,11 +61,7 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
         .fact(text::condition(condition))
         .fix("Raise maxReplicas or the pods' requests.");
     } else if autoscaler.at("/spec/minReplicas") == most {
-        cx.suspect(
-            Certainty::Advice,
-            Cause::Misconfigured,
-            &format!("Autoscaler {name} cannot scale: minReplicas equals maxReplicas"),
-        );
+        cx.note("has a fixed size: minReplicas equals maxReplicas");
     }
 }
 

@@ -18,10 +18,6 @@ const MAX_ZONE_SECONDS: i64 = 24 * 3600;
 
 pub fn check(cx: &mut Investigation<'_>, cron_job: &Value) {
     if cron_job.flag("/spec/suspend") {
-        if !cx.is_scan() {
-            cx.suspect(Certainty::Advice, Cause::NeverRuns, "The CronJob is suspended, so it starts no Jobs")
-                .fix("Set spec.suspend to false.");
-        }
         return;
     }
     check_schedule(cx, cron_job);

@@ -8,12 +8,14 @@ use crate::pod_set::PodSet;
 use crate::problem::Certainty;
 use crate::report::Cause;
 use crate::source::{PDB, POD};
-use crate::text;
+use crate::{intended, text};
 
 pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
     let has_failed = budget.condition("DisruptionAllowed", "False").is_some_and(|it| it["reason"] == "SyncFailed");
     if budget.int("/status/expectedPods") == 0 && budget.int("/status/currentHealthy") == 0 && !has_failed {
         cx.note("covers no pods");
+    } else if !has_failed && intended::is_operator_budget(cx, budget) {
+        cx.note("protects a primary, which its operator moves during a drain");
     } else if budget.int("/status/disruptionsAllowed") == 0 {
         // Until a node is drained, such a budget breaks nothing.
         let effect = "allows no evictions, so it blocks drains";
@@ -93,6 +95,10 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
         }
     });
     for (budget, pods) in blocking {
+        if intended::is_operator_budget(cx, &budget) {
+            cx.unexplained(&format!("waits for an operator to move the primary role away from {pods}"));
+            continue;
+        }
         cx.within(&budget, &mut |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
     }
     for Evictee { pod, budgets, .. } in evictees.iter().filter(|evictee| evictee.budgets.len() > 1) {

@@ -110,6 +110,15 @@ impl<'a> Investigation<'a> {
         self.path.len() == 1
     }
 
+    /// Whether the user named the current object, or a client or route led to it. Otherwise nothing may use it.
+    pub fn is_needed(&self) -> bool {
+        let [.., parent, _] = &self.path[..] else { return !self.is_scan() };
+        let kind = &parent.object.kind;
+        ["Pod", "Service", "Endpoints", "EndpointSlice", "Ingress", "APIService"].contains(&&**kind)
+            || kind.ends_with("Route")
+            || kind.ends_with("WebhookConfiguration")
+    }
+
     /// Whether the path to the current object includes this kind.
     pub fn is_within(&self, kind: &str) -> bool {
         self.path.iter().any(|step| step.object.kind == kind)

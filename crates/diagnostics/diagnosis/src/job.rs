@@ -22,13 +22,8 @@ pub fn check(cx: &mut Investigation<'_>, job: &Value) {
         return report_failure(cx, job, condition);
     }
     if job.flag("/spec/suspend") || job.at("/spec/parallelism") == 0 {
-        if !cx.is_scan() {
-            let (certainty, setting) = if job.flag("/spec/suspend") {
-                (Certainty::Advice, "suspend: true")
-            } else {
-                (Certainty::Latent, "parallelism: 0")
-            };
-            cx.suspect(certainty, Cause::NeverRuns, &format!("The Job starts no pods, because it sets {setting}"));
+        if !cx.is_scan() && !job.flag("/spec/suspend") {
+            cx.suspect(Certainty::Latent, Cause::NeverRuns, "The Job starts no pods, because it sets parallelism: 0");
         }
         return cx.note("is suspended");
     }

@@ -36,6 +36,7 @@ mod flapping;
 mod gateway;
 mod health;
 mod ingress;
+mod intended;
 mod inventory;
 mod investigation;
 mod isolation;

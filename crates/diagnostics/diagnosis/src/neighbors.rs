@@ -8,7 +8,7 @@ use crate::investigation::Investigation;
 use crate::object::Object as _;
 use crate::problem::Certainty;
 use crate::source::{HTTP_ROUTE, INGRESS, POD, SERVICE};
-use crate::{autoscaler, connection, ingress, near, program, selection};
+use crate::{autoscaler, connection, ingress, intended, near, program, selection};
 
 const MAX_CLIENTS: usize = 20;
 
@@ -25,6 +25,9 @@ pub fn check_workload(cx: &mut Investigation<'_>, workload: &Value) {
     services.retain(|it| {
         template.is_selected_by(&it.selector()) || selection::unmatched(cx, it.namespace(), &it.selector()).is_some()
     });
+    if workload["kind"] == "Pod" {
+        services.retain(|it| template.is_selected_by(&it.selector()) || !intended::is_spare(cx, it));
+    }
     let (first, mut is_served) = (cx.findings.len(), workload.at("/spec/replicas") == 0 || workload.is_finished());
     for service in &services {
         let before = cx.findings.len();

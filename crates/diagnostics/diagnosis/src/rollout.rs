@@ -17,16 +17,16 @@ pub fn check_update(cx: &mut Investigation<'_>, workload: &Value) {
     }
     .map(|at| workload.int(at));
     let (setting, fix) = match workload.int("/spec/updateStrategy/rollingUpdate/partition") {
-        _ if updated >= wanted => return,
+        // A partly updated workload is the purpose of both settings.
+        _ if updated > 0 || wanted == 0 => return,
         _ if workload.text("/spec/updateStrategy/type") == "OnDelete" => {
             ("OnDelete".to_owned(), "Delete the old pods.")
         }
         0 => return,
         partition => (format!("partition {partition}"), "Lower the partition."),
     };
-    // A partly updated workload is the purpose of both settings.
-    let certainty = if updated == 0 { Certainty::Latent } else { Certainty::Advice };
-    cx.suspect(certainty, Cause::RolloutPaused, &format!("The updateStrategy, {setting}, holds back the new template"))
+    let summary = format!("The updateStrategy, {setting}, holds back the new template");
+    cx.suspect(Certainty::Latent, Cause::RolloutPaused, &summary)
         .fact(format!("{updated} of {wanted} pods are updated"))
         .fix(fix);
 }

@@ -8,7 +8,7 @@ use crate::object::Object as _;
 use crate::problem::Certainty;
 use crate::report::{Cause, Reference};
 use crate::source::POD;
-use crate::{near, text};
+use crate::{intended, near, text};
 
 /// Whether a selector would match the pod or template, but for typos or one surplus label.
 pub fn nearly_matches(selector: &Selector, pod: &Value) -> bool {
@@ -47,7 +47,9 @@ pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selecto
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     let selector = Selector::from_value(object["spec"].get("podSelector").unwrap_or(object.at("/spec/selector")));
     let Ok(selector) = selector else { return };
-    if let Some(Unmatched { hint }) = unmatched(cx, object.namespace(), &selector) {
+    if let Some(Unmatched { hint }) = unmatched(cx, object.namespace(), &selector)
+        && !intended::is_parked(cx, object.namespace(), &selector)
+    {
         let summary = format!("{} {} selects no pods: none matches {selector}", object.text("/kind"), object.name());
         cx.suspect(Certainty::Latent, Cause::NoEffect, &summary)
             .facts(hint)

@@ -10,10 +10,10 @@ use crate::object::{Object as _, containers, protocol};
 use crate::pod_set::PodSet;
 use crate::problem::Certainty;
 use crate::report::{Cause, Reference};
-use crate::source::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, POD, SERVICE, STATEFUL_SET};
+use crate::source::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, HPA, POD, SERVICE, STATEFUL_SET};
 use crate::table::Key;
 use crate::text::{self, kubectl};
-use crate::{exposure, isolation, missing, near, operators, port, producer, status};
+use crate::{exposure, intended, isolation, missing, near, operators, port, producer, status};
 
 /// Reads and diagnoses a Service that the current object refers to.
 pub fn follow(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> Option<Value> {
@@ -159,6 +159,9 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
 }
 
 fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
+    if !cx.is_needed() && intended::is_spare(cx, service) {
+        return;
+    }
     let (selector, namespace) = (service.selector(), service.namespace());
     let is_backend = |workload: &Value| workload.at("/spec/template").is_selected_by(&selector);
     let keys =
@@ -172,7 +175,14 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
     let summary = format!("Service {} has no endpoints: no pod matches its selector {selector}", service.name());
     if let Some(workload) = workloads.first().map(Reference::to) {
         let is_off = workloads[0].at("/spec/replicas") == 0;
-        let is_needed = !cx.is_scan() || !cx.is_first();
+        let is_needed = cx.is_needed();
+        let scales = |it: &Value| it.text("/spec/scaleTargetRef/name") == workload.name;
+        // A user who names the workload gets a note. A scan ignores it if an operator or autoscaler may have done this.
+        let mut is_intended = !cx.is_scan() || workloads[0].has("/metadata/ownerReferences/0");
+        cx.optional(&mut |cx| is_intended |= !cx.select(HPA.within(namespace), &scales).unwrap_or_default().is_empty());
+        if is_off && !is_needed && is_intended {
+            return;
+        }
         cx.suspect(if is_needed { Certainty::Certain } else { Certainty::Latent }, Cause::NoEndpoints, &summary)
             .blame([workload.clone()])
             .fact(format!(

@@ -268,6 +268,11 @@ fn operators_resources() {
 }
 
 #[test]
+fn intended_and_silenced_states() {
+    run(include_str!("quiet.yaml"), true);
+}
+
+#[test]
 fn a_scan_lists_each_custom_kind_once() {
     let templates = yaml(include_str!("templates.yaml"));
     let mut cluster = Cluster { case: json!({"scan": ""}), ..Cluster::default() };

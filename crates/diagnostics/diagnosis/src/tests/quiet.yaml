@@ -1,0 +1,72 @@
+idle workload with a Service, an autoscaler and a budget:
+  expect: Healthy
+  objects: &idle
+    - Deployment/d: {spec: {replicas: 0}}
+    - Service/web: {}
+    - HPA/h: {status: {conditions: [{type: ScalingActive, status: 'False', reason: ScalingDisabled}]}}
+    - PDB/b: {status: {expectedPods: 0, currentHealthy: 0}}
+idle workload, in a scan:
+  expect: Healthy
+  scan: ns
+  objects: *idle
+workload that a user scaled to zero, in a scan:
+  expect: Healthy ?NoEndpoints
+  scan: ns
+  objects: [Deployment/d: {spec: {replicas: 0}}, Service/web: {}]
+route to an idle workload:
+  expect: NoEndpoints
+  objects: [Ingress/i: {spec: {defaultBackend: {service: {port: {number: 80}}}}, status: {loadBalancer: {ingress: [{}]}}}, Deployment/d: {spec: {replicas: 0}}, Service/web: {}]
+single instance with a Service for replicas and a fixed autoscaler:
+  expect: Healthy
+  objects: &single
+    - StatefulSet/rs: {spec: {template: {metadata: {labels: {app: web, role: primary}}}}}
+    - Pod/p: {owner: rs, metadata: {labels: {role: primary}}}
+    - Service/ro: {spec: {selector: {role: replica}}}
+    - HPA/h: {spec: {scaleTargetRef: {kind: StatefulSet, name: rs}, minReplicas: 1, maxReplicas: 1}}
+single instance, in a scan:
+  expect: Healthy
+  scan: ns
+  objects: *single
+replicas with another label:
+  expect: NoEndpoints
+  scan: ns
+  objects:
+    - Pod/p: {metadata: {labels: {role: primary}}}
+    - Pod/q: {metadata: {labels: {role: standby}}}
+    - Service/ro: {spec: {selector: {role: replica}}}
+database with a budget for its primary:
+  expect: Healthy
+  scan: ns
+  objects:
+    - Postgres/db: {}
+    - PostgresService/db-ro: {}
+    - Pod/p: &primary {metadata: {labels: {cnpg.io/cluster: db, cnpg.io/instanceRole: primary}}}
+    - PDB/db-primary: &budget
+        metadata: {ownerReferences: [{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, name: db, uid: db}]}
+        spec: {selector: {matchLabels: {app: null, cnpg.io/cluster: db, cnpg.io/instanceRole: primary}}}
+drain of the primary's node:
+  expect: Unknown
+  prints: ["waits for an operator to move the primary role away from p"]
+  objects: [Cordoned/n1: {}, Postgres/db: {}, Pod/p: *primary, PDB/db-primary: *budget]
+a primary without a replica does block the drain:
+  expect: DisruptionBudget
+  objects: [Cordoned/n1: {}, Postgres/db: {spec: {instances: 1}}, Pod/p: *primary, PDB/db-primary: *budget]
+hibernated database:
+  expect: Healthy
+  prints: [is suspended]
+  objects:
+    - Postgres/db: {status: {conditions: [{type: Ready, status: 'False'}, {type: cnpg.io/hibernation, status: 'True'}]}}
+    - PostgresService/db-rw: {spec: {selector: {cnpg.io/instanceRole: primary}}}
+suspended Job:
+  expect: Healthy
+  prints: [is suspended]
+  objects: [Job/j: {spec: {suspend: true}}]
+suspended CronJob:
+  expect: Healthy
+  prints: [is suspended]
+  objects: [CronJob/c: {spec: {suspend: true}}]
+canary:
+  expect: Healthy
+  objects:
+    - StatefulSet/rs: {spec: {updateStrategy: {rollingUpdate: {partition: 1}}}, status: {replicas: 2, updatedReplicas: 1}}
+    - Pod/p: {owner: rs}
