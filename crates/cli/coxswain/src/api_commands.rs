@@ -24,6 +24,9 @@ pub struct Why {
     /// /udp or /sctp for those protocols
     #[arg(long, value_name = "DESTINATION", requires = "object")]
     to: Option<String>,
+    /// Also print the causes that the annotation coxswain.io/why-silence hides
+    #[arg(long)]
+    show_silenced: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -37,10 +40,12 @@ impl Why {
             let target = (!words.is_empty()).then(|| words.join("/").parse::<inspect::Target>()).transpose()?;
             let client = connect.connect().await?;
             let namespace = client.default_namespace();
-            match target {
+            let mut diagnosis = match target {
                 Some(target) => inspect::explain(&client, namespace, &target, self.to.as_deref(), &flags).await,
                 None => inspect::scan(&client, (!self.all_namespaces).then_some(namespace), &flags).await,
-            }
+            }?;
+            diagnosis.shows_silenced = self.show_silenced;
+            Ok(diagnosis)
         })
     }
 }

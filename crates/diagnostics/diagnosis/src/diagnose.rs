@@ -10,7 +10,7 @@ use crate::outcome::Diagnosis;
 use crate::report::{Reference, Report};
 use crate::scan::scan;
 use crate::source::{Kind, Source};
-use crate::{change, connection, field_conflict, missing, producer, rules};
+use crate::{change, connection, field_conflict, missing, producer, rules, silence};
 
 /// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`. With a destination, explains why
 /// the pod `object` cannot connect to it. For an active Namespace, scans its objects.
@@ -21,7 +21,8 @@ pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, no
         format!("the connection from {reference} to {to}")
     } else if reference.kind == "Namespace" && object.group().is_empty() && !object.is_deleted() {
         if let Some(mut diagnosis) = cx.checked("its pods", scan(source, Some(object.name()), now)) {
-            for problem in diagnosis.findings.iter_mut().chain(&mut diagnosis.suspicions) {
+            for problem in diagnosis.findings.iter_mut().chain(&mut diagnosis.suspicions).chain(&mut diagnosis.silenced)
+            {
                 problem.path.insert(0, reference.clone());
             }
             return Diagnosis { object: Some(reference), ..diagnosis };
@@ -32,6 +33,7 @@ pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, no
         cx.within(object, &mut |cx| field_conflict::check_history(cx, object.namespace()));
         reference.to_string()
     };
+    silence::mark(&mut cx);
     change::attach(&mut cx, object.namespace());
     cx.finish(Some(reference), &subject)
 }

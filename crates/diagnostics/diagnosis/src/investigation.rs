@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::catalog::Catalog;
 use crate::inventory::Inventory;
-use crate::object::{Object as _, elapsed};
+use crate::links::Link;
+use crate::object::{Object as _, elapsed, silenced_causes};
 use crate::outcome::{Diagnosis, Remarks};
 use crate::problem::{Certainty, Problem, Trace};
 use crate::report::{Cause, Finding, Reference, Unchecked};
@@ -189,6 +190,7 @@ impl<'a> Investigation<'a> {
     pub fn within(&mut self, object: &Value, check: &mut dyn FnMut(&mut Self)) -> bool {
         let (reference, metadata) = (Reference::to(object), &object["metadata"]);
         let mut trace = Trace { created: metadata.time("/creationTimestamp"), ..Trace::default() };
+        (trace.owner, trace.silenced_causes) = (Link::to_owner(object), silenced_causes(object).to_owned());
         trace.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
             Some(owner) => {
                 trace.inputs.extend(Reference::workload(object));

@@ -77,6 +77,7 @@ mod running;
 mod scan;
 mod selection;
 mod service;
+mod silence;
 mod snapshot;
 mod source;
 mod starvation;

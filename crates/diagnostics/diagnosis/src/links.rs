@@ -12,7 +12,7 @@ const OPAQUE: [&str; 7] =
     ["values", "valuesObject", "template", "patches", "postRenderers", "rules", "ignoreDifferences"];
 
 /// A reference whose kind has not been looked up.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub group: Option<String>,
     /// In any case.
@@ -39,6 +39,10 @@ impl Link {
             name: name.to_owned(),
             ..Self::default()
         })
+    }
+
+    pub fn to_owner(object: &Value) -> Option<Self> {
+        Self::new(object, object.at("/metadata/ownerReferences/0"), "")
     }
 
     pub fn is(&self, kind: &str, namespace: &str, name: &str) -> bool {

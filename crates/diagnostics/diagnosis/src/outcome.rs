@@ -31,6 +31,11 @@ pub struct Diagnosis {
     pub unchecked: Vec<Unchecked>,
     /// Optional evidence that was not available, with the reason.
     pub not_examined: Vec<String>,
+    /// Findings and suspicions that an annotation silences. They do not affect the verdict.
+    pub silenced: Vec<Problem>,
+    /// Whether `Display` prints `silenced`, and not only their number.
+    #[serde(skip)]
+    pub shows_silenced: bool,
 }
 
 /// Everything that an investigation records besides problems.
@@ -44,6 +49,7 @@ pub struct Remarks {
 
 impl Diagnosis {
     pub(crate) fn new(object: Option<Reference>, subject: &str, problems: Vec<Problem>, remarks: Remarks) -> Self {
+        let (silenced, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| it.trace.is_silenced);
         let (findings, suspicions): (Vec<_>, Vec<_>) =
             merge(problems).into_iter().partition(|problem| problem.certainty == Certainty::Certain);
         let (doubtful, about) = if object.is_some() { (Certainty::Latent, "with") } else { (Certainty::Symptom, "in") };
@@ -73,13 +79,25 @@ impl Diagnosis {
                 None => format!("{what}: {reason}"),
             }
         }));
-        Self { object, verdict, summary, findings, suspicions, notes, unchecked, not_examined }
+        let (silenced, shows_silenced) = (merge(silenced), false);
+        Self {
+            object,
+            verdict,
+            summary,
+            findings,
+            suspicions,
+            notes,
+            unchecked,
+            not_examined,
+            silenced,
+            shows_silenced,
+        }
     }
 
     /// Adds a flag, such as `--context=NAME`, to every suggested command.
     pub fn add_flag(&mut self, flag: &str) {
         let word = text::shell_word(flag);
-        for problem in self.findings.iter_mut().chain(&mut self.suspicions) {
+        for problem in self.findings.iter_mut().chain(&mut self.suspicions).chain(&mut self.silenced) {
             problem.command += &format!(" {word}");
             if let Some((print, apply)) = problem.undo.rsplit_once(" | kubectl ") {
                 problem.undo = format!("{print} {word} | kubectl {apply} {word}");
@@ -128,7 +146,15 @@ impl From<Diagnosis> for Report {
 impl fmt::Display for Diagnosis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", escape(&self.summary))?;
+        if !self.silenced.is_empty() {
+            let hint = if self.shows_silenced { "" } else { " To see them, add --show-silenced." };
+            writeln!(f, "Silenced by annotation: {}.{hint}", self.silenced.len())?;
+        }
         self.findings.iter().chain(&self.suspicions).try_for_each(|problem| write!(f, "\n{problem}"))?;
+        self.silenced
+            .iter()
+            .filter(|_| self.shows_silenced)
+            .try_for_each(|problem| write!(f, "\n(Silenced) {problem}"))?;
         crate::report::footer(f, &self.notes, &self.unchecked, &self.not_examined)
     }
 }

@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::links::Link;
 use crate::report::{Finding, Reference, section};
 use crate::{log, text};
 
@@ -61,6 +62,10 @@ pub struct Trace {
     pub created: Option<Timestamp>,
     /// The line of evidence that suggests another name, which a deletion makes pointless.
     pub hint: Option<String>,
+    /// The object's first owner, and its own annotation. See `silence.rs`.
+    pub owner: Option<Link>,
+    pub silenced_causes: String,
+    pub is_silenced: bool,
     /// The log's most telling lines, best first.
     pub errors: Vec<String>,
 }

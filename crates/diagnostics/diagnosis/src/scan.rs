@@ -14,7 +14,7 @@ use crate::object::{Object as _, elapsed};
 use crate::outcome::Diagnosis;
 use crate::report::Reference;
 use crate::source::{self, Kind, Resource, Source};
-use crate::{change, field_conflict, operators, related, rules, status, text};
+use crate::{change, field_conflict, operators, related, rules, silence, status, text};
 
 /// A scan that cannot list one of these is inconclusive. Workloads come first, so that paths start at them.
 const REQUIRED: [Kind<'static>; 10] = [
@@ -71,6 +71,7 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     }
     examine_custom(&mut cx, namespace);
     field_conflict::check_history(&mut cx, scope);
+    silence::mark(&mut cx);
     change::attach(&mut cx, scope);
     let subject = namespace.map_or("the cluster".to_owned(), |namespace| format!("namespace {namespace}"));
     let mut diagnosis = cx.finish(None, &subject);

@@ -70,3 +70,30 @@ canary:
   objects:
     - StatefulSet/rs: {spec: {updateStrategy: {rollingUpdate: {partition: 1}}}, status: {replicas: 2, updatedReplicas: 1}}
     - Pod/p: {owner: rs}
+silenced on the workload, and reached through its Service too:
+  expect: Healthy
+  scan: ns
+  prints: ["Silenced by annotation: 1. To see them, add --show-silenced."]
+  omits: [CrashLoop]
+  objects:
+    - Deployment/d: {metadata: {annotations: {coxswain.io/why-silence: 'ImagePull, crashloop'}}}
+    - ReplicaSet/rs: {owner: null, metadata: {ownerReferences: [{apiVersion: apps/v1, kind: Deployment, name: d, uid: d}]}}
+    - Crashing/p: &crashing {metadata: {ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: rs, uid: rs}]}}
+    - Service/web: {}
+another cause is silenced:
+  expect: CrashLoop
+  prints: ['has "Crashlop", but not CrashLoop']
+  objects: [Crashing/p: {metadata: {annotations: {coxswain.io/why-silence: Crashlop}}}]
+annotation left on the ReplicaSet:
+  expect: CrashLoop
+  objects:
+    - Deployment/d: {}
+    - ReplicaSet/rs: {metadata: {annotations: {coxswain.io/why-silence: CrashLoop}}}
+    - Crashing/p: *crashing
+a shared cause stays for the objects that do not silence it:
+  expect: MissingConfigMap
+  scan: ns
+  prints: ["Affects:  pod/b in ns\n", "Silenced by annotation: 1"]
+  objects:
+    - Creating/a: {container: &uses {envFrom: [{configMapRef: {name: m}}]}, metadata: {annotations: {coxswain.io/why-silence: MissingConfigMap}}}
+    - Creating/b: {container: *uses}
