@@ -54,6 +54,7 @@ mod object;
 mod operators;
 mod outcome;
 mod output;
+mod overview;
 mod peer;
 mod pending;
 mod pod;

@@ -36,6 +36,8 @@ pub struct Diagnosis {
     /// Whether `Display` prints `silenced`, and not only their number.
     #[serde(skip)]
     pub shows_silenced: bool,
+    #[serde(skip)]
+    pub(crate) is_scan: bool,
 }
 
 /// Everything that an investigation records besides problems.
@@ -79,7 +81,7 @@ impl Diagnosis {
                 None => format!("{what}: {reason}"),
             }
         }));
-        let (silenced, shows_silenced) = (merge(silenced), false);
+        let (silenced, shows_silenced, is_scan) = (merge(silenced), false, object.is_none());
         Self {
             object,
             verdict,
@@ -91,6 +93,7 @@ impl Diagnosis {
             not_examined,
             silenced,
             shows_silenced,
+            is_scan,
         }
     }
 
@@ -149,6 +152,9 @@ impl fmt::Display for Diagnosis {
         if !self.silenced.is_empty() {
             let hint = if self.shows_silenced { "" } else { " To see them, add --show-silenced." };
             writeln!(f, "Silenced by annotation: {}.{hint}", self.silenced.len())?;
+        }
+        if self.is_scan {
+            crate::overview::write(f, self.findings.iter().chain(&self.suspicions), &self.unchecked)?;
         }
         self.findings.iter().chain(&self.suspicions).try_for_each(|problem| write!(f, "\n{problem}"))?;
         self.silenced

@@ -1,6 +1,5 @@
 //! Runs the checks on every top-level object of a namespace or cluster, and groups the results by root cause.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -14,7 +13,7 @@ use crate::object::{Object as _, elapsed};
 use crate::outcome::Diagnosis;
 use crate::report::Reference;
 use crate::source::{self, Kind, Resource, Source};
-use crate::{change, field_conflict, operators, related, rules, silence, status, text};
+use crate::{change, field_conflict, operators, overview, related, rules, silence, status, text};
 
 /// A scan that cannot list one of these is inconclusive. Workloads come first, so that paths start at them.
 const REQUIRED: [Kind<'static>; 10] = [
@@ -75,7 +74,7 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     change::attach(&mut cx, scope);
     let subject = namespace.map_or("the cluster".to_owned(), |namespace| format!("namespace {namespace}"));
     let mut diagnosis = cx.finish(None, &subject);
-    diagnosis.findings.sort_by_key(|problem| Reverse(problem.affects.len()));
+    diagnosis.findings.sort_by_key(overview::rank);
     Ok(diagnosis)
 }
 

@@ -65,3 +65,23 @@ named namespace:
   forbid: timeline
   prints: [namespace/ns > pod/p]
   objects: [Namespace/ns: {}, Crashing/p: {}]
+one line for each cause, worst first:
+  expect: NodeNotReady CrashLoop JobFailed ?DisruptionBudget
+  scan: ''
+  broken: secrets
+  prints:
+    - |
+      Found 3 problems in the cluster.
+
+      CAUSE                       NAMESPACE  OBJECT                 SUMMARY
+      NodeNotReady                -          node/n2                Node n2 is not Ready: its kubelet is not reporting
+      CrashLoop                   ns         deployment/d           Container c keeps exiting with code 1
+    - "Could not check secrets; the reasons are at the end."
+  objects:
+    - Node/n1: {}
+    - DownNode/n2: {}
+    - Job/j: {owner: null, status: {conditions: [{type: Failed, status: 'True', reason: DeadlineExceeded}]}}
+    - Deployment/d: {}
+    - ReplicaSet/rs: {}
+    - Crashing/p: {owner: rs}
+    - PDB/b: {}
