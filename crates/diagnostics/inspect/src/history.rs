@@ -1,5 +1,7 @@
 //! The `coxswain history` command: prints the diffs or a manifest of one object, or the timeline of all objects.
 
+mod change;
+mod helm;
 mod manifest;
 mod render;
 mod timeline;

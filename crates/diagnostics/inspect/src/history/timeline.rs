@@ -1,5 +1,6 @@
 //! `coxswain history` without an object: the recent changes in a namespace or in the cluster.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::SignedDuration;
@@ -7,6 +8,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::change::{Change, Field};
+use super::helm::{self, Operation};
 use crate::target::is_path_segment;
 use crate::{Error, Transport, escape, get_json};
 
@@ -43,29 +46,6 @@ pub struct Timeline {
     changes: Vec<Change>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Change {
-    time: String,
-    resource_version: String,
-    operation: String,
-    api_version: String,
-    kind: String,
-    namespace: String,
-    name: String,
-    user: Option<String>,
-    manager: Option<String>,
-    fields: Vec<Field>,
-    omitted_fields: usize,
-}
-
-#[derive(Deserialize)]
-struct Field {
-    path: String,
-    before: Option<String>,
-    after: Option<String>,
-}
-
 /// Requests the timeline that `args` select.
 pub async fn fetch(api: &dyn Transport, namespace: &str, args: &Args) -> Result<Value, Error> {
     let mut path = "/apis/history.coxswain.io/v1".to_owned();
@@ -95,12 +75,20 @@ impl Timeline {
         let period = SignedDuration::from_secs(args.since.unwrap_or(i64::MAX).min(self.retention_seconds));
         let title = if self.changes.is_empty() { "No changes" } else { "Changes" };
         let mut lines = vec![format!("{title} in {scope} in the last {period:#}"), String::new()];
-        for change in &self.changes {
-            lines.push(change.heading(args.all_namespaces));
-            lines.extend(change.fields.iter().map(|Field { path, before, after }| {
-                format!("    {path}: {} -> {}", shown(before.as_deref()), shown(after.as_deref()))
-            }));
-            lines.extend((change.omitted_fields > 0).then(|| format!("    and {} more", change.omitted_fields)));
+        let operations = helm::operations(&self.changes);
+        let grouped = BTreeSet::from_iter(operations.values().flat_map(|it| it.members.iter().chain(&it.records)));
+        for (index, change) in self.changes.iter().enumerate().filter(|(index, _)| !grouped.contains(index)) {
+            let Some(operation) = operations.get(&index) else {
+                lines.push(change.heading(args.all_namespaces));
+                lines.extend(change.field_lines("    "));
+                continue;
+            };
+            lines.push(change.helm_heading(operation, args.all_namespaces));
+            for member in operation.members.iter().map(|index| &self.changes[*index]) {
+                let action = member.action(member.namespace != change.namespace);
+                lines.push(format!("    Revision {}  {action}", member.resource_version));
+                lines.extend(member.field_lines("        "));
+            }
         }
         if !self.changes.is_empty() {
             lines.push(String::new());
@@ -122,18 +110,42 @@ fn shown(value: Option<&str>) -> &str {
 
 impl Change {
     fn heading(&self, shows_namespace: bool) -> String {
-        let mut line = format!("Revision {}  {}  {}", self.resource_version, self.time, self.kind.to_lowercase());
+        let mut line = format!("Revision {}  {}  {}", self.resource_version, self.time, self.action(shows_namespace));
+        line.extend(self.user.as_ref().map(|user| format!(" by {user}")));
+        line.extend(self.manager.as_ref().map(|manager| format!(" ({manager})")));
+        line
+    }
+
+    /// The heading of the operation whose release record this change created.
+    fn helm_heading(&self, operation: &Operation<'_>, shows_namespace: bool) -> String {
+        let mut line = format!("Revision {}  {}  Helm release {}", self.resource_version, self.time, operation.release);
+        line.extend(shows_namespace.then(|| format!(" in {}", self.namespace)));
+        line += &match operation.revision {
+            1 => "  install".to_owned(),
+            revision => format!("  upgrade or rollback (v{revision})"),
+        };
+        line.extend(self.user.as_ref().map(|user| format!(" by {user}")));
+        line
+    }
+
+    /// The object, and what was done to it.
+    fn action(&self, shows_namespace: bool) -> String {
+        let mut line = self.kind.to_lowercase();
         line.extend(self.api_version.split_once('/').map(|(group, _)| format!(".{group}")));
         line += &format!("/{}", self.name);
         if shows_namespace && !self.namespace.is_empty() {
             line += &format!(" in {}", self.namespace);
         }
-        line += &match self.operation.as_str() {
+        line + &match self.operation.as_str() {
             "Terminating" => "  deletion requested".to_owned(),
             operation => format!("  {}", operation.to_lowercase()),
-        };
-        line.extend(self.user.as_ref().map(|user| format!(" by {user}")));
-        line.extend(self.manager.as_ref().map(|manager| format!(" ({manager})")));
-        line
+        }
+    }
+
+    fn field_lines(&self, indent: &str) -> impl Iterator<Item = String> {
+        let fields = self.fields.iter().map(move |Field { path, before, after }| {
+            format!("{indent}{path}: {} -> {}", shown(before.as_deref()), shown(after.as_deref()))
+        });
+        fields.chain((self.omitted_fields > 0).then(|| format!("{indent}and {} more", self.omitted_fields)))
     }
 }

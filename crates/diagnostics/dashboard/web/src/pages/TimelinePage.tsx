@@ -11,6 +11,7 @@ import { PageHeader, SimpleTable } from "../components/layout";
 import { ObjectLink } from "../components/ObjectLink";
 import { Empty, Loading, Notice } from "../components/states";
 import { setParam, useFilter, useNamespace, useParam } from "../hooks/url";
+import { groupByHelm, type Entry } from "../model/helm";
 import { printable } from "../model/logs";
 import { count } from "../model/quantity";
 import { apiPath, defineResource } from "../model/resources";
@@ -43,32 +44,60 @@ interface Timeline {
   changes: Change[];
 }
 
+const keyOf = ({ uid, resourceVersion, operation }: Change) => uid + resourceVersion + operation;
+
 const searchText = ({ operation, kind, namespace, name, user, manager, fields = [] }: Change) =>
   [operation, `${kind}/${name}`, namespace, user, manager, ...fields.flatMap(Object.values)].join(" ").toLowerCase();
 
-function ChangeRow({ change }: { change: Change }) {
-  const { time, operation, namespace, user, manager, fields = [], omittedFields = 0 } = change;
+function entryText({ change, helm }: Entry<Change>) {
+  return [helm ? "helm release" : "", ...[change, ...(helm?.members ?? [])].map(searchText)].join(" ");
+}
+
+function ChangedObject({ change, showNamespace }: { change: Change; showNamespace: boolean }) {
+  const { namespace, fields = [], omittedFields = 0 } = change;
+  return (
+    <>
+      <ObjectLink to={change} tab="history" /> {showNamespace && namespace && <small>in {namespace}</small>}
+      <ul className="changed-fields">
+        {fields.map(({ path, before, after }, index) => (
+          <li key={index}>
+            <span className="muted">{printable(path)}</span> {before !== null && <del>{printable(before)}</del>}
+            {before !== null && after !== null && " → "}
+            {after !== null && <ins>{printable(after)}</ins>}
+          </li>
+        ))}
+      </ul>
+      {omittedFields > 0 && <small>and {count(omittedFields, "more field")}</small>}
+    </>
+  );
+}
+
+function ChangeRow({ change, helm }: Entry<Change>) {
+  const { time, operation, namespace, user, manager } = change;
   const allNamespaces = useNamespace() === "";
   return (
     <tr>
       <td className="muted">
         <Age time={time} suffix=" ago" />
       </td>
-      <td>
-        <Badge tone={TONES[operation]} label={operation} />
-      </td>
+      <td>{helm ? <Badge tone="neutral" label="Helm" /> : <Badge tone={TONES[operation]} label={operation} />}</td>
       <td className="prose">
-        <ObjectLink to={change} tab="history" /> {allNamespaces && namespace && <small>in {namespace}</small>}
-        <ul className="changed-fields">
-          {fields.map(({ path, before, after }, index) => (
-            <li key={index}>
-              <span className="muted">{printable(path)}</span> {before !== null && <del>{printable(before)}</del>}
-              {before !== null && after !== null && " → "}
-              {after !== null && <ins>{printable(after)}</ins>}
-            </li>
-          ))}
-        </ul>
-        {omittedFields > 0 && <small>and {count(omittedFields, "more field")}</small>}
+        {helm ? (
+          <>
+            <strong>
+              Release {helm.release}, revision {helm.revision}
+            </strong>{" "}
+            {allNamespaces && <small>in {namespace}</small>}
+            {helm.members.map((member) => (
+              <div key={keyOf(member)}>
+                <span className="muted">{member.operation}</span>{" "}
+                <ChangedObject change={member} showNamespace={member.namespace !== namespace} />
+              </div>
+            ))}
+          </>
+        ) : (
+          <ChangedObject change={change} showNamespace={allNamespaces} />
+        )}
       </td>
       <td title={user ?? undefined}>
         {user?.replace(/^system:(?=serviceaccount:)/, "") ?? <span className="muted">Unknown</span>}
@@ -89,7 +118,9 @@ function Changes({ path, filter }: { path: string; filter: string }) {
   if (error) return <HistoryFailure error={error} title="The timeline is not available" missing="timeline" />;
   if (!data) return <Loading />;
   const matches = matcher(filter);
-  const changes = data.changes.filter((change) => matches(searchText(change))).reverse();
+  const changes = groupByHelm(data.changes)
+    .filter((entry) => matches(entryText(entry)))
+    .reverse();
   return (
     <>
       {data.warnings.map((warning) => (
@@ -106,8 +137,8 @@ function Changes({ path, filter }: { path: string; filter: string }) {
           <Empty icon={History} title={data.changes.length > 0 ? "No matches" : "No changes"} />
         ) : (
           <SimpleTable headings={["When", "Change", "Object", "User"]}>
-            {changes.slice(0, limit).map((change) => (
-              <ChangeRow key={change.uid + change.resourceVersion + change.operation} change={change} />
+            {changes.slice(0, limit).map((entry) => (
+              <ChangeRow key={keyOf(entry.change)} {...entry} />
             ))}
           </SimpleTable>
         )}
