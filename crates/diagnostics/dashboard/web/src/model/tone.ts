@@ -11,6 +11,13 @@ export function statusTone(text: string): Tone {
   return /Pending|Creating|Init|Terminating|Unknown|Warning|Disabled|Gated|False/.test(text) ? "warning" : "neutral";
 }
 
+/** Classifies the Status cell of a pod's row. kubectl prints `Running` even if the pod is not ready. */
+export function podStatusTone({ columns, cells }: { columns: { name: string }[]; cells: string[] }): Tone {
+  const toneOf = (column: string) => statusTone(cells[columns.findIndex(({ name }) => name === column)] ?? "");
+  const isUnready = ["Ready", "Readiness Gates"].some((column) => toneOf(column) === "warning");
+  return toneOf("Status") === "ok" && isUnready ? "warning" : toneOf("Status");
+}
+
 export function conditionTone({ type, status, reason }: Condition): Tone {
   if (reason === "PodCompleted") return "neutral";
   if (status !== "True" && status !== "False") return "warning";

@@ -11,15 +11,12 @@ import { ObjectLink } from "../components/ObjectLink";
 import { Empty, Failure, Loading } from "../components/states";
 import { groupBy, refKey } from "../model/objects";
 import { count } from "../model/quantity";
+import { subjectOf } from "../model/subject";
 import { kindIcon } from "../shell/navigation";
 
 const FIRST_PAGE_SIZE = 6;
 const PAGE_SIZE = 50;
 const SCAN_INTERVAL_MS = 20_000;
-
-/** A cause in a pod or ReplicaSet is listed under its workload. */
-const subjectOf = ({ affects, object }: Finding) =>
-  (["Pod", "ReplicaSet"].includes(object.kind) && affects[0]) || object;
 
 function ProblemRow({ finding, suspected }: { finding: Finding; suspected: boolean }) {
   const [open, setOpen] = useState(false);
@@ -30,7 +27,7 @@ function ProblemRow({ finding, suspected }: { finding: Finding; suspected: boole
   return (
     <li>
       <div className="problem-row">
-        <ObjectLink to={affects[0] ?? ref} tab="why" className={`problem grow ${tone}`}>
+        <ObjectLink to={ref} tab="why" className={`problem grow ${tone}`}>
           <Icon />
           <div className="truncate">
             <strong>{ref.name}</strong>

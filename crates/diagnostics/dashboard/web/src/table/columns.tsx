@@ -5,7 +5,7 @@ import { Badge } from "../components/Badge";
 import type { Resource } from "../model/resources";
 import { objectRoute } from "../model/routes";
 import { cellTime, isTimeColumn, naturalKey, type ColumnDefinition, type Row, type SortKey } from "../model/table";
-import { statusTone } from "../model/tone";
+import { podStatusTone, statusTone } from "../model/tone";
 import { METRICS, type Sample } from "../model/usage";
 import { keyOf } from "../model/watch";
 
@@ -40,9 +40,8 @@ export function serverColumn(resource: Resource, definition: ColumnDefinition, i
     name === "Phase" ||
     (name === "Ready" && !["Pod", "DaemonSet", "ReplicaSet"].includes(resource.kind)) ||
     (name === "Type" && resource.kind === "Event");
-  return isStatus
-    ? { ...column, render: (row) => <Badge tone={statusTone(column.text(row))} label={column.text(row)} /> }
-    : column;
+  const tone = (row: Row) => (resource.kind === "Pod" ? podStatusTone(row) : statusTone(column.text(row)));
+  return isStatus ? { ...column, render: (row) => <Badge tone={tone(row)} label={column.text(row)} /> } : column;
 }
 
 function usageColumns({ usage }: Sample): Column[] {
