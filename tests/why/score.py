@@ -7,10 +7,15 @@ github.com/devopsaitoolkit/kubernetes-troubleshooting. Each is a manifest that s
   ask:     the arguments of `coxswain why`
   expect:  a case-insensitive pattern for the root cause; the findings and suspicions must match all of them
   then:    optional shell commands that break the workload once it runs
-  needs:   `history`, if the cause is a change
+  needs:   `history`, if the cause is a change; `nodes`, if it changes nodes and must run after the others
+  lead:    an optional pattern for the start of the first fix
+  undo:    `none`, or patterns for the `KIND/NAME PATH` that the undo may change (default: those that the answer names)
+  finally: optional shell commands that must succeed after the undo
   source, cause: for the reader
 
-The run fails on an error, on an all-clear (exit code 0), or if fewer than 90% of the answers name the cause.
+Every undo that is offered is run. The workload must then recover, also after its pods are replaced, and nothing else
+may change. The run fails on bad advice, on an error, on an all-clear (exit code 0), or if fewer than 90% of the answers
+name the cause.
 """
 
 import argparse
@@ -23,14 +28,17 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+import undo
 import yaml
 
 SECONDS_TO_FAIL = 120
 SECONDS_TO_START = 300
 TARGET = 0.9
+CHARTS = Path(__file__).parent / "charts"
 
 
 @dataclass
@@ -41,6 +49,17 @@ class Scenario:
 
     def header(self, key: str) -> list[str]:
         return re.findall(rf"^# {key}: (.*)", self.path.read_text("utf-8-sig"), re.MULTILINE)
+
+    def run(self, key: str) -> None:
+        """Runs the shell commands of a header."""
+        variables = {"NAMESPACE": self.namespace, "HELM_NAMESPACE": self.namespace, "CHARTS": str(CHARTS)}
+        for command in self.header(key):
+            script = f'kubectl() {{ command kubectl -n "$NAMESPACE" "$@"; }}; {command}'
+            subprocess.check_output(["bash", "-ec", script], env=os.environ | variables)
+
+    def ask(self) -> subprocess.CompletedProcess[str]:
+        command = ["coxswain", "why", "-n", self.namespace, "-o", "json", *self.header("ask")[0].split()]
+        return subprocess.run(command, capture_output=True, text=True, timeout=120)
 
     def objects(self) -> Iterator[dict]:
         yield {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}}
@@ -71,9 +90,7 @@ def set_up(scenarios: list[Scenario]) -> None:
     kubectl("create", "--validate=false", "-f", "-", stdin=yaml.safe_dump_all(items))
     wait_for_containers()
     for scenario in scenarios:
-        for command in scenario.header("then"):
-            script = f'kubectl() {{ command kubectl -n "$NAMESPACE" "$@"; }}; {command}'
-            subprocess.check_output(["bash", "-ec", script], env=os.environ | {"NAMESPACE": scenario.namespace})
+        scenario.run("then")
     # Asking once after a fixed time, instead of polling, also catches answers that are only sometimes right.
     time.sleep(SECONDS_TO_FAIL)
 
@@ -90,8 +107,7 @@ def statements(value: object) -> Iterator[str]:
 
 
 def score(scenario: Scenario, answers: Path) -> str:
-    command = ["coxswain", "why", "-n", scenario.namespace, "-o", "json", *scenario.header("ask")[0].split()]
-    answer = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    answer = scenario.ask()
     (answers / f"{scenario.path.stem}.json").write_text(answer.stdout or answer.stderr)
     if answer.returncode not in (3, 4):
         return "error" if answer.returncode else "all-clear"
@@ -99,6 +115,50 @@ def score(scenario: Scenario, answers: Path) -> str:
     text = "\n".join(statements([report["findings"], report.get("suspicions")]))
     is_named = all(re.search(pattern, text, re.IGNORECASE) for pattern in scenario.header("expect"))
     return "cause" if is_named else "symptom only"
+
+
+def check_advice(scenario: Scenario, answers: Path, has_history: bool) -> tuple[int, str]:
+    """Runs the answer's undo commands. Returns their number, and what is wrong with the advice."""
+    report = json.loads((answers / f"{scenario.path.stem}.json").read_text())
+    problems = report["findings"] + report["suspicions"]
+    offered = {problem["undo"]: problem["change"] for problem in problems if problem["undo"]}
+    expected, fix = scenario.header("undo"), problems[0]["fix"] if problems else ""
+    if not all(re.match(pattern, fix) for pattern in scenario.header("lead")):
+        return 0, f"the advice is: {fix}"
+    if not offered:
+        return 0, "no undo is offered" if has_history and expected not in ([], ["none"]) else ""
+    if expected == ["none"]:
+        return 0, f"an undo is offered: {', '.join(offered)}"
+    allowed = expected or [undo.stated_fields(change) for change in offered.values()]
+    try:
+        failure = undo.check(scenario.namespace, list(offered), allowed, lambda: scenario.ask().returncode == 0)
+        if not failure:
+            scenario.run("finally")
+    except subprocess.CalledProcessError as error:
+        failure = str(error)
+    return len(offered), failure
+
+
+def run_together(scenarios: list[Scenario], answers: Path, has_history: bool) -> Counter[str]:
+    set_up(scenarios)
+    totals, answered = Counter[str](), []
+    for scenario in scenarios:
+        result = score(scenario, answers)
+        totals[result] += 1
+        if result in ("cause", "symptom only"):
+            answered.append(scenario)
+        print(f"{result:13} {scenario.namespace} {scenario.path.stem}", flush=True)
+    with (answers / "pods.txt").open("a") as pods, (answers / "scan.txt").open("a") as scan:
+        pods.write(kubectl("get", "pods", "-A"))
+        subprocess.run(["coxswain", "why", "-A"], stdout=scan, stderr=scan, timeout=120)
+    with ThreadPoolExecutor(len(scenarios)) as pool:
+        results = pool.map(lambda scenario: check_advice(scenario, answers, has_history), answered)
+        for scenario, (undos, failure) in zip(answered, results, strict=True):
+            if undos or failure:
+                result = "bad advice" if failure else "undo works"
+                totals[result] += 1
+                print(f"{result:13} {scenario.namespace} {scenario.path.stem} {failure}".rstrip(), flush=True)
+    return totals
 
 
 def main() -> int:
@@ -111,18 +171,15 @@ def main() -> int:
     for scenario in scenarios:
         if not scenario.header("ask") or not scenario.header("expect"):
             parser.error(f"{scenario.path} needs the comments '# ask:' and '# expect:'")
-    set_up(scenarios)
     answers, totals = Path(tempfile.mkdtemp(prefix="coxswain-why.", dir="/var/tmp")), Counter[str]()
-    for scenario in scenarios:
-        result = score(scenario, answers)
-        totals[result] += 1
-        print(f"{result:13} {scenario.namespace} {scenario.path.stem}", flush=True)
-    (answers / "pods.txt").write_text(kubectl("get", "pods", "-A"))
-    with (answers / "scan.txt").open("w") as scan:
-        subprocess.run(["coxswain", "why", "-A"], stdout=scan, stderr=scan, timeout=120)
-    print(", ".join(f"{result}: {totals[result]}" for result in ("cause", "symptom only", "all-clear", "error")))
+    alone = [[scenario] for scenario in scenarios if "nodes" in scenario.header("needs")]
+    for group in filter(None, [[scenario for scenario in scenarios if [scenario] not in alone], *alone]):
+        totals += run_together(group, answers, not options.no_history)
+    results = ("cause", "symptom only", "all-clear", "error", "undo works", "bad advice")
+    print(", ".join(f"{result}: {totals[result]}" for result in results))
     print(f"The answers are in {answers}")
-    return int(totals["all-clear"] + totals["error"] > 0 or totals["cause"] < TARGET * len(scenarios))
+    failures = totals["all-clear"] + totals["error"] + totals["bad advice"]
+    return int(failures > 0 or totals["cause"] < TARGET * len(scenarios))
 
 
 if __name__ == "__main__":

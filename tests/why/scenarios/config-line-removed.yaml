@@ -4,6 +4,7 @@
 # cause: An edit removed a line from the mounted ConfigMap.
 # then: kubectl patch configmap settings -p '{"data": {"app.conf": "threads=4"}}'
 # then: kubectl delete pods -l app=shop --wait=false
+# undo: configmap/settings data.app.conf$
 # needs: history
 apiVersion: v1
 kind: ConfigMap

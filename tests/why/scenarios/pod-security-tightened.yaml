@@ -5,6 +5,8 @@
 # cause: The namespace now enforces the restricted profile.
 # then: kubectl label namespace "$NAMESPACE" pod-security.kubernetes.io/enforce=restricted
 # then: kubectl delete pods -l app=shop --wait=false
+# lead: Change the pod template
+# undo: none
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: shop}

@@ -45,7 +45,7 @@ spec:
       containers:
       - name: main
         image: busybox:1.36
-        command: [sh, -c, while true; do timeout 4 wget -q -O /dev/null $STOCK_URL || echo "request to $STOCK_URL
-            failed"; sleep 8; done]
+        command: [sh, -c, while true; do timeout 4 wget -q -O /dev/null $STOCK_URL && echo ok || echo "request to
+            $STOCK_URL failed"; sleep 8; done]
         env:
         - {name: STOCK_URL, value: 'http://stock'}

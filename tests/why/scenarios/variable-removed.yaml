@@ -4,6 +4,7 @@
 # cause: A rollout removed a required variable.
 # then: kubectl set env deployment/shop BASKET_MODE-
 # needs: history
+# undo: deployment/shop .*env\[BASKET_MODE\]
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: shop}

@@ -36,7 +36,10 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
                 Cause::Misconfigured,
                 &format!("Autoscaler {name} sets behavior.{direction}.selectPolicy: Disabled"),
             )
-            .fix("Remove the setting to let it scale in that direction.");
+            .fix(match direction {
+                "scaleUp" => "Remove the setting to let it scale up.",
+                _ => "Remove the setting to let it scale down.",
+            });
         }
     }
     let is_held = |it: &&Value| matches!(it.text("/reason"), "ScalingDisabled" | "ScaleUpLimit" | "ScaleUpStabilized");

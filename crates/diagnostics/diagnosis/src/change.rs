@@ -1,155 +1,62 @@
-//! Names the change that preceded each problem, and the command that reverts it.
+//! Names the change that explains each problem, and how to revert it without harm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::events::Events;
+use crate::culprit::{Culprit, Timeline, object, operation};
 use crate::investigation::Investigation;
+use crate::managed_by::{self, Manager};
 use crate::object::{Object as _, elapsed};
 use crate::problem::{Certainty, Change, Problem};
-use crate::report::{Cause, Reference};
+use crate::report::Cause;
 use crate::source::{Kind, Source};
-use crate::table::Key;
-use crate::{relevance, text};
+use crate::{harm, helm_rollback, text};
 
 const MAX_FIELDS: usize = 5;
-/// Allows for a controller that acts before the change's time is recorded.
-const SLACK_SECONDS: i64 = 5;
-/// A crash loop repeats its event at least this often.
-const BACK_OFF_SECONDS: i64 = 300;
-
-/// Returns the consequence of deleting a policy, quota or webhook configuration, and `None` for other kinds.
-fn restriction(kind: &str) -> Option<&'static str> {
-    Some(match kind {
-        "NetworkPolicy" => "removes its rules from every pod that it selects, and can open them to all traffic",
-        "ResourceQuota" | "LimitRange" => "lifts its limits for the whole namespace",
-        "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration" => {
-            "turns off its webhooks for the whole cluster"
-        }
-        _ => return None,
-    })
-}
-
-pub fn object(change: &Value) -> Reference {
-    let [api_version, kind, namespace, name] =
-        ["/apiVersion", "/kind", "/namespace", "/name"].map(|at| change.text(at).to_owned());
-    Reference { api_version, kind, namespace, name }
-}
+const MAX_PATCH_BYTES: usize = 2000;
 
 pub fn author(change: &Value) -> &str {
     change["user"].as_str().unwrap_or(change.text("/manager"))
 }
 
-fn is_deletion(change: &Value) -> bool {
-    matches!(change.text("/operation"), "Deleted" | "Terminating")
-}
-
+/// Completes the advice of every problem with the change that explains it, its undo, and the object's manager.
 pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
-    let is_wanted = |problem: &Problem| problem.certainty > Certainty::Advice && problem.cause != Cause::FieldConflict;
-    if !cx.findings.iter().any(is_wanted) {
-        return;
-    }
-    let is_outside = |object: &Reference| !namespace.is_empty() && object.namespace != namespace;
-    let reaches_out = cx.findings.iter().any(|it| it.trace.blamed.iter().chain(&it.path).any(is_outside));
-    let wanted = cx.findings.iter().filter(|problem| is_wanted(problem));
-    let involved = wanted.flat_map(|it| it.trace.blamed.iter().chain(&it.trace.inputs).chain(&it.path));
-    let namespaces = Vec::from_iter(BTreeSet::from_iter(involved.map(|object| object.namespace.as_str())));
-    let own = || cx.source.changes(namespace, false);
-    let changes = match namespace {
-        "" => cx.source.changes_in(&namespaces),
-        _ if reaches_out => cx.source.changes_in(&namespaces).or_else(|_| own()),
-        _ => own(),
-    };
-    let changes = cx.available("recent changes", changes).unwrap_or_default();
-    // Positions in `changes`. An empty name stands for any deleted object of the kind.
-    let mut index: BTreeMap<_, Vec<usize>> = BTreeMap::new();
-    for (position, change) in changes.iter().enumerate() {
-        let Reference { kind, namespace, name, .. } = object(change);
-        let own = index.entry((kind.clone(), namespace.clone(), name)).or_default();
-        let obsolete = if change["operation"] == "Created" { std::mem::take(own) } else { Vec::new() };
-        own.push(position);
-        let deleted = index.entry((kind, namespace, String::new())).or_default();
-        deleted.retain(|position| !obsolete.contains(position));
-        deleted.extend(is_deletion(change).then_some(position));
-    }
+    let mut timeline = Timeline::new(read(cx, namespace));
     let mut problems = std::mem::take(&mut cx.findings);
-    for problem in problems.iter_mut().filter(|problem| is_wanted(problem)) {
-        let latest = |objects: &[Reference]| {
-            let known =
-                objects.iter().filter_map(|it| index.get(&(it.kind.clone(), it.namespace.clone(), it.name.clone())));
-            let is_typical = |field: &Value| relevance::is_typical(field, problem.cause);
-            let possible = known.flatten().copied().filter(|position| could_cause(&changes[*position], problem));
-            possible.map(|position| (changes[position].items("/fields").any(is_typical), position)).max()
-        };
-        let inputs = || latest(&problem.path).max(latest(&problem.trace.inputs));
-        if let Some((_, position)) = latest(&problem.trace.blamed).or_else(inputs) {
-            if problem.cause == Cause::CrashLoop && crashed_before(cx, &changes[position], &changes[..position]) {
-                problem.fact(format!("The pods also crashed before the last change of {}", object(&changes[position])));
-            } else {
-                let Reference { kind, namespace, name, .. } = object(&changes[position]);
-                let own = index.get(&(kind, namespace, name)).into_iter().flatten();
-                let later = Vec::from_iter(own.filter(|other| **other > position).map(|other| &changes[*other]));
-                describe(problem, &changes[position], &later, cx.now);
-            }
+    for problem in &mut problems {
+        let culprit = is_wanted(problem).then(|| timeline.culprit(cx, problem)).flatten();
+        let names_manager = culprit.is_some_and(|culprit| describe(cx, &mut timeline, &culprit, problem));
+        let is_deletion = matches!(problem.cause, Cause::Finalizer | Cause::StuckTerminating);
+        if names_manager || is_deletion || problem.fix.is_empty() {
+            continue;
+        }
+        let own = managed_by::find(cx, &problem.object);
+        if let Some((object, manager)) = own.or_else(|| managed_by::find(cx, problem.trace.blamed.first()?)) {
+            problem.finding.fix +=
+                &format!(" {object} is managed by {manager}: make any change to it {}.", manager.place());
         }
     }
     cx.findings = problems;
 }
 
-/// Whether the pods of the Deployment's previous version were in a crash loop too, so that an undo would not help.
-fn crashed_before(cx: &mut Investigation<'_>, change: &Value, earlier: &[Value]) -> bool {
-    if change["kind"] != "Deployment" {
-        return false;
-    }
-    let previous = earlier.iter().rfind(|other| other["uid"] == change["uid"]);
-    let ages = cx.age(change, "/time") + 1..previous.map_or(i64::MAX, |previous| cx.age(previous, "/time"));
-    let mut has_crashed = false;
-    cx.optional(&mut |cx| {
-        has_crashed = Events::notable(cx, change.text("/namespace"), Key::Any).iter().any(|event| {
-            event.message.starts_with("Back-off restarting")
-                && event.name.rsplitn(3, '-').last() == change["name"].as_str()
-                && ages.contains(&(event.age + event.span))
-                && event.age <= ages.start + BACK_OFF_SECONDS
-        });
-    });
-    has_crashed
+fn is_wanted(problem: &Problem) -> bool {
+    problem.certainty > Certainty::Advice && problem.cause != Cause::FieldConflict
 }
 
-fn could_cause(change: &Value, problem: &Problem) -> bool {
-    let is_blamed = problem.trace.blamed.iter().any(|object| change["kind"] == object.kind);
-    let delay = change.time("/time").map_or(0, |time| elapsed(problem.trace.created, time));
-    let kind = change.text("/kind");
-    match change.text("/operation") {
-        "Created" => return is_blamed && restriction(kind).is_some() && delay > 0,
-        "Updated" => {}
-        _ => return is_blamed,
-    }
-    let is_about_pod = problem.path.iter().any(|step| step.kind == "Pod");
-    let is_relevant = |path: &str| match (kind, problem.cause) {
-        (_, Cause::NodeNotReady | Cause::NodePressure | Cause::VolumeNodeLost) => false,
-        (_, Cause::Finalizer | Cause::StuckTerminating) => false,
-        _ if path.starts_with("metadata") => is_blamed && path.starts_with("metadata.labels"),
-        _ if path.contains("restartedAt") => false,
-        (_, cause) if path == "spec.replicas" => {
-            matches!(cause, Cause::Unschedulable | Cause::Quota | Cause::NoEndpoints | Cause::DisruptionBudget)
-        }
-        (_, Cause::ImagePull) => is_blamed || path.contains("image") || path.contains("emplate"),
-        // A template applies only to later pods.
-        ("Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "CronJob", _) if is_about_pod && !is_blamed => {
-            path.contains("emplate") && (problem.object.kind != "Pod" || delay <= SLACK_SECONDS)
-        }
-        ("Service" | "Ingress" | "HTTPRoute", _) => is_blamed || problem.object.kind != "Pod",
-        _ => true,
+fn read(cx: &mut Investigation<'_>, namespace: &str) -> Vec<Value> {
+    let wanted = cx.findings.iter().filter(|problem| is_wanted(problem));
+    let involved = wanted.flat_map(|it| it.trace.blamed.iter().chain(&it.trace.inputs).chain(&it.path));
+    let namespaces = Vec::from_iter(BTreeSet::from_iter(involved.map(|object| object.namespace.as_str())));
+    let own = || cx.source.changes(namespace, false);
+    let changes = match namespace {
+        _ if namespaces.is_empty() => return Vec::new(),
+        "" => cx.source.changes_in(&namespaces),
+        _ if namespaces != [namespace] => cx.source.changes_in(&namespaces).or_else(|_| own()),
+        _ => own(),
     };
-    change
-        .items("/fields")
-        .any(|field| is_relevant(field.text("/path")) && relevance::affects(kind, field, problem.cause))
-}
-
-fn operation(change: &Value) -> &str {
-    if is_deletion(change) { "Deleted" } else { change.text("/operation") }
+    cx.available("recent changes", changes).unwrap_or_default()
 }
 
 fn summarize(change: &Value, now: Timestamp) -> String {
@@ -165,13 +72,6 @@ fn print_earlier(change: &Value) -> String {
     format!("{history} --before {}", text::shell_word(change.text("/resourceVersion")))
 }
 
-fn fields(change: &Value) -> impl Iterator<Item = String> {
-    change.items("/fields").map(|field| {
-        let [before, after] = ["before", "after"].map(|side| field[side].as_str().unwrap_or("(absent)"));
-        format!("{}: {before} -> {after}", field.text("/path"))
-    })
-}
-
 /// Says who deleted an object and how to restore it, if the history knows. `flags` are added to the commands.
 pub fn describe_deletion(
     source: &dyn Source,
@@ -183,47 +83,100 @@ pub fn describe_deletion(
 ) -> Option<String> {
     let changes = source.changes(namespace, false).ok()?;
     let is_own = |it: &&Value| it["kind"] == kind.kind && it.group() == kind.group && it["name"] == name;
-    let change = changes.iter().rfind(is_own).filter(|change| is_deletion(change))?;
+    let change = changes.iter().rfind(is_own).filter(|change| operation(change) == "Deleted")?;
+    let last = source.versions(kind, namespace, name).unwrap_or_default().pop().unwrap_or_default();
     let flags = String::from_iter(flags.iter().map(|flag| format!(" {}", text::shell_word(flag))));
-    let undo = format!(". Undo: {}{flags} | kubectl apply -f -{flags}", print_earlier(change));
-    Some(summarize(change, now) + if change.flag("/redacted") { "" } else { &undo })
+    let advice = match (harm::of_undo(kind.kind, "Deleted", &[], None), Manager::of(&last["object"])) {
+        _ if change.flag("/redacted") => String::new(),
+        (Some(harm), _) => format!(". No undo is offered, because it {harm}"),
+        (_, Some(manager)) => format!(". It was managed by {manager}: restore it {}", manager.place()),
+        _ => format!(". Undo: {}{flags} | kubectl apply -f -{flags}", print_earlier(change)),
+    };
+    Some(summarize(change, now) + &advice)
 }
 
-/// `later` has the object's changes after this one.
-fn describe(problem: &mut Problem, change: &Value, later: &[&Value], now: Timestamp) {
-    let (object, author, operation) = (object(change), author(change).to_owned(), operation(change));
-    let (mut summary, earlier) = (summarize(change, now), print_earlier(change));
-    if is_deletion(change)
+/// Records the change and its undo in the problem. Returns whether the advice names the changed object's manager.
+fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culprit, problem: &mut Problem) -> bool {
+    let states = timeline.states(cx, culprit.position);
+    let change = &timeline.changes[culprit.position];
+    let (object, operation, is_redacted) = (object(change), operation(change), change.flag("/redacted"));
+    // The history has neither the labels and annotations of a Secret, nor `managedFields`.
+    let current = managed_by::read(cx, &object);
+    let last = states.as_ref().map(|[.., last]| last).filter(|_| !is_redacted);
+    let manager = current.as_ref().or(last).and_then(Manager::of);
+    let mut summary = summarize(change, cx.now);
+    if operation == "Deleted"
         && let Some(hint) = problem.trace.hint.take()
     {
         problem.evidence.retain(|line| *line != hint);
     }
-    match operation {
-        _ if change.flag("/redacted") => {}
-        "Created" => {
-            let effect = restriction(&object.kind).unwrap_or_default();
-            summary += &format!(". Prefer the fix to the undo: deleting it {effect}");
-            problem.undo = object.kubectl("delete");
-        }
-        "Updated" => {
-            if !later.is_empty() {
-                let reverted = text::list(later.iter().copied().flat_map(fields));
-                summary +=
-                    &format!(". The undo also reverts {} ({reverted})", text::count(later.len(), "later change"));
-            }
-            problem.undo = format!("{earlier} | kubectl replace -f -");
-            problem.finding.fix =
-                format!("Review or undo the change of {object}. {}", problem.fix).trim_end().to_owned();
-        }
-        _ => {
-            problem.undo = format!("{earlier} | kubectl apply -f -");
-            problem.fix(&format!("Restore {object} with the undo command, unless it was deleted on purpose."));
-        }
+    let mut names_manager = false;
+    if let Some(harm) = harm::of_undo(&object.kind, operation, &culprit.fields, Some(problem.cause)) {
+        summary += &format!(". No undo is offered, because it {harm}");
+    } else if problem.cause == Cause::StaleConfiguration {
+        // The new values are probably the intended ones.
+    } else if let Some(manager) = &manager {
+        summary += &through_manager(manager, &timeline.changes, culprit, problem);
+        names_manager = true;
+    } else if is_redacted {
+        // The summary says that there is no undo.
+    } else if operation == "Deleted" {
+        problem.undo = format!("{} | kubectl apply -f -", print_earlier(change));
+        problem.fix(&format!("Restore {object} with the undo command, unless it was deleted on purpose."));
+    } else {
+        problem.undo = states.and_then(|states| undo_update(change, culprit, &states)).unwrap_or_default();
+        let restart = if object.kind == "ConfigMap" { ", then restart the pods that use it" } else { "" };
+        lead(problem, &format!("Review or undo the change of {object}{restart}."));
     }
-    let mut fields = Vec::from_iter(fields(change).filter(|field| !field.starts_with("metadata.annotations")));
-    let more = fields.len().saturating_sub(MAX_FIELDS) as i64 + change.int("/omittedFields");
-    fields.truncate(MAX_FIELDS);
+    let mut fields = Vec::from_iter(culprit.fields.iter().take(MAX_FIELDS).map(|field| {
+        let shown = change.items("/fields").find(|it| it["path"] == field["path"]).unwrap_or(field);
+        let [before, after] = ["before", "after"].map(|side| shown[side].as_str().unwrap_or("(absent)"));
+        format!("{}: {before} -> {after}", field.text("/path"))
+    }));
+    fields.iter_mut().for_each(text::shorten);
+    let more = culprit.fields.len() - fields.len();
     fields.extend((more > 0).then(|| format!("and {more} more")));
-    let (operation, time) = (operation.to_owned(), change.text("/time").to_owned());
+    let (operation, time, author) = (operation.to_owned(), change.scalar("/time"), author(change).to_owned());
     problem.change = Some(Change { object, operation, time, author, summary, fields });
+    names_manager
+}
+
+fn lead(problem: &mut Problem, step: &str) {
+    problem.finding.fix = format!("{step} {}", problem.fix).trim_end().to_owned();
+}
+
+/// Advises to revert a change through the object's manager. Returns more sentences for the change's summary.
+fn through_manager(manager: &Manager, changes: &[Value], culprit: &Culprit, problem: &mut Problem) -> String {
+    let change = &changes[culprit.position];
+    let rollback = match manager {
+        Manager::Helm { name, namespace } => helm_rollback::find(changes, culprit, name, namespace),
+        _ => None,
+    };
+    let (place, reapply) = (manager.place(), manager.reapply());
+    let step = match change["manager"].as_str() {
+        Some(writer) if writer.starts_with("kubectl") => format!(", but was edited directly: {reapply}"),
+        None if rollback.is_none() => format!(": revert the change {place}. If it was made directly, {reapply}"),
+        _ => format!(": revert the change {place}"),
+    };
+    if operation(change) == "Deleted" {
+        problem.fix.clear();
+    }
+    lead(problem, &format!("{} is managed by {manager}{step}.", object(change)));
+    let Some(rollback) = rollback else { return String::new() };
+    if rollback.others.is_empty() {
+        problem.undo = rollback.command;
+        return String::new();
+    }
+    let harm = rollback.harm.map(|harm| format!(", which {harm}")).unwrap_or_default();
+    format!(". No undo is offered, because helm rollback also reverts {}{harm}", text::list(&rollback.others))
+}
+
+/// A command that reverts the culprit's fields and no others.
+fn undo_update(change: &Value, culprit: &Culprit, [before, after, current]: &[Value; 3]) -> Option<String> {
+    let target = field_revert::apply(before, after, current, &culprit.paths());
+    let patch = text::json_line(&field_revert::patch(current, &target));
+    if patch.len() <= MAX_PATCH_BYTES {
+        return Some(format!("{} --type=json -p {}", object(change).kubectl("patch"), text::shell_word(&patch)));
+    }
+    (target == *before).then(|| format!("{} | kubectl replace -f -", print_earlier(change)))
 }

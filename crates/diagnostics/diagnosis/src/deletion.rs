@@ -72,7 +72,7 @@ fn check_finalizer(cx: &mut Investigation<'_>, object: &Value, finalizer: &str) 
             (None, "Check the objects that it owns, and that kube-controller-manager is running.")
         }
         "customresourcecleanup.apiextensions.k8s.io" if follow_remaining(cx, object.name(), "") => return,
-        _ => (None, "Restore the controller that handles this finalizer. Removing the finalizer skips its cleanup."),
+        _ => (None, "Restore the controller that handles this finalizer. If it was uninstalled, remove the finalizer."),
     };
     let (reference, overdue) = (Reference::to(object), overdue(cx, object));
     cx.report(Cause::Finalizer, &format!("Finalizer {finalizer} blocks the deletion of {reference}"))

@@ -25,7 +25,7 @@ pub fn check_history(cx: &mut Investigation<'_>, namespace: &str) {
     let mut writes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for change in changes.iter().filter(|it| !DERIVED.contains(&it.text("/kind")) && !it.flag("/redacted")) {
         for field in change.items("/fields").filter(|field| !field.text("/path").contains("last-applied")) {
-            writes.entry((change::object(change), field.text("/path"))).or_default().push((change, field));
+            writes.entry((crate::culprit::object(change), field.text("/path"))).or_default().push((change, field));
         }
     }
     for ((object, path), writes) in writes {

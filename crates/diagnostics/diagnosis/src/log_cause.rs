@@ -76,7 +76,7 @@ fn describe(program: &Program<'_>, mount: &Value) -> String {
 
 fn read_only(program: &Program<'_>, path: Option<&str>) -> Explanation {
     if let Some(mount) = mount_of(program, path) {
-        let fix = "Remove readOnly, or write to another volume. ConfigMap and Secret volumes are always read-only.";
+        let fix = "Write to another volume, or remove readOnly. ConfigMap and Secret volumes are always read-only.";
         return Some((format!("The path is in {}", describe(program, mount)), fix));
     }
     let evidence = "The container sets readOnlyRootFilesystem: true, and no volume covers the path".to_owned();
@@ -115,7 +115,7 @@ fn disk_full(program: &Program<'_>, path: Option<&str>) -> Explanation {
         Some(mount) => vec![mount],
     };
     let volumes = text::list(mounts.iter().map(|mount| describe(program, mount)));
-    Some((format!("Volumes that can be full: {volumes}"), "Free space, or enlarge the volume or the node's disk."))
+    Some((format!("Volumes that can be full: {volumes}"), "Enlarge the volume or the node's disk, or free space."))
 }
 
 fn no_file(program: &Program<'_>, path: &str) -> Explanation {

@@ -9,7 +9,7 @@ use crate::source::{LEASE, NODE};
 use crate::{disruption, text};
 
 const PRESSURES: [(&str, &str); 4] = [
-    ("MemoryPressure", "Free memory on the node, or move pods off it."),
+    ("MemoryPressure", "Find the pods that use more memory than they request. Add memory, or move pods off the node."),
     ("DiskPressure", "Free disk space or inodes on the node."),
     ("PIDPressure", "Find the pod that creates too many processes."),
     ("NetworkUnavailable", "Check the network plugin on the node."),

@@ -99,14 +99,9 @@ impl Diagnosis {
 
     /// Adds a flag, such as `--context=NAME`, to every suggested command.
     pub fn add_flag(&mut self, flag: &str) {
-        let word = text::shell_word(flag);
         for problem in self.findings.iter_mut().chain(&mut self.suspicions).chain(&mut self.silenced) {
-            problem.command += &format!(" {word}");
-            if let Some((print, apply)) = problem.undo.rsplit_once(" | kubectl ") {
-                problem.undo = format!("{print} {word} | kubectl {apply} {word}");
-            } else if !problem.undo.is_empty() {
-                problem.undo += &format!(" {word}");
-            }
+            crate::command_flags::add(&mut problem.command, flag);
+            crate::command_flags::add(&mut problem.undo, flag);
         }
     }
 }
@@ -121,6 +116,7 @@ fn merge(mut problems: Vec<Problem>) -> Vec<Problem> {
         let Some(old) = merged.get_mut(position) else {
             let finding = &mut new.finding;
             finding.evidence.iter_mut().chain(&mut finding.logs).chain([&mut finding.summary]).for_each(text::shorten);
+            crate::harm::guard(&mut finding.fix);
             merged.push(new);
             continue;
         };

@@ -33,9 +33,9 @@ pub struct Problem {
     pub finding: Finding,
     /// The top-level objects that a scan traced to this cause.
     pub affects: Vec<Reference>,
-    /// The last recorded change that could have caused it.
+    /// The recorded change that explains it best.
     pub change: Option<Change>,
-    /// A shell command that reverts `change`, or empty.
+    /// A shell command that reverts the fields of `change`. Empty if there is none, or if it would do harm.
     pub undo: String,
     #[serde(skip)]
     pub(crate) certainty: Certainty,

@@ -67,6 +67,12 @@ pub fn objects(pod: &Value) -> impl Iterator<Item = Reference> {
         .map(|(is_secret, name)| Reference::named(if is_secret { SECRET } else { CONFIG_MAP }, pod.namespace(), name))
 }
 
+/// Whether a key of a ConfigMap or Secret can reach the pod.
+pub fn may_read(pod: &Value, object: &Reference, key: &str) -> bool {
+    let uses = uses(pod).remove(&(object.kind == "Secret", object.name.as_str())).unwrap_or_default();
+    uses.iter().any(|usage| usage.keys.is_empty() || usage.keys.contains(&key))
+}
+
 /// Reports required objects and keys that do not exist.
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     check_objects(cx, pod, true);

@@ -78,7 +78,7 @@ pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
     .fact(format!("{} lost in the last {}", text::count(losses.len(), "pod"), text::duration(RECENT_SECONDS)))
     .fix(match &*last.reason {
         _ if is_own_limit => "Raise the emptyDir sizeLimit or the ephemeral-storage limit, or write less.",
-        "Evicted" => "Free that resource on the node, and set requests that cover what the pod uses.",
+        "Evicted" => "Find out what uses that resource on the node, and set requests that cover what the pod uses.",
         "Preempted" | "Preempting" => "Add capacity, or give the pods a higher PriorityClass.",
         "TaintManagerEviction" => "Remove the node's NoExecute taint, or tolerate it without tolerationSeconds.",
         _ => "Remove the cause that the message names. New pods can fail in the same way.",

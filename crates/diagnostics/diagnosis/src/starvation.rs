@@ -104,7 +104,7 @@ fn check_volumes(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<()
                 &format!("Volume {} is full", volume.text("/name")),
             )
             .fact(format!("It holds {used} bytes, and {bound} is {size}"))
-            .fix("Free space, or enlarge the volume.");
+            .fix("Enlarge the volume, or free space.");
         }
     }
     Some(())

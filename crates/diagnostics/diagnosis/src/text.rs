@@ -29,8 +29,17 @@ pub fn escape(text: &str) -> String {
 
 /// Formats indented JSON that is safe to print to a terminal and decodes to the same value.
 pub fn json_text(value: &Value) -> String {
+    escape_json(&format!("{value:#}\n"))
+}
+
+/// Like [`json_text`], on one line.
+pub fn json_line(value: &Value) -> String {
+    escape_json(&value.to_string())
+}
+
+fn escape_json(json: &str) -> String {
     let mut escaped = String::new();
-    for c in format!("{value:#}\n").chars() {
+    for c in json.chars() {
         if c != '\n' && is_unsafe(c) {
             escaped += &format!("\\u{:04x}", u32::from(c));
         } else {

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 19] = [
+const PURE: [&str; 20] = [
     "api",
     "bolt",
     "codec",
     "controllers",
     "csi-translation",
     "diagnosis",
+    "field-revert",
     "gosyntax",
     "local-volumes",
     "mvcc",

@@ -125,26 +125,32 @@ deleted Secret:
   objects: [Pod/p: {container: {envFrom: [{secretRef: {name: m}}]}}]
 template change, then scaling:
   expect: CrashLoop
-  prints: ["image: a -> b", "--before 7 | kubectl replace", "also reverts 1 later change (spec.replicas"]
+  prints: ["image: a -> b", '{"op":"replace","path":"/spec/template/spec/containers/0/image","value":"a"}]']
+  omits: [/replicas]
+  versions:
+    - object: {spec: {replicas: 1, template: {spec: {containers: [{name: c, image: a}]}}}}
+    - {resourceVersion: '7', object: {spec: {replicas: 1, template: &b-image {spec: {containers: [{name: c, image: b}]}}}}}
+    - object: {spec: {replicas: 4, template: *b-image}}
   changes:
     - {kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image', before: a, after: b}]}
     - {kind: Deployment, name: d, resourceVersion: '8', fields: [{path: spec.replicas}]}
   objects: [Deployment/d: {}, ReplicaSet/rs: {}, Crashing/p: {owner: rs, metadata: {creationTimestamp: T-8}}]
 change after the failure:
   expect: CrashLoop
-  omits: [Undo]
-  changes: [{kind: Deployment, name: d, fields: [{path: spec.template.spec}]}]
+  omits: ["Change:"]
+  changes: [{kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image'}]}]
   objects: [Deployment/d: {}, ReplicaSet/rs: {}, Crashing/p: {owner: rs}]
 new policy:
   expect: NetworkPolicy
-  prints: ["kubectl delete networkpolicy/deny -n ns", "open them to all traffic"]
+  prints: ["networkpolicy/deny was created", "to all traffic"]
+  omits: ["Undo:"]
   changes: [{kind: NetworkPolicy, name: deny, operation: Created}]
   objects: [Service/web: {metadata: {creationTimestamp: T-90}}, Pod/p: {}, EndpointSlice/s: {}, Inbound/deny: {}]
 crashes before the change too:
   expect: CrashLoop
-  prints: [also crashed before]
-  omits: [Undo]
-  changes: [{kind: Deployment, name: d, fields: [{path: spec.template.spec}]}]
+  prints: [also failed before]
+  omits: ["Change:"]
+  changes: [{kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image'}]}]
   objects:
     - Deployment/d: {}
     - ReplicaSet/rs: {}
@@ -177,18 +183,18 @@ first member waits for the second:
 port change, then session affinity:
   expect: PortClosed
   closed: [8080]
-  prints: [--before 7]
+  prints: ['ports[0].targetPort']
   changes:
     - {kind: Service, name: web, fields: [{path: 'spec.ports[0].targetPort'}]}
     - {kind: Service, name: web, resourceVersion: '8', fields: [{path: spec.sessionAffinity}]}
   objects: &service [Service/web: {}, Pod/p: {}, EndpointSlice/s: {}]
 image change, then a variable:
   expect: ImagePull
-  prints: [--before 7]
+  prints: ['[c].image: a -> app']
   changes:
-    - {kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image'}]}
+    - {kind: Deployment, name: d, fields: [{path: 'spec.template.spec.containers[c].image', before: a, after: app}]}
     - {kind: Deployment, name: d, resourceVersion: '8', fields: [{path: 'spec.template.spec.containers[c].env[image]'}]}
-  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Creating/p: {owner: rs, state: {state: {waiting: {reason: ErrImagePull}}}}]
+  objects: [Deployment/d: {}, ReplicaSet/rs: {}, Creating/p: {owner: rs, metadata: {creationTimestamp: T-8}, state: {state: {waiting: {reason: ErrImagePull}}}}]
 server that hangs:
   expect: Unknown ?HTTPError
   closed: []

@@ -13,6 +13,8 @@
 //!
 //! `T-5` is the time five seconds ago. The UID of an object is its name.
 
+mod advice;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 

@@ -1,0 +1,127 @@
+//! Finds the tool or operator that manages an object. Advice goes through it, because it reverts or rejects other edits.
+
+use std::fmt;
+
+use serde_json::Value;
+
+use crate::investigation::Investigation;
+use crate::object::Object as _;
+use crate::report::Reference;
+use crate::source::{self, Kind};
+
+/// From a pod to its CronJob or Deployment.
+const MAX_OWNERS: usize = 3;
+const KINDS: [Kind<'static>; 18] = [
+    source::CONFIG_MAP,
+    source::CRON_JOB,
+    source::DAEMON_SET,
+    source::DEPLOYMENT,
+    source::GATEWAY,
+    source::HPA,
+    source::HTTP_ROUTE,
+    source::INGRESS,
+    source::JOB,
+    source::NETWORK_POLICY,
+    source::PDB,
+    source::POD,
+    source::PVC,
+    source::REPLICA_SET,
+    source::RESOURCE_QUOTA,
+    source::SECRET,
+    source::SERVICE,
+    source::STATEFUL_SET,
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Manager {
+    Helm { name: String, namespace: String },
+    Flux { kind: &'static str, name: String, namespace: String },
+    ArgoCd { application: String },
+    Operator(Reference),
+}
+
+impl Manager {
+    /// Flux and Argo CD come before Helm, because they also install charts.
+    pub fn of(object: &Value) -> Option<Self> {
+        let label = |key: &str| object["metadata"]["labels"][key].as_str().map(str::to_owned);
+        let annotation = |key: &str| object["metadata"]["annotations"][key].as_str().map(str::to_owned);
+        let flux = |kind, group: &str| {
+            let [name, namespace] = ["name", "namespace"].map(|key| label(&format!("{group}.toolkit.fluxcd.io/{key}")));
+            Some(Self::Flux { kind, name: name?, namespace: namespace? })
+        };
+        let argo_cd = || {
+            let tracked = annotation("argocd.argoproj.io/tracking-id");
+            let is_applied = object.items("/metadata/managedFields").any(|it| it["manager"] == "argocd-controller");
+            let application = tracked.and_then(|id| Some(id.split_once(':')?.0.to_owned()));
+            let application = application.or_else(|| label("argocd.argoproj.io/instance"));
+            Some(Self::ArgoCd {
+                application: application.or(label("app.kubernetes.io/instance").filter(|_| is_applied))?,
+            })
+        };
+        let helm = || {
+            let [name, namespace] = ["name", "namespace"].map(|key| annotation(&format!("meta.helm.sh/release-{key}")));
+            Some(Self::Helm { name: name?, namespace: namespace? })
+        };
+        let operator = owners(object).find(Reference::is_custom).map(Self::Operator);
+        let gitops = || flux("HelmRelease", "helm").or_else(|| flux("Kustomization", "kustomize")).or_else(argo_cd);
+        operator.or_else(gitops).or_else(helm)
+    }
+
+    /// Says where to change a managed object.
+    pub fn place(&self) -> &'static str {
+        match self {
+            Self::Helm { .. } => "in the release's values or chart, and run helm upgrade",
+            Self::Flux { kind: "HelmRelease", .. } => "in the HelmRelease's values or chart, in Flux's source",
+            Self::Flux { .. } => "in the Kustomization's source",
+            Self::ArgoCd { .. } => "in the Application's source, and sync it",
+            Self::Operator(_) => "in the spec of that resource",
+        }
+    }
+
+    /// Says how to restore an object that was edited or deleted directly.
+    pub fn reapply(&self) -> &'static str {
+        match self {
+            Self::Helm { .. } => "run helm upgrade with the same chart and values (in Helm 4, with --force-conflicts)",
+            Self::Flux { kind: "HelmRelease", .. } => "run flux reconcile helmrelease --force",
+            Self::Flux { .. } => "run flux reconcile kustomization",
+            Self::ArgoCd { .. } => "sync the Application",
+            Self::Operator(_) => "check that its operator is running",
+        }
+    }
+}
+
+impl fmt::Display for Manager {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Helm { name, .. } => write!(f, "Helm release {name}"),
+            Self::Flux { kind, name, namespace } => write!(f, "Flux {kind} {namespace}/{name}"),
+            Self::ArgoCd { application } => write!(f, "Argo CD Application {application}"),
+            Self::Operator(resource) => write!(f, "{resource}"),
+        }
+    }
+}
+
+fn owners(object: &Value) -> impl Iterator<Item = Reference> {
+    object.items("/metadata/ownerReferences").map(|owner| {
+        let [api_version, kind, name] = ["/apiVersion", "/kind", "/name"].map(|at| owner.scalar(at));
+        Reference { api_version, kind, namespace: object.namespace().to_owned(), name }
+    })
+}
+
+/// Reads an object of a common built-in kind as optional evidence.
+pub fn read(cx: &mut Investigation<'_>, object: &Reference) -> Option<Value> {
+    let kind = KINDS.into_iter().find(|kind| kind.kind == object.kind && !object.is_custom())?;
+    let mut found = None;
+    cx.optional(&mut |cx| found = cx.get(kind, &object.namespace, &object.name).found());
+    found
+}
+
+/// The manager of an object or of the workload that it comes from, and the object that it manages.
+pub fn find(cx: &mut Investigation<'_>, object: &Reference) -> Option<(Reference, Manager)> {
+    let mut object = read(cx, object)?;
+    for _ in 0..MAX_OWNERS {
+        let Some(owner) = owners(&object).next().and_then(|owner| read(cx, &owner)) else { break };
+        object = owner;
+    }
+    Some((Reference::to(&object), Manager::of(&object)?))
+}

@@ -1,0 +1,2 @@
+pool: 10
+replicas: 1
