@@ -10,7 +10,8 @@ usage="usage: install.sh [--prefix DIR] [--sha256 CHECKSUM] [--node] [--images D
                      an older release, run 'kubeadm upgrade apply' instead
   --node             Also install kubeadm, the systemd units and, with apt or dnf, missing prerequisites
   --images DIR       Copy the image archives in DIR to /var/lib/kubeadm/images, from which kubeadm imports them
-  --prefix DIR       Install into DIR/lib/coxswain and link DIR/bin/coxswain (default: \$PREFIX, or /usr/local)
+  --prefix DIR       Install into DIR/lib/coxswain and link coxswain and kubectl-why in DIR/bin
+                     (default: \$PREFIX, or /usr/local)
   --sha256 CHECKSUM  Expected checksum of the tarball (default: the one in TARBALL.sha256, or in SHA256SUMS beside it)
   --uninstall        Remove the installed files. Cluster data is kept"
 
@@ -126,6 +127,15 @@ clean_up() {
 
 is_linked() {
     [ "$(readlink "$prefix/bin/$1")" = "$dir/$1" ]
+}
+
+# link_plugin: coxswain is the kubectl plugin when it runs under that name.
+link_plugin() {
+    if [ ! -e "$plugin" ] && [ ! -L "$plugin" ]; then
+        ln -s "$dir/coxswain" "$plugin"
+    elif [ "$(readlink "$plugin")" != "$dir/coxswain" ]; then
+        echo "warning: $plugin was not installed by this script, and was kept: use 'coxswain why' instead" >&2
+    fi
 }
 
 # check_node: refuses a host that cannot become a node, before anything changes.
@@ -283,6 +293,7 @@ install_files() {
     fi
     replace_files
     for program in coxswain ${node:+kubeadm}; do ln -sfn "$dir/$program" "$prefix/bin/$program"; done
+    link_plugin
     [ -z "$node" ] || install_units
     echo "Installed $(echo "$version" | head -n 1) as $link. The manual is in $dir/docs."
     if [ -n "$upgrade" ]; then
@@ -320,6 +331,7 @@ uninstall() {
     contents "$dir" | remove_files
     find "$dir" -depth -type d -empty -delete
     [ "$(readlink "$link")" != "$dir/coxswain" ] || rm "$link"
+    [ "$(readlink "$plugin")" != "$dir/coxswain" ] || rm "$plugin"
     echo "Removed Coxswain from $prefix. Cluster data was kept."
 }
 
@@ -358,6 +370,7 @@ esac
 [ -n "$source" ] || [ "$action" = uninstall ] || die "no tarball was given: see install.sh --help"
 prefix="$(realpath -m "$prefix")"
 dir="$prefix/lib/coxswain" link="$prefix/bin/coxswain" work="$prefix/lib/.coxswain.install"
+plugin="$prefix/bin/kubectl-why"
 # A node's units follow every upgrade.
 if is_linked kubeadm && grep -qsxF "$marker" "$units/kubelet.service"; then node=1; fi
 PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin"

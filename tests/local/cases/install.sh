@@ -17,7 +17,12 @@ touch 'a prefix/bin/coxswain'
 refuses 'not installed by this script' "${install[@]}" "$url"
 rm 'a prefix/bin/coxswain'
 
+echo other >'a prefix/bin/kubectl-why'
+prints 'kubectl-why was not installed by this script' "${install[@]}" "$url"
+[ "$(<'a prefix/bin/kubectl-why')" = other ]
+rm 'a prefix/bin/kubectl-why'
 "${install[@]}" "$url"
+PATH="$work/a prefix/bin:$PATH" prints 'Usage: kubectl why' kubectl why --help
 assets="$work/a prefix/lib/coxswain/envtest"
 prints --listen-client-urls "$assets/etcd" --help
 prints --etcd-servers "$assets/kube-apiserver" --help

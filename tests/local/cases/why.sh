@@ -92,6 +92,27 @@ eventually prints node-1 kubectl get pods -l app=zero -o wide
 refuses 'disruption budget' kubectl drain node-1 --pod-selector=app=web --timeout=1s
 expect DisruptionBudget 'cannot be evicted' node/node-1
 
+# The kubectl plugin accepts kubectl's connection flags, and passes on its exit code.
+mkdir plugins && ln -s "$shared/bin/coxswain" plugins/kubectl-why
+PATH="$work/plugins:$PATH"
+setting() { kubectl config view --raw --minify -o "jsonpath={$1}"; }
+setting '.clusters[0].cluster.certificate-authority-data' | base64 -d >ca.crt
+setting '.users[0].user.client-certificate-data' | base64 -d >admin.crt
+setting '.users[0].user.client-key-data' | base64 -d >admin.key
+direct=(env KUBECONFIG=absent kubectl why --server "$(setting '.clusters[0].cluster.server')")
+kubectl why pod/large -o json >plugin.json || [ $? = 3 ]
+jq -e '.findings[0].cause == "Unschedulable"' plugin.json
+prints 'nothing wrong' "${direct[@]}" -n kube-system svc/kube-dns --certificate-authority ca.crt \
+    --client-certificate admin.crt --client-key admin.key --request-timeout 20s
+refuses 'certificate' "${direct[@]}" pod/large
+refuses 'certificate' kubectl why pod/large --tls-server-name other.test
+refuses 'rejected the credentials' "${direct[@]}" pod/large --insecure-skip-tls-verify --token open-sesame
+token="$(kubectl create token default)"
+"${direct[@]}" pod/large --certificate-authority ca.crt --token "$token" >report || [ $? = 3 ]
+[[ $(<report) == *--certificate-authority=ca.crt* && $(<report) != *"$token"* ]]
+refuses 'User "ann" cannot get' kubectl why pod/large --as ann
+refuses '--as=ann --as-group=system:masters' kubectl why pod/large --as ann --as-group system:masters
+
 # A user who can read only pods, and who signs in with an exec plugin.
 jq -n --arg token "$(kubectl create token default)" \
     '{apiVersion: "client.authentication.k8s.io/v1beta1", kind: "ExecCredential", status: {$token}}' >credential
@@ -101,6 +122,7 @@ kubectl config set-context reader --cluster=coxswain-default --user=reader
 expect Unknown 'Could not check Secret absent' pod/secret --context reader
 KUBECONFIG="absent:$KUBECONFIG" expect Unschedulable '--context=reader' pod/large --context reader
 finds Error forbidden deploy/web --context reader
+refuses 'system:serviceaccount:default:default' kubectl why deploy/web --cluster coxswain-default --user reader
 finds Error forbidden -A --context reader
 refuses 'Could not check deployments' coxswain why --context reader
 echo '{"status": {"token": "open-sesame"}}' >credential

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context as _, anyhow, ensure};
-use inspect::{ConnectArgs, Diagnosis, history};
+use inspect::{ConnectArgs, Diagnosis, Overrides, history};
 
 use crate::catalog::Selector;
 use crate::host;
@@ -29,20 +29,22 @@ pub struct Why {
     show_silenced: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    overrides: Overrides,
 }
 
 impl Why {
     pub fn run(self, selector: &Selector) -> anyhow::Result<Diagnosis> {
         let connect = select_cluster(self.connect, selector)?;
-        let flags = connect.cluster_flags();
-        block_on(&connect, async {
+        let flags = [connect.cluster_flags(), self.overrides.flags()].concat();
+        block_on(&connect, &self.overrides, async {
             let words = Vec::from_iter(self.object.into_iter().chain(self.object_name));
             let target = (!words.is_empty()).then(|| words.join("/").parse::<inspect::Target>()).transpose()?;
-            let client = connect.connect().await?;
-            let namespace = client.default_namespace();
+            let client = connect.connect_with(&self.overrides).await?;
+            let (namespace, client) = (&client.default_namespace().to_owned(), self.overrides.transport(client));
             let mut diagnosis = match target {
                 Some(target) => inspect::explain(&client, namespace, &target, self.to.as_deref(), &flags).await,
-                None => inspect::scan(&client, (!self.all_namespaces).then_some(namespace), &flags).await,
+                None => inspect::scan(&client, (!self.all_namespaces).then_some(namespace.as_str()), &flags).await,
             }?;
             diagnosis.shows_silenced = self.show_silenced;
             Ok(diagnosis)
@@ -56,14 +58,17 @@ pub struct History {
     args: history::Args,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    overrides: Overrides,
 }
 
 impl History {
     pub fn run(self, selector: &Selector, format: history::Format) -> anyhow::Result<history::Output> {
         let connect = select_cluster(self.connect, selector)?;
-        block_on(&connect, async {
-            let client = connect.connect().await?;
-            history::run(&client, client.default_namespace(), &self.args, format).await
+        block_on(&connect, &self.overrides, async {
+            let client = connect.connect_with(&self.overrides).await?;
+            history::run(&self.overrides.transport(client.clone()), client.default_namespace(), &self.args, format)
+                .await
         })
     }
 }
@@ -109,12 +114,18 @@ fn select_cluster(mut connect: ConnectArgs, selector: &Selector) -> anyhow::Resu
 }
 
 /// Runs API requests, and escapes their error, which may quote the server.
-fn block_on<T>(connect: &ConnectArgs, requests: impl Future<Output = Result<T, inspect::Error>>) -> anyhow::Result<T> {
+fn block_on<T>(
+    connect: &ConnectArgs,
+    overrides: &Overrides,
+    requests: impl Future<Output = Result<T, inspect::Error>>,
+) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = runtime.context("failed to start the async runtime")?.block_on(requests);
     result.map_err(|error| {
         let mut message = error.to_string();
-        if error.code() == 401 {
+        if error.code() == 401 && overrides.selects_user() {
+            message = format!("the API server rejected the credentials: {message}");
+        } else if error.code() == 401 {
             let context = connect.context.clone().or_else(|| connect.read().ok()?.current_context).unwrap_or_default();
             message = format!("the API server rejected the credentials of context {context:?}: {message}");
         }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
@@ -25,6 +25,9 @@ const NOT_RUNNING: u8 = 3;
 const CAUSE_FOUND: u8 = 3;
 /// The exit code of `why` when it finds no cause and cannot confirm that the object is healthy.
 const INCONCLUSIVE: u8 = 4;
+const WHY_EXIT_CODES: &str = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.";
+/// Under this file name, the program is the kubectl plugin, which runs only `why`.
+const PLUGIN: &str = "kubectl-why";
 
 /// Run local Kubernetes clusters, and inspect any cluster
 #[derive(Debug, Parser)]
@@ -37,6 +40,17 @@ pub struct Cli {
     /// Output format. Progress and errors always go to standard error as text
     #[arg(short, long, global = true, value_enum, default_value = "text")]
     output: Format,
+}
+
+/// Explain why an object is broken, or scan a namespace or cluster for problems
+#[derive(Debug, Parser)]
+#[command(name = PLUGIN, bin_name = "kubectl why", version = daemon::build_info::version(), after_help = WHY_EXIT_CODES)]
+struct Plugin {
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    output: Format,
+    #[command(flatten)]
+    why: api_commands::Why,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -103,10 +117,10 @@ enum Command {
     /// List the volumes of the default StorageClass, and adopt or remove orphaned ones
     Volumes(host_setup::volumes::Volumes),
     /// Explain why an object is broken, or scan a namespace or cluster for problems
-    #[command(after_help = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.")]
-    Why(api_commands::Why),
+    #[command(after_help = WHY_EXIT_CODES)]
+    Why(Box<api_commands::Why>),
     /// List recent changes, show earlier versions of an object as diffs, or print one version as a manifest
-    History(api_commands::History),
+    History(Box<api_commands::History>),
     /// Serve the web dashboard on loopback with your kubeconfig, and print a one-time link
     Dashboard(api_commands::Dashboard),
     /// Run a cluster as the main process of a container, until SIGTERM. This is the entry point of the image
@@ -206,6 +220,10 @@ fn host_port(text: &str) -> Result<u16, &'static str> {
 impl Cli {
     /// Parses the arguments of this process, or exits with help or an error that names no hidden command.
     pub fn from_args() -> Self {
+        if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(PLUGIN)) {
+            let Plugin { output, why } = Plugin::parse();
+            return Self { command: Command::Why(Box::new(why)), selector: Selector::default(), output };
+        }
         Self::try_parse().unwrap_or_else(|error| match error.kind() {
             clap::error::ErrorKind::InvalidSubcommand => {
                 Self::visible().try_get_matches().err().unwrap_or(error).exit()

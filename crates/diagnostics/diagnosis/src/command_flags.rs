@@ -3,7 +3,16 @@
 use crate::text::shell_word;
 
 /// kubectl's flags, and Helm's names for them.
-const HELM_FLAGS: [(&str, &str); 2] = [("--kubeconfig", "--kubeconfig"), ("--context", "--kube-context")];
+const HELM_FLAGS: [(&str, &str); 8] = [
+    ("--kubeconfig", "--kubeconfig"),
+    ("--context", "--kube-context"),
+    ("--server", "--kube-apiserver"),
+    ("--as", "--kube-as-user"),
+    ("--as-group", "--kube-as-group"),
+    ("--certificate-authority", "--kube-ca-file"),
+    ("--insecure-skip-tls-verify", "--kube-insecure-skip-tls-verify"),
+    ("--tls-server-name", "--kube-tls-server-name"),
+];
 
 /// `flag` has the form `--NAME=VALUE`. A command that cannot take the flag is cleared.
 pub fn add(command: &mut String, flag: &str) {
@@ -16,6 +25,8 @@ pub fn add(command: &mut String, flag: &str) {
     } else if let Some((print, apply)) = command.rsplit_once(" | kubectl ").filter(|_| command.starts_with("coxswain "))
     {
         *command = format!("{print} {word} | kubectl {apply} {word}");
+    } else if command.starts_with("kubectl auth can-i") && name.starts_with("--as") {
+        // It already impersonates the ServiceAccount that it asks about.
     } else if !command.is_empty() {
         *command += &format!(" {word}");
     }

@@ -6,6 +6,7 @@ use client::kubeconfig::Context;
 use client::outbound::Proxy;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 
+use crate::overrides::Overrides;
 use crate::transport::Error;
 
 // The flags that select a cluster, a user and a namespace. A doc comment would replace the command's help.
@@ -25,14 +26,21 @@ pub struct ConnectArgs {
 impl ConnectArgs {
     /// Loads the selected context. Fails if it is missing or invalid.
     pub fn load(&self) -> Result<Context, Error> {
-        let files = self.files()?;
-        let mut merged = merge(&files)?;
-        let name = self.context.clone().or(merged.current_context).filter(|name| !name.is_empty());
-        let name = name.ok_or_else(|| invalid(KubeconfigError::CurrentContextNotSet))?;
-        if !merged.contexts.iter().any(|context| context.name == name) {
+        self.load_with(&Overrides::default())
+    }
+
+    fn load_with(&self, overrides: &Overrides) -> Result<Context, Error> {
+        let needs_context = !overrides.selects_cluster();
+        let files = if needs_context { self.files()? } else { self.files().unwrap_or_default() };
+        let mut merged = if needs_context { merge(&files)? } else { merge_any(&files)? };
+        let name = self.context.clone().or(merged.current_context).unwrap_or_default();
+        if name.is_empty() && needs_context {
+            return Err(invalid(KubeconfigError::CurrentContextNotSet));
+        } else if !name.is_empty() && !merged.contexts.iter().any(|context| context.name == name) {
             return Err(invalid(KubeconfigError::LoadContext(name)));
         }
         merged.current_context = Some(name);
+        let merged = overrides.apply(merged)?;
         let mut context = Context::from_merged(&merged, &files)
             .map_err(|error| Error::Invalid(format!("invalid kubeconfig: {error:#}")))?;
         if let Some(namespace) = self.namespace.clone().filter(|namespace| !namespace.is_empty()) {
@@ -68,7 +76,12 @@ impl ConnectArgs {
 
     /// Creates a client for [`Self::load`], and runs the exec credential plugin if there is one.
     pub async fn connect(&self) -> Result<kube::Client, Error> {
-        let connecting = client::connect::connect_interactive(self.load()?, "coxswain");
+        self.connect_with(&Overrides::default()).await
+    }
+
+    /// Like [`Self::connect`], with kubectl's other connection flags.
+    pub async fn connect_with(&self, overrides: &Overrides) -> Result<kube::Client, Error> {
+        let connecting = client::connect::connect_interactive(self.load_with(overrides)?, "coxswain");
         connecting.await.map_err(|error| Error::Invalid(format!("{error:#}")))
     }
 
@@ -106,6 +119,16 @@ impl ConnectArgs {
 }
 
 fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
+    let all = merge_any(files)?;
+    if all.contexts.is_empty() {
+        let files = Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(":");
+        return Err(Error::Invalid(format!("kubeconfig {files} has no contexts")));
+    }
+    Ok(all)
+}
+
+/// Like [`merge`], but needs no context.
+fn merge_any(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
     let mut all = Kubeconfig::default();
     for file in files {
         all = Kubeconfig::read_from(file).and_then(|next| all.merge(without_empty_paths(next, file))).map_err(
@@ -119,10 +142,6 @@ fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
                 })
             },
         )?;
-    }
-    if all.contexts.is_empty() {
-        let files = Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(":");
-        return Err(Error::Invalid(format!("kubeconfig {files} has no contexts")));
     }
     Ok(all)
 }

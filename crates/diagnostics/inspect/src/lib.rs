@@ -5,6 +5,7 @@
 mod connect;
 mod discovery;
 pub mod history;
+mod overrides;
 mod page;
 mod ports;
 mod remote;
@@ -18,6 +19,7 @@ mod yaml;
 pub use connect::ConnectArgs;
 pub use diagnosis::{Diagnosis, Report, Resource, Verdict, escape, json_text, shell_word};
 pub use discovery::resolve;
+pub use overrides::Overrides;
 pub use target::{Target, TargetArgs};
 pub use transport::{BoxError, Error, Transport, credentials_error, get_bytes, get_json};
 pub use why::{explain, scan, why};

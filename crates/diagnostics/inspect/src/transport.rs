@@ -19,6 +19,11 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub trait Transport: Send + Sync {
     /// Requests `path`, which includes the query. A response with any status is `Ok`.
     fn get<'a>(&'a self, path: &'a str, accept: &'a str) -> BoxFuture<'a, Result<Response<Body>, BoxError>>;
+
+    /// The time limit of one request, including its body.
+    fn timeout(&self) -> Duration {
+        TIMEOUT
+    }
 }
 
 impl Transport for kube::Client {
@@ -60,7 +65,7 @@ pub async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
     parse(&get_bytes(api, path, JSON).await?)
 }
 
-/// Reads a response body. Fails on an error status, after 30 seconds, or beyond 16 MiB.
+/// Reads a response body. Fails on an error status, after [`Transport::timeout`], or beyond 16 MiB.
 pub async fn get_bytes(api: &dyn Transport, path: &str, accept: &str) -> Result<Vec<u8>, Error> {
     Ok(fetch(api, path, accept, MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?.into_body())
 }
@@ -97,8 +102,9 @@ pub async fn fetch(
         let message = message.unwrap_or_else(|| format!("the API server responded with {}", head.status));
         Err(Error::Api { code: head.status.as_u16(), message })
     };
-    let late = |_| Error::Transport(format!("the API server did not respond within {TIMEOUT:?}"));
-    tokio::time::timeout(TIMEOUT, exchange).await.map_err(late)?
+    let timeout = api.timeout();
+    let late = |_| Error::Transport(format!("the API server did not respond within {timeout:?}"));
+    tokio::time::timeout(timeout, exchange).await.map_err(late)?
 }
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> Error {

@@ -99,6 +99,7 @@ fn flags_reach_each_program_and_leave_a_patch_alone() {
     for (command, flag, expected) in [
         ("helm rollback a 1", "--context=b c", "helm rollback a 1 '--kube-context=b c'"),
         ("helm rollback a 1", "--cluster=b", ""),
+        ("kubectl auth can-i --as a", "--as=b", "kubectl auth can-i --as a"),
         ("kubectl patch -p 'a | kubectl b'", "--context=c", "kubectl patch -p 'a | kubectl b' --context=c"),
     ] {
         let mut command = command.to_owned();
