@@ -24,6 +24,7 @@ coxswain kubeconfig >"$KUBECONFIG"
 mkdir image && tar -xf "$shared/docker.tar" -C image
 sed -i 's/"nginx:debian"/&, "busybox:1.36"/' image/manifest.json
 tar -c -C image 1/layer.tar config.json manifest.json | coxswain image load - >&2
+[ ! -d "$shared/images" ] || coxswain image load "$shared/images/web-v1.tar" >&2
 if [ -n "$upstream" ]; then
     # The first start has created the role bindings that our add-ons need.
     coxswain down >&2

@@ -5,17 +5,22 @@ K8sQuest (github.com/Manoj-engineer/k8squest) and the page titles of
 github.com/devopsaitoolkit/kubernetes-troubleshooting. Each is a manifest that starts with these comments:
 
   ask:     the arguments of `coxswain why`
-  expect:  a case-insensitive pattern for the root cause; the findings and suspicions must match all of them
+  expect:  a case-insensitive pattern for the root cause; the findings and suspicions must match all of them.
+           `^Found nothing wrong` marks a healthy workload, which must get that summary and exit code 0
   then:    optional shell commands that break the workload once it runs
-  needs:   `history`, if the cause is a change; `nodes`, if it changes nodes and must run after the others
+  needs:   `history`, if the cause is a change; `nodes`, if it changes nodes and must run after the others;
+           `crds.yaml`, to apply the file of that name from the scenario's directory first
   lead:    an optional pattern for the start of the first fix
   undo:    `none`, or patterns for the `KIND/NAME PATH` that the undo may change (default: those that the answer names)
   finally: optional shell commands that must succeed after the undo
   source, cause: for the reader
 
+A Namespace that none of the manifest's objects is in stands for the scenario's own, which gets its labels. The images
+are busybox:1.36, nginx:debian and coxswain/web:v1.
+
 Every undo that is offered is run. The workload must then recover, also after its pods are replaced, and nothing else
-may change. The run fails on bad advice, on an error, on an all-clear (exit code 0), or if fewer than 90% of the answers
-name the cause.
+may change. The run fails on bad advice, on an error, on a false alarm about a healthy workload, on an all-clear (exit
+code 0) for a broken one, or if fewer than 90% of the answers for broken ones name the cause.
 """
 
 import argparse
@@ -39,6 +44,8 @@ SECONDS_TO_FAIL = 120
 SECONDS_TO_START = 300
 TARGET = 0.9
 CHARTS = Path(__file__).parent / "charts"
+CRDS = "crds.yaml"
+HEALTHY = "^Found nothing wrong"
 
 
 @dataclass
@@ -49,6 +56,9 @@ class Scenario:
 
     def header(self, key: str) -> list[str]:
         return re.findall(rf"^# {key}: (.*)", self.path.read_text("utf-8-sig"), re.MULTILINE)
+
+    def is_healthy(self) -> bool:
+        return self.header("expect") == [HEALTHY]
 
     def run(self, key: str) -> None:
         """Runs the shell commands of a header."""
@@ -62,10 +72,15 @@ class Scenario:
         return subprocess.run(command, capture_output=True, text=True, timeout=120)
 
     def objects(self) -> Iterator[dict]:
-        yield {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}}
-        for item in filter(None, yaml.safe_load_all(self.path.read_bytes())):
-            item["metadata"].setdefault("namespace", self.namespace)
-            yield item
+        items = list(filter(None, yaml.safe_load_all(self.path.read_bytes())))
+        used = {item["metadata"].get("namespace") for item in items}
+        own = [item for item in items if item["kind"] == "Namespace" and item["metadata"]["name"] not in used][:1]
+        metadata = own[0]["metadata"] if own else {}
+        yield {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata | {"name": self.namespace}}
+        for item in items:
+            if item not in own:
+                item["metadata"].setdefault("namespace", self.namespace)
+                yield item
 
 
 def kubectl(*arguments: str, stdin: str = "") -> str:
@@ -86,6 +101,9 @@ def wait_for_containers() -> None:
 
 
 def set_up(scenarios: list[Scenario]) -> None:
+    for crds in {each.path.with_name(CRDS) for each in scenarios if CRDS in " ".join(each.header("needs"))}:
+        kubectl("apply", "-f", str(crds))
+        kubectl("wait", "--for=condition=Established", "-f", str(crds))
     items = [item for scenario in scenarios for item in scenario.objects()]
     kubectl("create", "--validate=false", "-f", "-", stdin=yaml.safe_dump_all(items))
     wait_for_containers()
@@ -109,6 +127,9 @@ def statements(value: object) -> Iterator[str]:
 def score(scenario: Scenario, answers: Path) -> str:
     answer = scenario.ask()
     (answers / f"{scenario.path.stem}.json").write_text(answer.stdout or answer.stderr)
+    if scenario.is_healthy() and answer.returncode in (0, 3, 4):
+        is_quiet = answer.returncode == 0 and re.match(HEALTHY, json.loads(answer.stdout)["summary"])
+        return "healthy" if is_quiet else "false alarm"
     if answer.returncode not in (3, 4):
         return "error" if answer.returncode else "all-clear"
     report = json.loads(answer.stdout)
@@ -166,7 +187,8 @@ def main() -> int:
     parser.add_argument("--no-history", action="store_true", help="skip the scenarios that need object history")
     parser.add_argument("files", nargs="*", type=Path, default=sorted(Path(__file__).parent.glob("scenarios/*.yaml")))
     options = parser.parse_args()
-    scenarios = [Scenario(path, f"s{number:02}") for number, path in enumerate(options.files, 1)]
+    files = [path for path in options.files if path.name != CRDS]
+    scenarios = [Scenario(path, f"s{number:02}") for number, path in enumerate(files, 1)]
     scenarios = [each for each in scenarios if not (options.no_history and "history" in each.header("needs"))]
     for scenario in scenarios:
         if not scenario.header("ask") or not scenario.header("expect"):
@@ -175,11 +197,12 @@ def main() -> int:
     alone = [[scenario] for scenario in scenarios if "nodes" in scenario.header("needs")]
     for group in filter(None, [[scenario for scenario in scenarios if [scenario] not in alone], *alone]):
         totals += run_together(group, answers, not options.no_history)
-    results = ("cause", "symptom only", "all-clear", "error", "undo works", "bad advice")
+    results = ("cause", "symptom only", "all-clear", "healthy", "false alarm", "error", "undo works", "bad advice")
     print(", ".join(f"{result}: {totals[result]}" for result in results))
     print(f"The answers are in {answers}")
-    failures = totals["all-clear"] + totals["error"] + totals["bad advice"]
-    return int(failures > 0 or totals["cause"] < TARGET * len(scenarios))
+    failures = totals["all-clear"] + totals["false alarm"] + totals["error"] + totals["bad advice"]
+    broken = sum(not scenario.is_healthy() for scenario in scenarios)
+    return int(failures > 0 or totals["cause"] < TARGET * broken)
 
 
 if __name__ == "__main__":
