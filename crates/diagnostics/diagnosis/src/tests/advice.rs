@@ -73,6 +73,19 @@ fn a_harmful_step_never_leads_and_says_what_it_removes() {
 }
 
 #[test]
+fn silenced_advice_is_guarded_and_gets_flags() {
+    let templates = super::yaml(include_str!("templates.yaml"));
+    let pod = json!({"metadata": {"annotations": {crate::object::SILENCE: "Unschedulable"}}});
+    let node = json!({"spec": {"taints": [{"key": "quarantine", "effect": "NoSchedule"}]}});
+    let objects = vec![super::object(&templates, "Pending/p", &pod), super::object(&templates, "Node/n1", &node)];
+    let mut diagnosis = super::Cluster { objects, ..Default::default() }.diagnose();
+    diagnosis.add_flag("--context=c");
+    let [problem] = &diagnosis.silenced[..] else { panic!("{diagnosis}") };
+    assert!(problem.fix.contains("Caution: bypassing a taint"), "{problem}");
+    assert!(problem.command.ends_with(" --context=c"), "{problem}");
+}
+
+#[test]
 fn an_undo_is_classified_by_its_direction() {
     use harm::Loss::{Capacity, Data, Security};
     for (kind, path, before, after, expected) in [

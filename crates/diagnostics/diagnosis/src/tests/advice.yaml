@@ -168,3 +168,14 @@ operator's ConfigMap:
   omits: ["Undo:"]
   changes: [*config]
   objects: [Crashing/p: *user, ConfigMap/m: {metadata: {ownerReferences: [{apiVersion: example.test/v1, kind: Widget, name: w}]}}]
+# Advice about an object that does not exist is guarded too.
+missing workload whose operator is kept off a tainted node:
+  expect: Unschedulable MissingReference
+  absent: shop
+  prints: ["Fix:      Find out why the node is tainted", "Caution: bypassing a taint removes a security control"]
+  objects:
+    - HelmRelease/shop: {metadata: {generation: 2}, status: {observedGeneration: 1}}
+    - Deployment/helm-controller: {}
+    - ReplicaSet/rs: {owner: helm-controller}
+    - Pending/p: {owner: rs}
+    - Node/n1: {spec: {taints: [{key: quarantine, effect: NoSchedule}]}}
