@@ -9,6 +9,9 @@ url="http://127.0.0.1:8000/${tarball[0]##*/}"
 python3 -m http.server --bind 127.0.0.1 --directory "$shared/target" 8000 2>/dev/null &
 eventually get "$url.sha256"
 
+# kubeadm fleet refuses a tarball that has links.
+[ "$(tar -tvf "${tarball[0]}" | cut -c 1 | sort -u | tr -d 'd\n')" = - ]
+
 head -c 100000 "${tarball[0]}" >cut.tar.gz
 refuses 'complete Coxswain tarball' "${install[@]}" cut.tar.gz
 refuses 'does not match its checksum' "${install[@]}" --sha256 0 "$url"
