@@ -52,7 +52,7 @@ impl Source {
 }
 
 /// A line of an input file.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Location {
     path: PathBuf,
     line: usize,

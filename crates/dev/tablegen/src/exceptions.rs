@@ -6,6 +6,31 @@ pub(crate) const PRERELEASE_PACKAGES: &[&str] = &[
     "api.scheduling.v1alpha2",
 ];
 
+/// How the names of beta types begin that a later version serves as `v1`. Their rows use the `v1` package.
+pub(crate) const PROMOTED_TYPES: &[&str] = &[
+    "api.certificates.v1beta1.ClusterTrustBundle",
+    "api.certificates.v1beta1.PodCertificateRequest",
+    "api.resource.v1beta2.DeviceTaintRule",
+    "api.resource.v1beta2.DeviceTaintSelector",
+    "api.storagemigration.v1beta1.StorageVersionMigration",
+];
+
+/// The gates of newer fields that have no `+featureGate` marker.
+pub(crate) const UNMARKED_GATES: &[(&str, &str, &str)] = &[
+    ("api.authentication.v1.TokenRequestSpec", "attestations", "APIServerWebhookAuthenticationToken"),
+    ("api.autoscaling.v2.HorizontalPodAutoscalerCondition", "observedGeneration", "HPAGeneration"),
+    ("api.core.v1.NodeAllocatableResourceClaimStatus", "mapping", "DRANodeAllocatableResources"),
+    ("api.core.v1.NodeAllocatableResourceClaimStatus", "overhead", "DRANodeAllocatableResources"),
+    ("api.storage.v1.CSINode", "status", "CSIVolumeHealth"),
+];
+
+/// Fields of the Rust types whose gates can be switched. The API server drops them while the gate is off.
+pub(crate) const SWITCHED_FIELDS: &[(&str, &str, &str)] = &[
+    ("api.core.v1.VolumeProjection", "clusterTrustBundle", "ClusterTrustBundleProjection"),
+    ("api.core.v1.VolumeProjection", "podCertificate", "PodCertificateRequest"),
+    ("api.storage.v1.CSIDriverSpec", "preventPodSchedulingIfMissing", "VolumeLimitScaling"),
+];
+
 /// Messages that need no row in `tags.txt`.
 pub(crate) const SKIPPED_MESSAGES: &[&str] = &[
     // Conversion webhooks use only JSON.

@@ -16,11 +16,14 @@ const MAX_CHAIN: usize = 16;
 #[derive(Default)]
 pub(crate) struct Declarations {
     pub structs: BTreeMap<String, Vec<Field>>,
+    /// The structs with `+structType=atomic`.
+    pub atomic: BTreeSet<String>,
     aliases: BTreeMap<String, String>,
     enums: BTreeSet<String>,
     constants: BTreeMap<String, Constant>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Field {
     pub at: Location,
     pub json: Json,
@@ -31,11 +34,23 @@ pub(crate) struct Field {
     pub pointer: bool,
     pub omit_empty: bool,
     pub omit_zero: bool,
+    /// The marker comments, without their `+`.
+    markers: Vec<String>,
+    pub patch_strategy: Option<String>,
+    pub patch_merge_key: Option<String>,
     default: Option<Expression>,
 }
 
+impl Field {
+    /// Returns the values of the markers `+NAME=VALUE`, with an empty one for each `+NAME`.
+    pub fn marked(&self, name: &str) -> Vec<&str> {
+        let parts = self.markers.iter().map(|marker| marker.split_once('=').unwrap_or((marker, "")));
+        parts.filter(|(key, _)| *key == name).map(|(_, value)| value.trim()).collect()
+    }
+}
+
 /// How `encoding/json` treats a field.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Json {
     Named(String),
     /// An embedded struct, whose fields belong to the outer object.
@@ -43,12 +58,14 @@ pub(crate) enum Json {
     Skipped,
 }
 
+#[derive(Clone)]
 struct Constant {
     at: Location,
     type_name: Option<String>,
     value: Expression,
 }
 
+#[derive(Clone)]
 enum Expression {
     Value(Value),
     Constant(String),
@@ -82,6 +99,7 @@ impl Declarations {
             [Word(name), Word("struct"), Group('{', body)] => {
                 let fields = body.iter().map(|field| file.field(field)).collect::<Result<_>>()?;
                 self.structs.insert(file.qualify(name), fields);
+                self.atomic.extend(spec.markers.contains(&"structType=atomic").then(|| file.qualify(name)));
             }
             [Word(name), Symbol('='), Word(target)] => {
                 self.aliases.insert(file.qualify(name), file.qualify(target));
@@ -115,6 +133,30 @@ impl Declarations {
             }
         }
         None
+    }
+
+    /// Returns the JSON names of a struct's fields, including those of embedded structs.
+    pub fn names(&self, owner: &str) -> Vec<&str> {
+        let (mut names, mut level) = (Vec::new(), vec![owner]);
+        for _ in 0..MAX_CHAIN {
+            for field in std::mem::take(&mut level).into_iter().filter_map(|name| self.structs.get(name)).flatten() {
+                match &field.json {
+                    Json::Named(name) => names.push(name.as_str()),
+                    Json::Inline => level.push(self.unalias(&field.type_name)),
+                    Json::Skipped => {}
+                }
+            }
+        }
+        names
+    }
+
+    /// Adds a field of a later version to the struct `owner`, with that version's constants if its type is new.
+    pub fn adopt(&mut self, owner: &str, field: &Field, later: &Self) {
+        if later.enums.contains(&field.type_name) && self.enums.insert(field.type_name.clone()) {
+            let members = later.constants.iter().filter(|(_, it)| it.type_name.as_ref() == Some(&field.type_name));
+            self.constants.extend(members.map(|(name, constant)| (name.clone(), constant.clone())));
+        }
+        self.structs.entry(owner.to_owned()).or_default().push(field.clone());
     }
 
     /// Returns the constants of the field's type if that is an enum, and nothing otherwise.
@@ -230,6 +272,9 @@ impl<'a> File<'a> {
             pointer: matches!(field_type, [Symbol('*'), ..]),
             omit_empty: options("json").skip(1).any(|option| option == "omitempty"),
             omit_zero: options("json").skip(1).any(|option| option == "omitzero"),
+            markers: statement.markers.iter().map(ToString::to_string).collect(),
+            patch_strategy: tag.get("patchStrategy").map(ToString::to_string),
+            patch_merge_key: tag.get("patchMergeKey").map(ToString::to_string),
             default: statement.markers.iter().find_map(|marker| self.default_marker(marker)),
         })
     }

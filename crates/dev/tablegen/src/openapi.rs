@@ -25,19 +25,26 @@ pub(crate) struct Schema {
     pub reference: Option<String>,
     pub properties: BTreeMap<String, Schema>,
     pub required: Vec<String>,
+    pub items: Option<Box<Schema>>,
     #[serde(rename = "x-kubernetes-list-type")]
-    list_type: Option<String>,
+    pub list_type: Option<String>,
     #[serde(rename = "x-kubernetes-list-map-keys")]
-    list_map_keys: Option<Vec<String>>,
+    pub list_map_keys: Option<Vec<String>>,
     #[serde(rename = "x-kubernetes-map-type")]
-    map_type: Option<String>,
+    pub map_type: Option<String>,
     #[serde(rename = "x-kubernetes-patch-strategy")]
-    patch_strategy: Option<String>,
+    pub patch_strategy: Option<String>,
     #[serde(rename = "x-kubernetes-patch-merge-key")]
-    patch_merge_key: Option<String>,
+    pub patch_merge_key: Option<String>,
 }
 
 impl Schema {
+    /// Returns the qualified name of the definition that this schema, or its items, refer to.
+    pub fn target(&self) -> Option<&str> {
+        let reference = self.items.as_deref().unwrap_or(self).reference.as_ref()?;
+        reference.strip_prefix("#/definitions/")?.strip_prefix(PREFIX)
+    }
+
     /// Returns the names and values of the extensions that control merging, in table order.
     pub fn merge_facts(&self) -> impl Iterator<Item = (&'static str, String)> {
         let facts = [

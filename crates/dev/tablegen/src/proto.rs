@@ -11,11 +11,22 @@ const MAX_FIELD_NUMBER: u32 = (1 << 29) - 1;
 /// Messages by qualified name, with their fields in declaration order.
 pub(crate) type Messages = BTreeMap<String, Vec<Field>>;
 
+#[derive(Clone)]
 pub(crate) struct Field {
     pub number: u32,
     pub name: String,
     /// The qualified name of the field's message. `None` for scalars and maps.
     pub message: Option<String>,
+    pub label: Label,
+    /// The type of the field, or of its items or values: a scalar type or the qualified name of a message.
+    pub element: String,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Label {
+    Single,
+    Repeated,
+    Map,
 }
 
 pub(crate) fn parse(package: &str, source: &Source) -> Result<Messages> {
@@ -38,10 +49,13 @@ fn fields(package: &str, source: &Source, body: &[Statement]) -> Result<Vec<Fiel
     let mut fields: Vec<Field> = Vec::new();
     for statement in body {
         let at = source.at(statement.line);
-        let (message, rest) = match &statement.tokens[..] {
+        let (label, element, rest) = match &statement.tokens[..] {
             [Word("reserved" | "option"), ..] => continue,
-            [Word("optional" | "repeated" | "required"), Word(name), rest @ ..] => (message(package, name), rest),
-            [Word("map"), Symbol('<'), Word(_), Symbol(','), Word(_), Symbol('>'), rest @ ..] => (None, rest),
+            [Word("optional" | "required"), Word(name), rest @ ..] => (Label::Single, name, rest),
+            [Word("repeated"), Word(name), rest @ ..] => (Label::Repeated, name, rest),
+            [Word("map"), Symbol('<'), Word(_), Symbol(','), Word(name), Symbol('>'), rest @ ..] => {
+                (Label::Map, name, rest)
+            }
             _ => return Err(at.error("expected a field")),
         };
         let [Word(name), Symbol('='), Word(number)] = rest else {
@@ -53,7 +67,10 @@ fn fields(package: &str, source: &Source, body: &[Statement]) -> Result<Vec<Fiel
         if fields.iter().any(|field| field.number == number) {
             return Err(at.error(format!("duplicate field number {number}")));
         }
-        fields.push(Field { number, name: name.to_string(), message });
+        let message = message(package, element);
+        let element = message.clone().unwrap_or_else(|| element.to_string());
+        let message = message.filter(|_| label != Label::Map);
+        fields.push(Field { number, name: name.to_string(), message, label, element });
     }
     Ok(fields)
 }

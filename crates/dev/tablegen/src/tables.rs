@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::error::Result;
-use crate::exceptions::{EMPTY_BY_DEFAULT, KEPT_WHEN_EMPTY, SKIPPED_MESSAGES};
+use crate::exceptions::{EMPTY_BY_DEFAULT, KEPT_WHEN_EMPTY, PROMOTED_TYPES, SKIPPED_MESSAGES};
 use crate::go::Json;
 use crate::openapi::{Document, PREFIX};
-use crate::proto;
-use crate::upstream::{Property, Upstream};
+use crate::upstream::{Property, Upstream, package_of};
+use crate::{gated, newer, proto};
 
 const MERGE_HEADER: &str = "definition\tfield\tfact\tvalue\n";
 const ZEROS_HEADER: &str = "\
@@ -25,6 +25,14 @@ const ENUMS_HEADER: &str = "\
 const DEFAULTS_HEADER: &str = "\
 # Defaults published in OpenAPI. Format: DEFINITION FIELD JSON. Regenerate with `xtask tables`.
 ";
+const NEWER_HEADER: &str = "\
+# Fields that the Rust types lack, because a later version added them or their type. Regenerate with `xtask tables`.
+# Format: DEFINITION, FIELD, `required` or `optional`, GATE or `-`, JSON SCHEMA.
+";
+const GATED_HEADER: &str = "\
+# Fields behind feature gates, and the fields that lead to them. Regenerate with `xtask tables`.
+# Format: TYPE FIELD newer GATE, TYPE FIELD typed GATE (the Rust types have it), or TYPE FIELD contains TYPE.
+";
 
 pub(crate) struct Table {
     /// The path relative to the repository root.
@@ -32,23 +40,48 @@ pub(crate) struct Table {
     pub text: String,
 }
 
-pub(crate) fn generate(upstream: &Upstream) -> Result<[Table; 6]> {
+/// Returns all tables. Those of newer and gated fields are left out unless a later version added a field.
+pub(crate) fn generate(upstream: &Upstream) -> Result<Vec<Table>> {
     let properties = upstream.properties()?;
-    let tables = [
+    // A field whose gate is off must stay absent.
+    let is_gated = |it: &Property| {
+        upstream.newer.iter().any(|new| new.gate.is_some() && new.definition == it.definition && new.name == it.name)
+    };
+    let parts = optional_fields(&properties, &|property| is_always_serialized(property) && !is_gated(property));
+    let mut tables = vec![
         ("crates/kube-apiserver/protobuf/data/tags.txt", "", tags(upstream)),
         ("crates/shared/schema/data/merge-facts.tsv", MERGE_HEADER, merge_facts(&upstream.openapi)?),
-        ("crates/shared/schema/data/zeros.txt", ZEROS_HEADER, optional_fields(&properties, keeps_zero)),
-        ("crates/shared/schema/data/parts.txt", PARTS_HEADER, optional_fields(&properties, is_always_serialized)),
+        ("crates/shared/schema/data/zeros.txt", ZEROS_HEADER, optional_fields(&properties, &keeps_zero)),
+        ("crates/shared/schema/data/parts.txt", PARTS_HEADER, parts),
         ("crates/shared/schema/data/enums.txt", ENUMS_HEADER, enums(upstream, &properties)?),
         ("crates/shared/schema/data/defaults.txt", DEFAULTS_HEADER, defaults(upstream, &properties)?),
     ];
-    Ok(tables.map(|(path, header, rows)| Table { path, text: header.to_owned() + &rows.concat() }))
+    if !upstream.newer.is_empty() {
+        tables.push(("crates/shared/schema/data/newer-fields.tsv", NEWER_HEADER, newer::schema_rows(upstream)));
+        tables.push(("crates/shared/features/data/fields.txt", GATED_HEADER, gated::rows(upstream)?));
+    }
+    let table = |(path, header, rows): (_, &str, Vec<String>)| Table {
+        path,
+        text: header.to_owned() + &String::from_iter(rows.into_iter().map(promoted)),
+    };
+    Ok(tables.into_iter().map(table).collect())
+}
+
+/// Moves a row of a promoted type to the `v1` package.
+fn promoted(row: String) -> String {
+    let name = row.trim_start_matches(PREFIX).to_lowercase();
+    let Some(prefix) = PROMOTED_TYPES.iter().find(|prefix| name.starts_with(&prefix.to_lowercase())) else {
+        return row;
+    };
+    let beta = package_of(prefix);
+    row.replace(beta, &format!("{}.v1", package_of(beta)))
 }
 
 fn tags(upstream: &Upstream) -> Vec<String> {
     let mut rows = Vec::new();
     for (name, fields) in &upstream.messages {
-        if fields.is_empty() || upstream.is_list(name) || SKIPPED_MESSAGES.contains(&name.as_str()) {
+        let is_skipped = !upstream.is_served(name) || SKIPPED_MESSAGES.contains(&name.as_str());
+        if fields.is_empty() || upstream.is_list(name) || is_skipped {
             continue;
         }
         let tags: Vec<_> = fields.iter().map(|field| tag(upstream, name, field)).collect();
@@ -99,7 +132,7 @@ fn is_supported(fact: &str, value: &str) -> bool {
 }
 
 /// Returns one row per definition, listing the optional fields that `select` accepts.
-fn optional_fields(properties: &[Property], select: fn(&Property) -> bool) -> Vec<String> {
+fn optional_fields(properties: &[Property], select: &dyn Fn(&Property) -> bool) -> Vec<String> {
     let selected: Vec<_> = properties.iter().filter(|property| !property.required && select(property)).collect();
     let row = |group: &[&Property]| {
         let names: Vec<_> = group.iter().map(|property| property.name).collect();

@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 
 use crate::error::Result;
-use crate::exceptions::PRERELEASE_PACKAGES;
+use crate::exceptions::{PRERELEASE_PACKAGES, PROMOTED_TYPES};
+use crate::newer::NewerField;
 use crate::{go, openapi, proto};
 
 pub(crate) struct Upstream {
     pub openapi: openapi::Document,
     pub go: go::Declarations,
     pub messages: proto::Messages,
+    /// The fields that were added from a later version. The other members include them.
+    pub newer: Vec<NewerField>,
 }
 
 /// A property of an OpenAPI definition, joined with its Go field.
@@ -31,6 +34,13 @@ impl Upstream {
         name.ends_with("List") && fields.eq(["metadata", "items"])
     }
 
+    /// Returns whether the tables cover a type.
+    pub fn is_served(&self, name: &str) -> bool {
+        is_served(package_of(name))
+            || PROMOTED_TYPES.iter().any(|prefix| name.starts_with(prefix))
+            || self.newer.iter().any(|field| field.definition == name)
+    }
+
     /// Returns the properties of all served definitions, sorted by definition and name.
     ///
     /// Fails if one is missing from the Go or `.proto` files, because the tables would silently lose that field.
@@ -38,7 +48,7 @@ impl Upstream {
         self.check_prerelease_packages()?;
         let mut properties = Vec::new();
         for (definition, object) in &self.openapi.definitions {
-            if !is_served(package_of(definition)) || self.is_list(definition) {
+            if !self.is_served(definition) || self.is_list(definition) {
                 continue;
             }
             for (name, schema) in &object.properties {
@@ -72,10 +82,12 @@ impl Upstream {
 
 /// Returns the packages whose Go and `.proto` files are needed.
 pub(crate) fn packages(openapi: &openapi::Document) -> BTreeSet<&str> {
-    openapi.definitions.keys().map(|name| package_of(name)).filter(|package| is_served(package)).collect()
+    let is_promoted = |package| PROMOTED_TYPES.iter().any(|prefix| package_of(prefix) == package);
+    let all = openapi.definitions.keys().map(|name| package_of(name));
+    all.filter(|package| is_served(package) || is_promoted(*package)).collect()
 }
 
-fn package_of(name: &str) -> &str {
+pub(crate) fn package_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(package, _)| package)
 }
 

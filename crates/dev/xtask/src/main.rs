@@ -58,15 +58,18 @@ enum Command {
         #[arg(long)]
         check: bool,
     },
-    /// Generate the protobuf and schema tables from a Kubernetes source tree
+    /// Generate the protobuf, schema and gated field tables from a Kubernetes source tree
     Tables {
         /// Root of the Kubernetes source tree
         #[arg(long, value_name = "DIR")]
         upstream: PathBuf,
+        /// Checkout of kubernetes/api at the newest served version, whose additional fields the tables also get
+        #[arg(long, value_name = "DIR")]
+        newer_api: Option<PathBuf>,
         /// Write nothing, and fail if a table is out of date
         #[arg(long)]
         check: bool,
-        /// Directory under which crates/kube-apiserver/protobuf/data and crates/shared/schema/data are written or checked
+        /// Directory under which the tables are written or checked, laid out as in the repository
         #[arg(long, value_name = "DIR", default_value = ".")]
         out: PathBuf,
     },
@@ -91,8 +94,10 @@ fn run(command: Command) -> anyhow::Result<()> {
             let exe = std::env::current_exe()?;
             images::ensure(&root, exe.parent().unwrap_or(&root), &dir)
         }
-        Command::Tables { upstream, check: true, out } => Ok(tablegen::check(&upstream, &out)?),
-        Command::Tables { upstream, check: false, out } => Ok(tablegen::write(&upstream, &out)?),
+        Command::Tables { upstream, newer_api, check, out } => {
+            let run = if check { tablegen::check_with } else { tablegen::write_with };
+            Ok(run(&upstream, newer_api.as_deref(), &out)?)
+        }
         Command::Registry { dir, listen } => registry::serve(&dir, listen),
     }
 }

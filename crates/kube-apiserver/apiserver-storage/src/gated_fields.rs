@@ -1,16 +1,13 @@
-//! Keeps fields behind off-by-default feature gates in objects that upstream stored with them.
+//! Keeps fields behind feature gates that are off, in objects that were stored with them.
 //!
 //! Defaulting drops these fields, so no request can add or change one.
 
 use api::table::Resource;
+use features::Features;
 use serde_json::Value;
 
-const POD_SPEC: &[&str] = &[
-    "spec/containers/*/lifecycle/stopSignal",
-    "spec/initContainers/*/lifecycle/stopSignal",
-    "spec/volumes/*/projected/sources/*/clusterTrustBundle",
-    "spec/volumes/*/projected/sources/*/podCertificate",
-];
+/// These lists have the fields that `features::fields` does not: those of 1.36 whose gates cannot be switched on.
+const POD_SPEC: &[&str] = &["spec/containers/*/lifecycle/stopSignal", "spec/initContainers/*/lifecycle/stopSignal"];
 const POD_GROUP: &[&str] = &[
     "spec/disruptionMode",
     "spec/priority",
@@ -28,21 +25,26 @@ const WORKLOAD: &[&str] = &[
 
 /// The gated fields of one stored object.
 pub struct GatedFields {
-    /// The JSON pointer of the kind's pod template, or empty.
+    /// The JSON pointer of the part that keeps its fields only while it is unchanged, such as a pod template, or empty.
     template: &'static str,
     /// Values by JSON pointer.
     found: Vec<(String, Value)>,
 }
 
 impl GatedFields {
-    /// Copies the gated fields out of an object of a built-in kind.
+    /// Copies the fields whose gates are off in 1.36 out of an object of a built-in kind.
     pub fn of(row: &Resource, object: &Value) -> Self {
+        Self::with(Features::DEFAULT, row, object)
+    }
+
+    /// Copies the fields whose gates are off out of an object of a built-in kind.
+    pub fn with(features: Features, row: &Resource, object: &Value) -> Self {
         let (template, patterns): (_, &[&str]) = match (&*row.group, &*row.kind) {
             ("", "Pod") => ("", POD_SPEC),
             ("", "PodTemplate") => ("/template", POD_SPEC),
             ("", "ReplicationController") | ("apps", _) | ("batch", "Job") => ("/spec/template", POD_SPEC),
             ("batch", "CronJob") => ("/spec/jobTemplate/spec/template", POD_SPEC),
-            ("storage.k8s.io", "CSIDriver") => ("", &["spec/preventPodSchedulingIfMissing"]),
+            ("resource.k8s.io", _) => ("/spec", &[]),
             ("scheduling.k8s.io", "PodGroup") => ("", POD_GROUP),
             ("scheduling.k8s.io", "Workload") => ("", WORKLOAD),
             _ => ("", &[]),
@@ -51,6 +53,11 @@ impl GatedFields {
         for pattern in patterns {
             let below = object.pointer(template).map(|top| find(top, pattern)).unwrap_or_default();
             found.extend(below.into_iter().map(|(pointer, value)| (format!("{template}{pointer}"), value)));
+        }
+        if row.custom.is_none() {
+            let is_off = |field: &features::fields::Found| !features.is_named_on(field.gate);
+            let others = features::fields::find(&row.kind, object).into_iter().filter(is_off);
+            found.extend(others.map(|field| (field.pointer(), field.value)));
         }
         Self { template, found }
     }
@@ -74,11 +81,18 @@ impl GatedFields {
         }
     }
 
-    /// Carries the fields of `old` into its update, and returns a warning for each that it cannot.
-    ///
-    /// A changed pod template does not get them: no new ReplicaSet could ever match it.
+    /// Like [`Self::carry_into`], for the fields whose gates are off in 1.36.
     pub fn carry_over(row: &Resource, old: &Value, new: &mut Value) -> Vec<String> {
-        let fields = Self::of(row, old);
+        Self::of(row, old).carry_into(old, new)
+    }
+
+    /// Carries these fields of `old` into its update, and returns a warning for each that it cannot.
+    ///
+    /// A changed pod template does not get them: no new ReplicaSet could ever match it. Neither does a status, which
+    /// only its writer knows.
+    pub fn carry_into(self, old: &Value, new: &mut Value) -> Vec<String> {
+        let mut fields = self;
+        fields.found.retain(|(pointer, _)| !pointer.starts_with("/status"));
         if fields.found.is_empty() {
             return Vec::new();
         }
@@ -88,7 +102,8 @@ impl GatedFields {
             *new = kept;
             return Vec::new();
         }
-        let warning = |pointer| format!("{pointer} is not in the new pod template, because its feature gate is off");
+        let part = if fields.template == "/spec" { "spec" } else { "pod template" };
+        let warning = |pointer| format!("{pointer} is not in the new {part}, because its feature gate is off");
         fields.found.iter().map(|(pointer, _)| warning(pointer)).collect()
     }
 }

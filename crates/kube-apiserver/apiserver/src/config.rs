@@ -19,8 +19,10 @@ use apiserver_rest::bootstrap::control_plane::EndpointReconciler;
 use apiserver_storage::cache::encodings;
 use apiserver_storage::store;
 use clap::{Arg, ArgAction, ArgMatches, Args, Parser};
+use daemon::emulation::Emulation;
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
+use features::Features;
 use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
@@ -165,6 +167,8 @@ pub struct Flags {
     #[arg(long, default_value = "20s", value_parser = duration)]
     pub shutdown_grace_period: Duration,
     #[command(flatten)]
+    emulation: Emulation,
+    #[command(flatten)]
     endpoint_reconciler: endpoint_reconciler::Flags,
     #[command(flatten)]
     etcd_overrides: etcd_overrides::Flags,
@@ -198,14 +202,15 @@ impl CommandLine {
         let Self { flags, options } = self;
         options.check_gates(&flags.feature_gates)?;
         let endpoint_reconciler = flags.endpoint_reconciler.selected();
-        let beta_resources = runtime_config::beta_resources(flags.runtime_config.iter().map(String::as_str));
+        let features = flags.features();
+        let beta_resources = runtime_config::beta_resources(flags.runtime_config.iter().map(String::as_str), features);
         let etcd_overrides = EtcdOverrides::new(
             &flags.etcd_overrides.etcd_servers_overrides.join(","),
             flags.etcd_cafile.clone(),
             flags.etcd_certfile.clone().zip(flags.etcd_keyfile.clone()),
         )?;
         let config = flags.into_config(endpoint_reconciler)?;
-        Ok(Settings { config, options, endpoint_reconciler, etcd_overrides, beta_resources })
+        Ok(Settings { config, options, endpoint_reconciler, etcd_overrides, beta_resources, features })
     }
 }
 
@@ -221,6 +226,8 @@ pub struct Settings {
     pub(crate) etcd_overrides: EtcdOverrides,
     /// The resources that `--runtime-config` adds, other than Workloads and PodGroups.
     pub(crate) beta_resources: Vec<Resource>,
+    /// The emulated version and the feature gates.
+    pub features: Features,
 }
 
 fn parse_with_texts<P: Parser>(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> (P, BTreeMap<String, String>) {
@@ -333,6 +340,11 @@ impl Flags {
     pub fn read(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Self {
         let (flags, texts) = parse_with_texts(args);
         Self { texts, ..flags }
+    }
+
+    /// Returns what `--emulated-version` and `--feature-gates` select.
+    pub fn features(&self) -> Features {
+        self.feature_gates.features(self.emulation.version())
     }
 
     pub(crate) fn into_config(mut self, endpoint_reconciler: EndpointReconciler) -> anyhow::Result<Config> {
@@ -451,7 +463,7 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr, is_endpoint: bool) -> anyh
     Ok(given.iter().map(IpNet::trunc).collect())
 }
 
-fn feature_gates(text: &str) -> Result<Gates, String> {
+pub(crate) fn feature_gates(text: &str) -> Result<Gates, String> {
     Gates::kubernetes(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, peers::GATE])
 }
 

@@ -27,6 +27,7 @@ async fn serve(line: CommandLine) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
     apiserver_storage::cache::encodings::set_budget_mib(line.flags.watch_cache_encodings_mib);
     let settings = line.validate()?;
+    daemon::emulation::report(settings.features.version());
     if settings.options.validate_only {
         return Box::pin(apiserver::validate_only::load_files(settings)).await;
     }

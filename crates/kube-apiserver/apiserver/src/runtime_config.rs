@@ -1,11 +1,18 @@
 //! `--runtime-config`, which enables the optional API versions. Others may only be set to their defaults.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, bail, ensure};
 use api::table::Resource;
+use features::{Features, Gate, Version};
 
 pub const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const WORKLOADS: &str = "scheduling.k8s.io/v1alpha2";
-const BETA_DEVICES: &str = "resource.k8s.io/v1beta2";
+
+/// Returns the optional beta resources whose gates are on.
+fn betas(features: Features) -> Vec<Resource> {
+    [api::resources::beta_devices(), api::resources::gated_betas(features)].concat()
+}
 
 fn parse(entry: &str) -> anyhow::Result<(&str, bool)> {
     let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
@@ -23,19 +30,25 @@ fn resource_name(row: &Resource) -> String {
 
 /// Validates the flag, and returns whether it enables Workloads and PodGroups.
 pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<bool> {
-    let always = Vec::from_iter(api::resources::all().iter().map(Resource::api_version));
+    let all_gates = Gate::all().fold(Features::of(Version::LATEST), |features, gate| features.with(gate, true));
+    let stable = [api::resources::all(), api::resources::gated(all_gates)].concat();
+    let (always, betas) = (Vec::from_iter(stable.iter().map(Resource::api_version)), betas(all_gates));
+    let versions = BTreeSet::from_iter(betas.iter().map(Resource::api_version));
+    let optional = format!("{} and {WORKLOADS}", Vec::from_iter(versions).join(", "));
     let mut entries = Vec::new();
     for entry in runtime_config.iter().filter(|entry| !entry.is_empty()) {
         let (name, is_on) = parse(entry)?;
         let is_served = always.iter().any(|version| name == version || name.starts_with(&format!("{version}/")));
         match (name, is_on) {
-            ("api/all" | "api/alpha" | "api/beta", true) => daemon::telemetry::warn_once(format!(
-                "--runtime-config={entry}: the only optional APIs are {BETA_DEVICES} and {WORKLOADS}"
-            )),
-            (WORKLOADS | BETA_DEVICES | "api/alpha" | "api/beta", _) | ("api/ga" | "api/v1", true) => {}
+            ("api/all" | "api/alpha" | "api/beta", true) => {
+                daemon::telemetry::warn_once(format!("--runtime-config={entry}: the only optional APIs are {optional}"))
+            }
+            (WORKLOADS | "api/alpha" | "api/beta", _) | ("api/ga" | "api/v1", true) => {}
             _ if is_on == is_served && !name.starts_with("api/") => {}
-            _ if api::resources::beta_devices().iter().any(|row| resource_name(row) == name) => {}
-            _ => bail!("--runtime-config={entry}: only {BETA_DEVICES} and {WORKLOADS} can be enabled or disabled"),
+            _ if betas.iter().any(|row| row.api_version() == name || resource_name(row) == name) => {}
+            // Only the gate and the version decide whether this group is served.
+            ("storagemigration.k8s.io/v1", false) => {}
+            _ => bail!("--runtime-config={entry}: only {optional} can be enabled or disabled"),
         }
         entries.push((name, is_on));
     }
@@ -44,10 +57,10 @@ pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result
 }
 
 /// Returns the beta resources that the flag enables.
-pub fn beta_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>) -> Vec<Resource> {
+pub fn beta_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>, features: Features) -> Vec<Resource> {
     let entries = Vec::from_iter(runtime_config.into_iter().filter_map(|entry| parse(entry).ok()));
-    let mut rows = api::resources::beta_devices();
-    rows.retain(|row| setting(&entries, &[&resource_name(row), BETA_DEVICES, "api/beta", "api/all"]));
+    let mut rows = betas(features);
+    rows.retain(|row| setting(&entries, &[&resource_name(row), &row.api_version(), "api/beta", "api/all"]));
     rows
 }
 
@@ -81,7 +94,7 @@ mod tests {
         ] {
             let entries = Vec::from_iter(given.split(',').map(str::to_owned));
             serves_workloads(&entries, false).expect("valid");
-            assert_eq!(beta_resources(given.split(',')).len(), expected, "{given}");
+            assert_eq!(beta_resources(given.split(','), Features::DEFAULT).len(), expected, "{given}");
         }
     }
 }

@@ -73,7 +73,7 @@ impl Server {
     /// # Errors
     /// Fails if a file that the settings name cannot be loaded.
     pub async fn new(settings: Settings, leaving: CancellationToken) -> anyhow::Result<Self> {
-        let Settings { mut config, options, endpoint_reconciler, etcd_overrides, beta_resources } = settings;
+        let Settings { mut config, options, endpoint_reconciler, etcd_overrides, beta_resources, features } = settings;
         apiserver_auth::authn::jwt_provider::install();
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let mut clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
@@ -89,8 +89,8 @@ impl Server {
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
-        let optional = optional.into_iter().chain(beta_resources);
-        let catalog = Arc::new(Catalog::new(api::table::Table::new(api::resources::all().into_iter().chain(optional))));
+        let rows = [api::resources::all(), api::resources::gated(features), optional, beta_resources].concat();
+        let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features));
         let health = Health::new();
         let egress = options.egress(health.metrics())?;
         let control_plane = egress.dialer(Network::ControlPlane);

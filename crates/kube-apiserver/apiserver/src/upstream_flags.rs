@@ -36,7 +36,7 @@ const IGNORED: &[(&str, &[&str])] = &[
     ("watch-cache-sizes", ANY),
 ];
 
-const NO_EMULATION: &str = "older versions cannot be emulated";
+const NO_EMULATION: &str = "enable a newer API with its feature gate instead";
 
 /// Each flag with its accepted values, and the reason for refusing others.
 const REFUSED: &[(&str, &[&str], &str)] = &[

@@ -21,9 +21,9 @@ use crate::etcd_overrides::SeparateStores;
 /// # Errors
 /// Returns the error with which the server would fail to start.
 pub async fn load_files(settings: Settings) -> anyhow::Result<()> {
-    let Settings { mut config, options, etcd_overrides, .. } = settings;
+    let Settings { mut config, options, etcd_overrides, features, .. } = settings;
     apiserver_auth::authn::jwt_provider::install();
-    let (catalog, metrics) = (Catalog::builtin(), Metrics::default());
+    let (catalog, metrics) = (Catalog::of(features), Metrics::default());
     ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
     let egress = options.egress(&metrics)?;
     let dialer = egress.dialer(Network::ControlPlane);

@@ -32,9 +32,9 @@ fn field(text: &'static str) -> Option<(u32, Tag)> {
 
 /// The fields of a message, which is named as its definition without `io.k8s.`, in lower case.
 pub fn of(message: &str) -> &'static [(u32, Tag)] {
-    // Both versions use the same field numbers.
-    if let Some(name) = message.strip_prefix("api.resource.v1beta2.") {
-        return of(&format!("api.resource.v1.{name}"));
+    // The served beta versions use the field numbers of v1.
+    if let Some((group, name)) = message.split_once(".v1beta2.").or_else(|| message.split_once(".v1beta1.")) {
+        return of(&format!("{group}.v1.{name}"));
     }
     messages().get(message).map_or(&[], Vec::as_slice)
 }
@@ -112,10 +112,6 @@ mod tests {
         }
         // `/version` has no message.
         missing.retain(|field| !field.starts_with("apimachinery.pkg.version."));
-        // These are behind gates that cannot be switched on, and are dropped in whatever form they come.
-        let gated = ["resourceclaim", "constraint", ".disruptionmode", ".priority"];
-        let is_gated = |field: &str| gated.iter().any(|word| field.to_lowercase().contains(word));
-        missing.retain(|field| !(field.starts_with("api.scheduling.v1alpha2.") && is_gated(field)));
         assert_eq!(missing, [""; 0]);
     }
 

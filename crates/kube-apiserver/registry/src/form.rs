@@ -26,7 +26,7 @@ static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
         let node = Schemas::builtin().kind(row.group, row.version, row.kind)?;
         Some(([row.group, row.version, row.kind], plan(node)))
     };
-    crate::TABLE.iter().filter_map(of_row).collect()
+    crate::kinds::rows().filter_map(of_row).collect()
 });
 
 /// `written` is what a generated type made of an object, which had a `spec.selector` or had none.

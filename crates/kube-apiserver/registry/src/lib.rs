@@ -8,6 +8,7 @@ pub mod amounts;
 mod decode;
 pub mod defaults;
 mod form;
+mod gated;
 pub mod kinds;
 pub mod limits;
 mod overwrite;
@@ -20,5 +21,5 @@ pub mod validation;
 pub mod warnings;
 
 pub use decode::unowned_metadata;
-pub use kinds::{Row, TABLE, strategy_for};
+pub use kinds::{Row, TABLE, strategy_for, strategy_with};
 pub use strategy::{Changed, Context, Draft, Erased, Strategy, check_size};

@@ -87,6 +87,8 @@ pub struct Args {
     /// Comma-separated feature gates. MaxUnavailableStatefulSet=false makes StatefulSets ignore maxUnavailable
     #[arg(long, value_name = "GATES", default_value = "", hide_default_value = true, value_parser = feature_gates)]
     pub(crate) feature_gates: Gates,
+    #[command(flatten)]
+    emulation: daemon::emulation::Emulation,
     /// How long to wait for controllers to stop before exiting with an error; 0 sets no limit
     #[arg(long, value_parser = duration, default_value = "0s")]
     pub controller_shutdown_timeout: Duration,
@@ -303,6 +305,13 @@ impl std::ops::Deref for Flags {
 
     fn deref(&self) -> &Args {
         &self.args
+    }
+}
+
+impl Args {
+    /// Returns what `--emulated-version` and `--feature-gates` select.
+    pub fn features(&self) -> features::Features {
+        self.feature_gates.features(self.emulation.version())
     }
 }
 

@@ -18,6 +18,7 @@ async fn main() -> anyhow::Result<()> {
     if validate_only {
         return controller_manager::validate(args);
     }
+    daemon::emulation::report(args.features().version());
     let token = daemon::shutdown::token()?;
     Box::pin(controller_manager::run(args, token)).await?;
     client::recorder::flush().await;

@@ -348,7 +348,9 @@ impl Op {
 }
 
 fn to_value<K: Serialize>(object: &K) -> Value {
-    codec::to_value(object).expect("a Kubernetes object has string keys only")
+    let mut value = codec::to_value(object).expect("a Kubernetes object has string keys only");
+    features::carry::restore(&mut value);
+    value
 }
 
 /// What went wrong the last time the plan of an object was executed; the next plan turns it into a condition.

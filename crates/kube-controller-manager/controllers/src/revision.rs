@@ -27,6 +27,7 @@ pub struct Ensured {
 
 pub fn template_data(template: &PodTemplateSpec) -> Value {
     let mut template = codec::to_value(template).expect("a template has string keys only");
+    features::carry::restore(&mut template);
     template["$patch"] = Value::from("replace");
     json!({"spec": {"template": template}})
 }
@@ -35,6 +36,7 @@ pub fn template_data(template: &PodTemplateSpec) -> Value {
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let mut template = revision.data.as_ref()?.0.get("spec")?.get("template")?.clone();
     template.as_object_mut()?.remove("$patch");
+    features::carry::stash("PodTemplateSpec", &mut template);
     codec::from_value(&template).ok()
 }
 

@@ -42,6 +42,9 @@ pub struct CommandLine {
 /// Flags that override a field of the configuration file.
 #[derive(Debug, Default, clap::Args)]
 pub struct Overrides {
+    /// The value of `--emulated-version`, which changes only the version that kube-proxy reports.
+    #[command(flatten)]
+    pub emulation: daemon::emulation::Emulation,
     /// Bit of the packet mark that requests masquerading, from 0 to 31 [default: 14]
     #[arg(long)]
     pub(crate) iptables_masquerade_bit: Option<u8>,

@@ -7,6 +7,7 @@ fn main() -> anyhow::Result<()> {
     let Validatable { line: CommandLine { flags, overrides }, validate_only, .. } =
         daemon::empty_flags::parse_overrides();
     daemon::telemetry::init(&flags.log);
+    daemon::emulation::report(overrides.emulation.version());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
         if flags.cleanup && !validate_only {

@@ -119,6 +119,15 @@ pub struct Options {
     pub(crate) pod_max_in_unschedulable_pods_duration: Duration,
     #[command(flatten)]
     pub(crate) candidacy: client::leader::candidate::Args,
+    #[command(flatten)]
+    emulation: daemon::emulation::Emulation,
+}
+
+impl Options {
+    /// Returns what `--emulated-version` and `--feature-gates` select.
+    pub fn features(&self, flags: &Flags) -> features::Features {
+        flags.feature_gates.features(self.emulation.version())
+    }
 }
 
 impl Default for Options {
@@ -127,6 +136,7 @@ impl Default for Options {
             master: String::new(),
             pod_max_in_unschedulable_pods_duration: UNSCHEDULABLE_FLUSH,
             candidacy: Default::default(),
+            emulation: Default::default(),
         }
     }
 }

@@ -24,6 +24,21 @@ pub(crate) fn beta_devices(plural: &'static str) -> Conversion {
     }
 }
 
+/// Converts a kind of [`crate::promoted`] between its beta version and v1.
+pub(crate) fn promoted(group: &'static str, plural: &'static str) -> Conversion {
+    fn beta(object: Value) -> Value {
+        let version = if object["kind"] == "DeviceTaintRule" { "v1beta2" } else { "v1beta1" };
+        with_version(object, version)
+    }
+    Conversion { kept: (group, "v1", plural), from_kept: beta, to_kept: |object| with_version(object, "v1") }
+}
+
+fn with_version(object: Value, version: &str) -> Value {
+    let group = object["apiVersion"].as_str().and_then(|text| text.split('/').next()).unwrap_or_default();
+    let api_version = format!("{group}/{version}");
+    renamed(object, &api_version, std::iter::empty())
+}
+
 /// Fields of the object itself that have another name in the other version.
 pub type Renames = &'static [(&'static str, &'static str)];
 

@@ -14,6 +14,7 @@ pub mod names;
 pub mod node_features;
 pub mod objectmeta;
 pub mod printers;
+pub mod promoted;
 pub mod quantity;
 pub mod rbac;
 pub mod resources;

@@ -16,6 +16,7 @@ pub mod network;
 pub mod node;
 pub mod pod;
 pub mod policy;
+pub(crate) mod promoted;
 pub mod rbac;
 pub mod storage;
 pub mod workload;

@@ -9,15 +9,17 @@ mod core;
 mod device;
 mod network;
 mod policy;
+mod promoted;
 mod workload;
 
+use features::Features;
 use serde_json::Value;
 
 use crate::conversion::Conversion;
 use crate::names::NameRule;
 use crate::table::{FieldGetter, FieldReader, Printer, Resource, Scope, Sub, Verbs};
 
-/// Every built-in kind, in the order in which discovery lists groups.
+/// Returns the built-in kinds that every version serves, in the order in which discovery lists groups.
 pub fn all() -> Vec<Resource> {
     let groups: [fn() -> Vec<Resource>; 10] = [
         core::rows,
@@ -42,6 +44,16 @@ pub fn workloads() -> Vec<Resource> {
 /// Returns the kinds of `resource.k8s.io/v1beta2`, which are served only if `--runtime-config` enables them.
 pub fn beta_devices() -> Vec<Resource> {
     device::beta_rows()
+}
+
+/// Returns the kinds that are behind a feature gate which is on, in their stable version.
+pub fn gated(features: Features) -> Vec<Resource> {
+    promoted::rows(features)
+}
+
+/// Returns the beta versions of the [`gated`] kinds, which are served only if `--runtime-config` enables them.
+pub fn gated_betas(features: Features) -> Vec<Resource> {
+    promoted::beta_rows(features)
 }
 
 /// (group, version)

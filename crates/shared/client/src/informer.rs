@@ -5,6 +5,7 @@
 //! any other change, deletions included.
 
 mod cached;
+mod newer_fields;
 #[cfg(test)]
 mod packing_tests;
 mod pruning;
@@ -312,6 +313,7 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 
     fn add_page(&mut self, json: &str) -> serde_json::Result<ListMeta> {
+        let json = &*newer_fields::stashed::<K>(json);
         if let Some((items, metadata)) = self.fields.and_then(|fields| pruning::list(json, fields)) {
             for item in items {
                 self.step_with(Event::InitApply(codec::from_slice(&item)?), Some(&item));
@@ -330,6 +332,7 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 
     fn apply_event(&mut self, json: &str, is_deleted: bool) -> serde_json::Result<Option<String>> {
+        let json = &*newer_fields::stashed::<K>(json);
         // For a malformed line, the decoder tells whether it was cut off.
         let pruned = self.fields.and_then(|fields| pruning::event(json, fields));
         let object: K = pruned.as_deref().map_or_else(|| codec::from_event(json), codec::from_slice)?;

@@ -93,11 +93,15 @@ pub fn common() -> Vec<Arg> {
         ("allow-metric-labels", &[], RELABEL),
         ("allow-metric-labels-manifest", &[], RELABEL),
         ("disabled-metrics", &[], RELABEL),
-        ("emulated-version", &["1.36", "kube=1.36"], "older versions cannot be emulated"),
         ("log-json-split-stream", &["false"], "all logs go to stderr"),
         ("log-text-split-stream", &["false"], "all logs go to stderr"),
-        ("min-compatibility-version", &["1.35", "kube=1.35"], "the compatibility version is fixed"),
+        (
+            "min-compatibility-version",
+            &["1.35", "kube=1.35", "1.36", "kube=1.36"],
+            "the compatibility version is fixed",
+        ),
     ]));
+    flags.push(crate::emulation::flag());
     flags
 }
 

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use features::{Features, Gate, Version};
+
 use crate::telemetry::warn_once;
 
 const TABLE: &str = include_str!("../data/feature-gates.txt");
@@ -65,9 +67,9 @@ fn check(name: &str, value: bool, allow_unknown: bool) -> Result<Option<String>,
     }
 }
 
-/// The gates that are on.
+/// The gates that are on, and the values that were given for those whose default depends on the version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Gates(BTreeSet<&'static str>);
+pub struct Gates(BTreeSet<&'static str>, BTreeMap<Gate, bool>);
 
 impl Gates {
     /// Reads `Name=true,Other=false`. `known` are the gates that this daemon has.
@@ -80,11 +82,11 @@ impl Gates {
                 gate.ok_or_else(|| format!("unrecognized feature gate: {name}; supported gates: {}", supported()))?;
             on.extend(value.then_some(*gate));
         }
-        Ok(Self(on))
+        Ok(Self(on, BTreeMap::new()))
     }
 
     /// Reads the gates of a Kubernetes daemon. `switchable` gates take either value and start at upstream's default.
-    /// Other gates are checked against `data/feature-gates.txt`.
+    /// Every [`Gate`] also takes either value; see [`Gates::features`]. Other gates are checked against `data/feature-gates.txt`.
     pub fn kubernetes(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
         Self::checked(text, switchable, false)
     }
@@ -98,10 +100,16 @@ impl Gates {
         let mut values = pairs(text)?;
         let is_on = |gate: &&str| values.remove(*gate).unwrap_or_else(|| support(gate) == Some(Support::On));
         let on = switchable.iter().copied().filter(is_on).collect();
+        let given = Gate::all().filter_map(|gate| Some((gate, values.remove(gate.name())?))).collect();
         for (name, value) in values {
             check(name, value, allow_unknown)?.into_iter().for_each(warn_once);
         }
-        Ok(Self(on))
+        Ok(Self(on, given))
+    }
+
+    /// Returns the defaults of `version`, overridden by the given values.
+    pub fn features(&self, version: Version) -> Features {
+        self.1.iter().fold(Features::of(version), |features, (gate, is_on)| features.with(*gate, *is_on))
     }
 
     pub fn is_on(&self, name: &str) -> bool {
@@ -148,8 +156,17 @@ mod tests {
     }
 
     #[test]
+    fn given_values_override_the_defaults_of_the_version() {
+        let gates = Gates::kubernetes("SELinuxMount=false,MemoryQoS=true", &[]).expect("valid");
+        let on = |version| {
+            [Gate::SELinuxMount, Gate::MemoryQoS, Gate::HPAScaleToZero].map(|it| gates.features(version).is_on(it))
+        };
+        assert_eq!([on(Version::V1_36), on(Version::V1_37)], [[false, true, false], [false, true, true]]);
+    }
+
+    #[test]
     fn each_gate_is_listed_once() {
-        let mut seen = BTreeSet::new();
+        let mut seen = BTreeSet::from_iter(Gate::all().map(Gate::name));
         for (name, _) in table() {
             assert!(name.chars().all(char::is_alphanumeric) && seen.insert(name), "{name}");
         }

@@ -2,7 +2,7 @@
 //! notification and certificates that are reloaded when their files change.
 //!
 //! Nothing here is global except the tracing subscriber, which `telemetry::init` installs once per process, its
-//! start-up warnings, and the filter of core dumps.
+//! start-up warnings, the reported version, and the filter of core dumps.
 
 pub mod build_info;
 mod ca_names;
@@ -11,6 +11,7 @@ pub mod core_dump;
 mod crypto;
 mod direct;
 pub mod empty_flags;
+pub mod emulation;
 pub mod exposition;
 pub mod flags;
 pub mod framing;
@@ -35,7 +36,7 @@ pub mod z_pages;
 pub use telemetry::LogArgs;
 pub use tokio_util::sync::CancellationToken;
 
-/// The version every daemon reports: the API it serves, and whose it is.
+/// The version of a daemon without `--emulated-version`. See [`emulation::reported`].
 pub const VERSION: &str = "v1.36.0+coxswain";
 
 /// The CPU architecture of this build, as Kubernetes and OCI images name it.

@@ -27,7 +27,9 @@ impl Default for Metrics {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Process));
         let build = Family::<_, Gauge>::default();
-        build.get_or_create(&[("major", "1"), ("minor", "36"), ("git_version", crate::VERSION)]).set(1);
+        let version = crate::emulation::reported();
+        let (minor, git_version) = (version.minor().to_string(), version.git_version());
+        build.get_or_create(&[("major", "1".to_owned()), ("minor", minor), ("git_version", git_version)]).set(1);
         registry.register("kubernetes_build_info", "Always 1, with version information in the labels", build);
         let build = Family::<_, Gauge>::default();
         let commit = build_info::commit().unwrap_or("dev");

@@ -21,7 +21,7 @@ fn page(component: &str, name: &str, text: &str) -> (&'static str, String) {
 
 fn status(uptime_seconds: u64) -> String {
     let (hours, minutes, seconds) = (uptime_seconds / 3600, uptime_seconds / 60 % 60, uptime_seconds % 60);
-    let version = crate::VERSION.trim_start_matches('v');
+    let version = crate::emulation::reported().git_version().split_off(1);
     format!("Up: {hours} hr {minutes:02} min {seconds:02} sec\nBinary version: {version}")
 }
 

@@ -1,8 +1,9 @@
 //! The model of the built-in kinds: structure and descriptions from the generated types, merge facts from a table.
 
-mod beta_devices;
+mod betas;
 mod facts;
 mod kinds;
+mod newer;
 mod read;
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 21] = [
+const PURE: [&str; 22] = [
     "api",
     "bolt",
     "cluster-view",
@@ -15,6 +15,7 @@ const PURE: [&str; 21] = [
     "controllers",
     "csi-translation",
     "diagnosis",
+    "features",
     "field-revert",
     "gosyntax",
     "local-volumes",

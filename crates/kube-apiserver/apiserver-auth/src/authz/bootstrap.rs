@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use features::{Features, Gate};
 use k8s_openapi::api::rbac::v1::{
     AggregationRule, ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject,
 };
@@ -29,23 +30,37 @@ enum Target {
     None,
     Cluster,
     Namespaced,
+    /// A role whose gate is off.
+    Skipped,
 }
 
-/// The built-in policy.
+/// Returns the built-in policy of 1.36.
 pub fn policy() -> Policy {
-    parse(POLICY)
+    policy_with(Features::DEFAULT)
 }
 
-fn parse(text: &str) -> Policy {
+/// Returns the built-in policy, without the roles, bindings and rules whose gates are off.
+pub fn policy_with(features: Features) -> Policy {
+    parse(POLICY, features)
+}
+
+fn parse(text: &str, features: Features) -> Policy {
     let mut policy = Policy::default();
     let mut target = Target::None;
     for line in text.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#')) {
+        let (line, gate) = line.split_once(" if ").map_or((line, None), |(line, gate)| (line, Some(gate)));
+        let is_on = |name| features.is_on(Gate::named(name).expect("the built-in policy is parsed by a test"));
+        if !gate.is_none_or(is_on) {
+            target = if line.starts_with(' ') { target } else { Target::Skipped };
+            continue;
+        }
         let words: Vec<&str> = line.split_whitespace().collect();
         if line.starts_with(' ') {
             let rules = match target {
                 Target::Cluster => policy.cluster_roles.last_mut().map(|r| &mut r.rules),
                 Target::Namespaced => policy.roles.last_mut().map(|r| &mut r.rules),
                 Target::None => None,
+                Target::Skipped => continue,
             };
             rules.expect("a rule stands below a role").get_or_insert_default().push(rule(&words));
             continue;

@@ -21,6 +21,7 @@ const BUILTIN: &[(&str, &str, i32, i32)] = &[
     ("autoscaling", "v2", 17_500, 30),
     ("batch", "v1", 17_400, 15),
     ("certificates.k8s.io", "v1", 17_300, 15),
+    ("certificates.k8s.io", "v1beta1", 17_300, 9),
     ("networking.k8s.io", "v1", 17_200, 15),
     ("policy", "v1", 17_100, 15),
     ("rbac.authorization.k8s.io", "v1", 17_000, 15),
@@ -35,6 +36,8 @@ const BUILTIN: &[(&str, &str, i32, i32)] = &[
     ("resource.k8s.io", "v1", 16_200, 21),
     ("resource.k8s.io", "v1beta2", 16_200, 15),
     ("flowcontrol.apiserver.k8s.io", "v1", 16_100, 21),
+    ("storagemigration.k8s.io", "v1", 15_800, 15),
+    ("storagemigration.k8s.io", "v1beta1", 15_800, 9),
 ];
 
 /// What a version has without an APIService that says otherwise. The group of the APIServices themselves, which has none,

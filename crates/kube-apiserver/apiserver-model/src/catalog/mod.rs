@@ -14,6 +14,7 @@ use api::conversion::Conversion;
 use api::meta;
 use api::table::{Resource, Table, Verbs};
 use bytes::Bytes;
+use features::Features;
 use registry::Erased;
 use schema::{Custom, Node, Schemas};
 use serde_json::Value;
@@ -39,6 +40,8 @@ pub struct Kind {
     pub custom: Option<Arc<Custom>>,
     /// Who is asked for its objects in another version than they are in; all versions of a kind have the same.
     pub converter: Option<Arc<Converter>>,
+    /// The version and gates that its strategy follows. Custom resources have the default.
+    pub features: Features,
     /// All versions of it, when there are several.
     siblings: OnceLock<Vec<Weak<Kind>>>,
 }
@@ -84,12 +87,14 @@ pub enum VersionConversion {
 
 impl Kind {
     fn converted(row: &Arc<Resource>, kept: &Arc<Kind>, conversion: Conversion) -> Self {
+        let features = kept.features;
         let kept = (kept.clone(), VersionConversion::Builtin(conversion));
-        Self { storage_path: kept.0.storage_path.clone(), kept: Some(kept), ..Self::new(row) }
+        Self { storage_path: kept.0.storage_path.clone(), kept: Some(kept), ..Self::new(row, features) }
     }
 
-    fn new(row: &Arc<Resource>) -> Self {
-        let strategy = registry::strategy_for(&row.group, &row.version, &row.kind).unwrap_or(&DefaultStrategy);
+    fn new(row: &Arc<Resource>, features: Features) -> Self {
+        let strategy =
+            registry::strategy_with(features, &row.group, &row.version, &row.kind).unwrap_or(&DefaultStrategy);
         let strategy = Strategy::Builtin(strategy);
         let storage_path = storage_path(&row.group, &row.plural);
         let schemas = Schemas::builtin();
@@ -104,6 +109,7 @@ impl Kind {
             kept: None,
             custom: None,
             converter: None,
+            features,
             siblings: OnceLock::new(),
         }
     }
@@ -125,6 +131,7 @@ impl Kind {
             kept: kept.map(|kept| (kept, turn())),
             custom: Some(custom),
             converter,
+            features: Features::DEFAULT,
             siblings: OnceLock::new(),
         }
     }
@@ -263,6 +270,8 @@ fn storage_path_of_custom(group: &str, plural: &str) -> String {
 pub struct Catalog {
     pub table: Table,
     pub documents: Documents,
+    /// The server's emulated version and feature gates.
+    pub features: Features,
     by_plural: HashMap<String, Vec<Arc<Kind>>>,
     /// The versions of what has several, by where it is kept.
     versions: HashMap<String, Vec<Arc<Kind>>>,
@@ -274,10 +283,23 @@ impl Catalog {
         Self::new(Table::builtin())
     }
 
-    /// Of kinds that are built in.
+    /// Returns the catalog of built-in kinds, with the rules of 1.36.
     pub fn new(table: Table) -> Self {
+        Self::with_features(table, Features::DEFAULT)
+    }
+
+    /// Returns the catalog of the kinds that `features` serve without `--runtime-config`.
+    pub fn of(features: Features) -> Self {
+        Self::with_features(
+            Table::new(api::resources::all().into_iter().chain(api::resources::gated(features))),
+            features,
+        )
+    }
+
+    /// Returns the catalog of built-in kinds, with the rules that `features` select.
+    pub fn with_features(table: Table, features: Features) -> Self {
         let (converted, own): (Vec<_>, Vec<_>) = table.rows().iter().partition(|row| row.conversion.is_some());
-        let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row))).collect();
+        let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row, features))).collect();
         for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {
             let (group, version, plural) = conversion.kept;
             let kept = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
@@ -286,6 +308,7 @@ impl Catalog {
         Self {
             table,
             documents: Documents::default(),
+            features,
             by_plural: by_plural(&kinds),
             versions: versions(kinds.into_iter()),
         }
@@ -298,7 +321,7 @@ impl Catalog {
         let by_plural = by_plural(&kinds);
         let table = Table::from_shared(rows.cloned().collect());
         let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()));
-        Self { table, documents: self.documents.successor(), by_plural, versions }
+        Self { table, documents: self.documents.successor(), features: self.features, by_plural, versions }
     }
 
     /// Every version of a kind, served or not, when there are several.

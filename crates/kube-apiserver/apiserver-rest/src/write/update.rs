@@ -309,8 +309,9 @@ async fn prepare(
         keep(meta::metadata_mut(new), &mutated["metadata"], "managedFields");
         (part.check)(&old.value, new)?;
     }
-    if GatedFields::of(&kind.row, &old.value).pointers().next().is_some() {
-        let warnings = GatedFields::carry_over(&kind.row, &old.value, new.edit(Changed::Anything));
+    let gated = GatedFields::with(kind.features, &kind.row, &old.value);
+    if gated.pointers().next().is_some() {
+        let warnings = gated.carry_into(&old.value, new.edit(Changed::Anything));
         warnings.into_iter().for_each(|warning| writer.warn(warning));
     }
     apply_strategy(target, new, &old.value, ctx)?;

@@ -18,13 +18,15 @@ use crate::gated_fields::GatedFields;
 const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
 /// Versions, and how the names of those of their kinds begin that became stable with the same fields and numbers. Upstream
 /// stores a kind in its last beta for one more release.
-const ALIKE: [(&str, &[&str]); 6] = [
+const ALIKE: [(&str, &[&str]); 8] = [
     ("admissionregistration.k8s.io/v1beta1", &["ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"]),
     ("apiregistration.k8s.io/v1beta1", &["APIService"]),
+    ("certificates.k8s.io/v1beta1", &["ClusterTrustBundle", "PodCertificateRequest"]),
     ("flowcontrol.apiserver.k8s.io/v1beta3", &["FlowSchema", "PriorityLevelConfiguration"]),
     ("networking.k8s.io/v1beta1", &["IPAddress", "ServiceCIDR"]),
-    ("resource.k8s.io/v1beta2", &["DeviceClass", "Resource"]),
+    ("resource.k8s.io/v1beta2", &["Device", "Resource"]),
     ("storage.k8s.io/v1beta1", &["VolumeAttributesClass"]),
+    ("storagemigration.k8s.io/v1beta1", &["StorageVersionMigration"]),
 ];
 
 pub struct UpstreamDecoder {
@@ -84,7 +86,7 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     meta::set_type(&mut object, &kind.row);
     // As upstream does when it reads: the object may be older than some of its fields.
     let mut object = kind.to_kept(object);
-    let gated = GatedFields::of(&kept.row, &object);
+    let gated = GatedFields::with(kept.features, &kept.row, &object);
     kept.strategy.default(&mut object)?;
     gated.restore(&mut object);
     Ok(object)

@@ -45,10 +45,14 @@ pub(super) fn from_config(config: Config, options: Options) -> anyhow::Result<Se
     let overrides = texts.get("etcd-servers-overrides").and_then(|text| text.strip_prefix('[')?.strip_suffix(']'));
     let identity = file("etcd-certfile").zip(file("etcd-keyfile"));
     let versions = texts.get("runtime-config").map_or("", |text| text.trim_matches(['[', ']']));
+    let text = |flag: &str| texts.get(flag).map_or("", String::as_str);
+    let gates = crate::config::feature_gates(text("feature-gates")).map_err(anyhow::Error::msg)?;
+    let features = gates.features(daemon::emulation::parse(text("emulated-version")).map_err(anyhow::Error::msg)?);
     Ok(Settings {
+        features,
         endpoint_reconciler: reconciler(texts),
         etcd_overrides: EtcdOverrides::new(overrides.unwrap_or_default(), file("etcd-cafile"), identity)?,
-        beta_resources: runtime_config::beta_resources(versions.split(',')),
+        beta_resources: runtime_config::beta_resources(versions.split(','), features),
         config,
         options,
     })

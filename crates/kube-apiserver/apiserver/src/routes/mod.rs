@@ -13,6 +13,7 @@ use apiserver_model::catalog::Catalog;
 use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
 use apiserver_rest::bootstrap::control_plane::ControlPlaneContext as _;
+use features::Version;
 use http::{HeaderValue, Method, StatusCode};
 use schema::discovery;
 use serde_json::{Value, json};
@@ -40,7 +41,7 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     };
     Ok(match parts[..] {
         ["" | "index.html"] => Reply::ok(&index(api, &catalog)),
-        ["version"] => Reply::ok(&version()),
+        ["version"] => Reply::ok(&version(catalog.features.version())),
         ["statusz"] => z_pages::statusz(api, request)?,
         ["flagz"] => z_pages::flagz(api, request)?,
         ["api"] => discover(&api.aggregated, &catalog, api.advertised(), request, true),
@@ -94,16 +95,16 @@ fn index(api: &Api, catalog: &Arc<Catalog>) -> Value {
     json!({"paths": paths})
 }
 
-fn version() -> Value {
+fn version(emulated: Version) -> Value {
     let commit = daemon::build_info::commit().unwrap_or_default();
     json!({
         "major": "1",
-        "minor": "36",
+        "minor": emulated.minor().to_string(),
         "emulationMajor": "1",
-        "emulationMinor": "36",
+        "emulationMinor": emulated.minor().to_string(),
         "minCompatibilityMajor": "1",
-        "minCompatibilityMinor": "35",
-        "gitVersion": daemon::VERSION,
+        "minCompatibilityMinor": (emulated.minor() - 1).to_string(),
+        "gitVersion": emulated.git_version(),
         "gitCommit": commit.trim_end_matches("-dirty"),
         "gitTreeState": if commit.ends_with("-dirty") { "dirty" } else { "clean" },
         "buildDate": "1970-01-01T00:00:00Z",

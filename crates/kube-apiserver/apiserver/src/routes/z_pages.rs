@@ -16,7 +16,6 @@ use crate::state::Api;
 const COMPONENT: &str = "kube-apiserver";
 const GROUP: &str = "config.k8s.io";
 const VERSIONS: [&str; 2] = ["v1beta1", "v1alpha1"];
-const EMULATED: &str = "1.36";
 const PATHS: [&str; 7] = ["/flagz", "/healthz", "/livez", "/metrics", "/readyz", "/statusz", "/version"];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -27,21 +26,22 @@ enum Wanted<'a> {
 
 pub fn statusz(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     let up = request.now.duration_since(api.started).as_secs().max(0);
+    let version = api.builtin.features.version();
     let fields = json!({"startTime": meta::format_time(api.started), "uptimeSeconds": up,
-        "binaryVersion": daemon::VERSION.trim_start_matches('v'), "emulationVersion": EMULATED, "paths": PATHS});
-    page(request, "Statusz", fields, &status_text(api.started, up))
+        "binaryVersion": version.git_version()[1..], "emulationVersion": version.to_string(), "paths": PATHS});
+    page(request, "Statusz", fields, &status_text(version, api.started, up))
 }
 
 pub fn flagz(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     page(request, "Flagz", json!({"flags": api.config.flags}), &flags_text(&api.config.flags))
 }
 
-fn status_text(started: Timestamp, up: i64) -> String {
+fn status_text(version: features::Version, started: Timestamp, up: i64) -> String {
     let lines = [
         format!("Started: {}", started.strftime("%a %b %e %H:%M:%S UTC %Y")),
         format!("Up: {} hr {:02} min {:02} sec", up / 3600, up / 60 % 60, up % 60),
-        format!("Binary version: {}", daemon::VERSION.trim_start_matches('v')),
-        format!("Emulation version: {EMULATED}"),
+        format!("Binary version: {}", &version.git_version()[1..]),
+        format!("Emulation version: {version}"),
         format!("Paths: {}", PATHS.join(" ")),
     ];
     lines.join("\n")

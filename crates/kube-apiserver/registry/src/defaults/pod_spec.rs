@@ -82,14 +82,10 @@ fn containers(spec: &mut PodSpec) -> impl Iterator<Item = &mut Container> {
     spec.init_containers.iter_mut().flatten().chain(spec.containers.iter_mut())
 }
 
-/// Fields whose feature gates are off in 1.36.
+/// Drops the fields whose feature gates cannot be switched on. `crate::gated` handles the others.
 fn drop_gated(spec: &mut PodSpec) {
     for c in containers(spec) {
         c.lifecycle.take_if(|hooks| hooks.stop_signal.take().is_some() && *hooks == Lifecycle::default());
-    }
-    let projected = spec.volumes.iter_mut().flatten().filter_map(|v| v.projected.as_mut()?.sources.as_mut());
-    for source in projected.flatten() {
-        (source.cluster_trust_bundle, source.pod_certificate) = (None, None);
     }
 }
 

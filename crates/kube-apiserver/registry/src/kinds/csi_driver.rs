@@ -29,8 +29,6 @@ impl Strategy for Rules {
         fill(&mut spec.requires_republish, false);
         fill(&mut spec.se_linux_mount, false);
         fill(&mut spec.fs_group_policy, "ReadWriteOnceWithFSType".to_owned());
-        // Behind a feature gate that is off in 1.36.
-        spec.prevent_pod_scheduling_if_missing = None;
         if spec.volume_lifecycle_modes.as_ref().is_none_or(Vec::is_empty) {
             spec.volume_lifecycle_modes = Some(vec!["Persistent".to_owned()]);
         }

@@ -2,10 +2,11 @@
 
 // Written out, or rustfmt would not find them.
 pub mod api_service;
-mod beta_devices;
+mod beta;
 pub mod certificate_signing_request;
 pub mod cluster_role;
 pub mod cluster_role_binding;
+mod cluster_trust_bundle;
 pub mod config_map;
 pub mod controller_revision;
 pub mod cron_job;
@@ -16,6 +17,7 @@ pub mod custom_resource_definition;
 pub mod daemon_set;
 pub mod deployment;
 pub mod device_class;
+mod device_taint_rule;
 pub mod endpoint_slice;
 pub mod endpoints;
 pub mod event;
@@ -38,6 +40,7 @@ pub mod node;
 pub mod persistent_volume;
 pub mod persistent_volume_claim;
 pub mod pod;
+mod pod_certificate_request;
 pub mod pod_disruption_budget;
 pub mod pod_group;
 pub mod pod_template;
@@ -58,6 +61,7 @@ pub mod service_account;
 pub mod service_cidr;
 pub mod stateful_set;
 pub mod storage_class;
+mod storage_version_migration;
 pub mod validating_admission_policy;
 pub mod validating_admission_policy_binding;
 pub mod validating_webhook_configuration;
@@ -65,8 +69,14 @@ pub mod volume_attachment;
 pub mod volume_attributes_class;
 pub mod workload;
 
+use std::collections::HashMap;
+use std::sync::{LazyLock, Mutex, PoisonError};
+
+use api::promoted;
+use features::Features;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::gated::Gated;
 use crate::ratchet::Ratchet;
 use crate::strategy::{Context, Erased};
 
@@ -83,19 +93,57 @@ const fn row<T: k8s_openapi::Resource>(strategy: &'static dyn Erased) -> Row {
 }
 
 macro_rules! table {
+    ($($module:ident: $($path:ident)::+,)*) => {
+        &[$(row::<k8s_openapi::$($path)::+>(&Gated::new::<k8s_openapi::$($path)::+>(&Ratchet($module::Rules)))),*]
+    };
+}
+
+macro_rules! ungated_table {
     ($($module:ident: $($path:ident)::+,)*) => { &[$(row::<k8s_openapi::$($path)::+>(&Ratchet($module::Rules))),*] };
 }
 
-/// Every kind this server has rules for.
+/// The kinds that every version has, with the rules of 1.36.
 pub static TABLE: &[Row] = schema::stored_kinds!(table);
 
-/// The rules of a kind; `None` for a kind that has none here (one of a CustomResourceDefinition).
+/// The same kinds, with rules that do not handle gated fields.
+static UNGATED: &[Row] = schema::stored_kinds!(ungated_table);
+
+static PROMOTED: &[Row] = &[
+    row::<promoted::ClusterTrustBundle>(&Ratchet(cluster_trust_bundle::Rules)),
+    row::<promoted::DeviceTaintRule>(&Ratchet(device_taint_rule::Rules)),
+    row::<promoted::PodCertificateRequest>(&Ratchet(pod_certificate_request::Rules)),
+    row::<promoted::StorageVersionMigration>(&Ratchet(storage_version_migration::Rules)),
+];
+
+/// Returns the stored kinds of all versions.
+pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
+    UNGATED.iter().chain(PROMOTED)
+}
+
+/// Returns the rules of a built-in kind in 1.36, or `None` for any other kind.
 pub fn strategy_for(group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
-    if (group, version) == ("resource.k8s.io", "v1beta2") {
-        return beta_devices::strategy_for(kind);
-    }
-    let row = TABLE.iter().find(|r| r.kind == kind && r.group == group && r.version == version)?;
-    Some(row.strategy)
+    strategy_with(Features::DEFAULT, group, version, kind)
+}
+
+/// Like [`strategy_for`], for the given version and feature gates.
+pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
+    // A process uses few combinations, so each is built once and kept.
+    type Built = HashMap<(Features, [String; 3]), Option<&'static dyn Erased>>;
+    static BUILT: LazyLock<Mutex<Built>> = LazyLock::new(Mutex::default);
+    let is_beta = matches!((group, version), ("resource.k8s.io", "v1beta2") | (_, "v1beta1"));
+    let stored_version = if is_beta { "v1" } else { version };
+    let row = rows().find(|row| (row.group, row.version, row.kind) == (group, stored_version, kind))?;
+    let build = || -> Option<&'static dyn Erased> {
+        let rules = Box::leak(Box::new(Gated::with(features, row.kind, variant(features, row))));
+        if is_beta { beta::of(row, version, rules) } else { Some(rules) }
+    };
+    let key = (features, [group, version, kind].map(str::to_owned));
+    *BUILT.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_insert_with(build)
+}
+
+/// Returns the rules of a kind whose defaults or validation depend on the version or a gate.
+fn variant(_features: Features, row: &Row) -> &'static dyn Erased {
+    row.strategy
 }
 
 /// A write to the main resource keeps the status, one to `/status` keeps the spec.

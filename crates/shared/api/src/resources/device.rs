@@ -15,6 +15,7 @@ pub(super) fn rows() -> Vec<Resource> {
             .fields(&[
                 ("spec.nodeName", |slice| text(slice, "/spec/nodeName")),
                 ("spec.driver", |slice| text(slice, "/spec/driver")),
+                ("spec.pool.name", |slice| text(slice, "/spec/pool/name")),
             ])
             .printed(device::resource_slice()),
     ]

@@ -1,5 +1,6 @@
 //! The types that the model starts from; everything that they are made of follows.
 
+use api::promoted::{self, Promoted};
 use k8s_openapi::Resource;
 use k8s_openapi::api::{
     authentication::v1 as authentication, authorization::v1 as authorization, autoscaling::v1 as autoscaling_v1,
@@ -22,6 +23,11 @@ fn kind<T: Resource + JsonSchema>() -> Root {
     Root { gvk: Some(gvk), schema: |generator| generator.subschema_for::<T>() }
 }
 
+/// A stable kind whose schema is that of its beta type.
+fn promoted<T: Promoted<Beta: JsonSchema>>() -> Root {
+    Root { gvk: Some(Gvk::new(T::GROUP, T::VERSION, T::KIND)), ..part::<T::Beta>() }
+}
+
 /// A type that is no kind by itself.
 fn part<T: JsonSchema>() -> Root {
     Root { gvk: None, schema: |generator| generator.subschema_for::<T>() }
@@ -39,6 +45,10 @@ macro_rules! roots {
 pub(super) fn all() -> Vec<Root> {
     let mut all = crate::stored_kinds!(roots);
     all.extend([
+        promoted::<promoted::ClusterTrustBundle>(),
+        promoted::<promoted::DeviceTaintRule>(),
+        promoted::<promoted::PodCertificateRequest>(),
+        promoted::<promoted::StorageVersionMigration>(),
         kind::<core::Binding>(),
         kind::<core::ComponentStatus>(),
         kind::<authentication::SelfSubjectReview>(),

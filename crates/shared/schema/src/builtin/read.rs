@@ -11,7 +11,7 @@ use super::facts::Facts;
 use super::kinds::Root;
 use crate::node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};
 
-const REF_PREFIX: &str = "#/$defs/";
+pub(super) const REF_PREFIX: &str = "#/$defs/";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const MICRO_TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime";
 
@@ -22,10 +22,10 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
         let schema = (root.schema)(&mut generator);
         let name = schema.as_value().get("$ref").and_then(Value::as_str).and_then(|r| r.strip_prefix(REF_PREFIX));
         if let (Some(name), Some(gvk)) = (name, root.gvk) {
-            gvks.entry(name.to_owned()).or_default().push(gvk);
+            gvks.entry(super::newer::stable_name(name)).or_default().push(gvk);
         }
     }
-    let bodies = generator.take_definitions(false);
+    let bodies = super::newer::extend(generator.take_definitions(false));
     let mut texts = Texts::default();
     let empty = |name: &String| {
         let gvks = gvks.remove(name).unwrap_or_default();
@@ -38,8 +38,7 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
         let node = reader.definition(name, body);
         definitions[name.as_str()].node.set(node).expect("each definition is filled in once");
     }
-    let beta = super::beta_devices::derive(&definitions);
-    Schemas::new(definitions.into_iter().chain(beta).collect())
+    Schemas::new(super::betas::add(definitions))
 }
 
 /// Equal texts are kept once.

@@ -75,7 +75,8 @@ fn fields_with_few_values_are_texts() {
 fn every_zero_that_counts_is_of_an_optional_field() {
     let schemas = Schemas::builtin();
     let optional = |&(definition, field): &(&str, &str)| {
-        schemas.definition(definition).and_then(|found| found.node().field(field)).is_some_and(|field| !field.required)
+        let find = |name: &str| schemas.definition(name).and_then(|found| found.node().field(field));
+        find(definition).or_else(|| find(&definition.replace(".v1.", ".v1beta1."))).is_some_and(|field| !field.required)
     };
     let wrong: Vec<_> = facts::zeros().chain(facts::parts()).filter(|fact| !optional(fact)).collect();
     assert!(wrong.is_empty(), "{wrong:?}");

@@ -1,25 +1,21 @@
-//! The strategies of `resource.k8s.io/v1beta2`. They apply the defaults of v1, which has the same fields. The API
-//! server prepares and validates an object after it has converted it to v1.
+//! The strategies of beta versions. They apply the defaults of v1, which has the same fields. The API server prepares
+//! and validates an object after it has converted it to v1.
 
 use api::ErrorList;
+use schema::Schemas;
 use serde_json::{Error, Value};
 
-use super::{device_class, resource_claim, resource_claim_template, resource_slice};
+use super::Row;
 use crate::strategy::{Context, Erased};
 
-/// Wraps the v1 strategy of the same kind.
-struct Beta(&'static dyn Erased);
+/// The v1 strategy of a kind, with the `apiVersion` of v1 and of the beta version.
+struct Beta(&'static dyn Erased, [String; 2]);
 
-static STRATEGIES: [(&str, Beta); 4] = [
-    ("DeviceClass", Beta(&device_class::Rules)),
-    ("ResourceClaim", Beta(&resource_claim::Rules)),
-    ("ResourceClaimTemplate", Beta(&resource_claim_template::Rules)),
-    ("ResourceSlice", Beta(&resource_slice::Rules)),
-];
-
-pub(super) fn strategy_for(kind: &str) -> Option<&'static dyn Erased> {
-    let (_, strategy) = STRATEGIES.iter().find(|(name, _)| *name == kind)?;
-    Some(strategy)
+/// Wraps `rules`, the strategy of `stable`. Returns `None` if that kind does not exist in `version`.
+pub(super) fn of(stable: &Row, version: &str, rules: &'static dyn Erased) -> Option<&'static dyn Erased> {
+    Schemas::builtin().kind(stable.group, version, stable.kind)?;
+    let versions = [stable.version, version].map(|version| format!("{}/{version}", stable.group));
+    Some(Box::leak(Box::new(Beta(rules, versions))))
 }
 
 fn set_version(object: &mut Value, api_version: &str) {
@@ -30,9 +26,9 @@ fn set_version(object: &mut Value, api_version: &str) {
 
 impl Erased for Beta {
     fn default(&self, object: &mut Value) -> Result<(), Error> {
-        set_version(object, "resource.k8s.io/v1");
+        set_version(object, &self.1[0]);
         let result = self.0.default(object);
-        set_version(object, "resource.k8s.io/v1beta2");
+        set_version(object, &self.1[1]);
         result
     }
 

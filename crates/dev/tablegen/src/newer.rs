@@ -1,0 +1,132 @@
+//! Adds the fields of a later version to the parsed tree, so that every table covers them.
+//!
+//! `kubernetes/api` has no OpenAPI document, so their schemas are derived from the `.proto` files and Go markers.
+
+use serde_json::{Value, json};
+
+use crate::error::Result;
+use crate::exceptions::UNMARKED_GATES;
+use crate::openapi::{PREFIX, Schema};
+use crate::proto::Label;
+use crate::upstream::Upstream;
+use crate::{go, proto};
+
+/// The packages of the later version.
+#[derive(Default)]
+pub(crate) struct Api {
+    pub go: go::Declarations,
+    pub messages: proto::Messages,
+}
+
+/// A field that the tree does not have.
+pub(crate) struct NewerField {
+    pub definition: String,
+    pub name: String,
+    /// `None` if the whole definition is new.
+    pub gate: Option<String>,
+    is_required: bool,
+    schema: Value,
+}
+
+/// Adds each field of a served type that only `api` has, and the types that those fields use.
+pub(crate) fn add(upstream: &mut Upstream, api: &Api) -> Result<()> {
+    let served = Vec::from_iter(upstream.openapi.definitions.keys().filter(|name| upstream.is_served(name)).cloned());
+    for definition in served {
+        for name in api.go.names(&definition) {
+            if upstream.go.field(&definition, name).is_none() {
+                add_field(upstream, api, &definition, name, true)?;
+            }
+        }
+    }
+    upstream.newer.sort_by(|a, b| (&a.definition, &a.name).cmp(&(&b.definition, &b.name)));
+    Ok(())
+}
+
+fn add_field(upstream: &mut Upstream, api: &Api, definition: &str, name: &str, needs_gate: bool) -> Result<()> {
+    let Some((owner, field)) = api.go.field(definition, name) else { return Ok(()) };
+    let mut tags = api.messages.get(owner).into_iter().flatten();
+    let tag = tags.find(|tag| Some(tag.number) == field.number);
+    let tag = tag.ok_or_else(|| field.at.error(format!("{name} is missing from generated.proto")))?;
+    if owner != definition {
+        return Err(field.at.error(format!("{name} is in an embedded struct, which is not supported for new fields")));
+    }
+    let message = upstream.messages.entry(owner.to_owned()).or_default();
+    if message.iter().any(|old| old.number == tag.number) {
+        return Err(field.at.error(format!("{name} reuses the field number {}", tag.number)));
+    }
+    message.push(tag.clone());
+    upstream.go.adopt(owner, field, &api.go);
+
+    let gate = needs_gate.then(|| gate(definition, name, field)).transpose()?;
+    let is_marked = |marker| !field.marked(marker).is_empty();
+    let is_required = is_marked("required") || !(is_marked("optional") || field.omit_empty || field.omit_zero);
+    let schema = schema(api, tag).ok_or_else(|| field.at.error(format!("unsupported type {}", tag.element)))?;
+    let object = upstream.openapi.definitions.entry(definition.to_owned()).or_default();
+    let property = serde_json::from_value(schema.clone()).map_err(|error| field.at.error(error.to_string()))?;
+    object.properties.insert(name.to_owned(), with_merge_facts(property, field));
+    object.required.extend(is_required.then(|| name.to_owned()));
+    upstream.newer.push(NewerField { definition: definition.into(), name: name.into(), gate, is_required, schema });
+    add_type(upstream, api, &tag.element)
+}
+
+/// Adds a struct with all its fields, unless the tables already cover it.
+fn add_type(upstream: &mut Upstream, api: &Api, name: &str) -> Result<()> {
+    if !api.go.structs.contains_key(name) || upstream.go.structs.contains_key(name) {
+        return Ok(());
+    }
+    let map_type = api.go.atomic.contains(name).then(|| "atomic".to_owned());
+    let object = Schema { json_type: "object".into(), map_type, ..Schema::default() };
+    upstream.openapi.definitions.insert(name.to_owned(), object);
+    upstream.go.structs.insert(name.to_owned(), Vec::new());
+    api.go.names(name).into_iter().try_for_each(|field| add_field(upstream, api, name, field, false))
+}
+
+fn gate(definition: &str, name: &str, field: &go::Field) -> Result<String> {
+    let listed = UNMARKED_GATES.iter().find(|row| (row.0, row.1) == (definition, name)).map(|row| row.2);
+    let gate = listed.or_else(|| field.marked("featureGate").first().copied());
+    let missing =
+        || field.at.error(format!("{name} has no +featureGate marker; update crates/dev/tablegen/src/exceptions.rs"));
+    gate.map(str::to_owned).ok_or_else(missing)
+}
+
+fn schema(api: &Api, tag: &proto::Field) -> Option<Value> {
+    let element = match tag.element.as_str() {
+        "string" => json!({"type": "string"}),
+        "bytes" => json!({"type": "string", "format": "byte"}),
+        "bool" => json!({"type": "boolean"}),
+        format @ ("int32" | "int64") => json!({"type": "integer", "format": format}),
+        // A named slice is a message with one repeated field.
+        name if api.messages.contains_key(name) && !api.go.structs.contains_key(name) => {
+            schema(api, api.messages[name].first()?)?
+        }
+        name if name.contains('.') => json!({"$ref": format!("#/definitions/{PREFIX}{name}")}),
+        _ => return None,
+    };
+    Some(match tag.label {
+        Label::Single => element,
+        Label::Repeated => json!({"type": "array", "items": element}),
+        Label::Map => json!({"type": "object", "additionalProperties": element}),
+    })
+}
+
+fn with_merge_facts(schema: Schema, field: &go::Field) -> Schema {
+    let first = |marker| field.marked(marker).first().map(ToString::to_string);
+    let keys = Vec::from_iter(field.marked("listMapKey").into_iter().map(str::to_owned));
+    Schema {
+        list_type: first("listType"),
+        list_map_keys: (!keys.is_empty()).then_some(keys),
+        map_type: first("mapType").or_else(|| first("structType")),
+        patch_strategy: field.patch_strategy.clone(),
+        patch_merge_key: field.patch_merge_key.clone(),
+        ..schema
+    }
+}
+
+/// Returns the rows of `newer-fields.tsv`.
+pub(crate) fn schema_rows(upstream: &Upstream) -> Vec<String> {
+    let row = |NewerField { definition, name, gate, is_required, schema }: &NewerField| {
+        let presence = if *is_required { "required" } else { "optional" };
+        format!("{PREFIX}{definition}\t{name}\t{presence}\t{}\t{schema}\n", gate.as_deref().unwrap_or("-"))
+    };
+    upstream.newer.iter().map(row).collect()
+}
