@@ -58,3 +58,11 @@ pub struct Flags {
     #[command(flatten)]
     pub log: daemon::LogArgs,
 }
+
+impl Flags {
+    /// Returns the value of `--emulated-version`.
+    pub fn emulated_version(&self) -> features::Version {
+        let emulation: Result<daemon::emulation::Emulation, _> = clap::FromArgMatches::from_arg_matches(&self.fields.0);
+        emulation.unwrap_or_default().version()
+    }
+}

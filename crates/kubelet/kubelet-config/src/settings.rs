@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
+use features::{Features, Gate};
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::{self, Thresholds};
@@ -41,6 +42,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns whether a gate is on, in `featureGates` or by default in the emulated version.
+    pub fn is_on(&self, gate: Gate) -> bool {
+        self.config.feature_gates.get(gate.name()) == Some(&true)
+    }
+
     pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
         let settings = Self::new(layers::read(flags)?, flags)?;
         if settings.config.fail_swap_on {
@@ -63,6 +69,10 @@ impl Settings {
 
     fn new((mut config, mut idle): (KubeletConfiguration, Vec<String>), flags: &Flags) -> anyhow::Result<Settings> {
         idle.extend(remove_containerfs_thresholds(&mut config));
+        let defaults = Features::of(flags.emulated_version());
+        for gate in Gate::all().filter(|gate| defaults.is_on(*gate)) {
+            config.feature_gates.entry(gate.name().to_owned()).or_insert(true);
+        }
         if config.merge_default_eviction_settings {
             config.eviction_hard = eviction::defaults().into_iter().chain(config.eviction_hard).collect();
         }

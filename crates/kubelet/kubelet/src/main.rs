@@ -22,6 +22,7 @@ fn main() -> ExitCode {
     let settings = Settings::load(&flags);
     daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
     daemon::core_dump::omit_memory();
+    daemon::emulation::report(flags.emulated_version());
     match settings.and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
