@@ -93,3 +93,40 @@ fn a_served_version_that_was_promoted_is_an_error() {
     let error = tablegen::write(promoted.path(), directory().path()).expect_err("a stale exception").to_string();
     assert!(error.contains("api.scheduling.v1alpha2 no longer exists"), "{error}");
 }
+
+/// Writes a later `kubernetes/api` in which Toy has one more field, with these comment lines.
+fn newer_api(markers: &str) -> TempDir {
+    let field = format!("{markers}\tBox *Crate `json:\"box,omitempty\" protobuf:\"bytes,8\"`\n\tLabel string");
+    let more = "type Crate struct {\n\t// +listType=set\n\tSizes []int64 `json:\"sizes\" protobuf:\"varint,1\"`\n}\n";
+    let go = FILES[1].1.replace("\tLabel string", &field) + more;
+    let proto = FILES[2].1.replace("tags = 7;", "tags = 7;\n  optional Crate box = 8;")
+        + "message Crate { repeated int64 sizes = 1; }\n";
+    let root = directory();
+    for (path, text) in
+        [("toys/v1/types.go", &*go), ("toys/v1/generated.proto", &proto), ("core/v1/generated.proto", "")]
+    {
+        let path = root.path().join(path);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("writable");
+        fs::write(path, text).expect("writable");
+    }
+    root
+}
+
+#[test]
+fn a_field_of_a_later_version_is_in_every_table() {
+    let (tree, out) = (upstream(str::to_owned), directory());
+    let write = |markers| tablegen::write_with(tree.path(), Some(newer_api(markers).path()), out.path());
+    assert!(write("").expect_err("no gate").to_string().contains("box has no +featureGate marker"));
+    write("\t// +featureGate=Boxes\n").expect("valid input");
+    let tags = rows(&out, "kube-apiserver/protobuf/data/tags.txt");
+    assert!(tags[1] == "v1.crate 1:sizes" && tags[2].ends_with("7:tags 8:box>v1.crate"), "{tags:?}");
+    assert_eq!(rows(&out, "shared/schema/data/merge-facts.tsv")[1], "io.k8s.v1.Crate\tsizes\tlist-type\tset");
+    assert_eq!(rows(&out, "shared/features/data/fields.txt"), ["Toy box newer Boxes"]);
+    assert_eq!(
+        rows(&out, "shared/schema/data/newer-fields.tsv"),
+        [
+            "io.k8s.v1.Crate\tsizes\trequired\t-\t{\"items\":{\"format\":\"int64\",\"type\":\"integer\"},\"type\":\"array\"}",
+            "io.k8s.v1.Toy\tbox\toptional\tBoxes\t{\"$ref\":\"#/definitions/io.k8s.v1.Crate\"}",
+        ]
+    );
+}

@@ -11,6 +11,7 @@ mod compat;
 mod conversions;
 mod customs;
 mod egress;
+mod emulation;
 mod encodings;
 mod encryption;
 mod every_kind;
