@@ -62,11 +62,16 @@ def common(value):
     if isinstance(value, dict):
         return {key: common(member) for key, member in value.items() if key not in IGNORED}
     if isinstance(value, list):
-        return [common(item) for item in value]
+        # OpenShift's build of the API server adds this source to every ServiceAccount volume.
+        return [common(item) for item in value if not is_source(item, "openshift-service-ca.crt")]
     if isinstance(value, str):
         value = re.sub(r"[0-9a-f]{8}-[0-9a-f-]{27}", "UID", value)
         return re.sub(r"kube-api-access-\w+", "kube-api-access", value)
     return value
+
+
+def is_source(item, config_map):
+    return isinstance(item, dict) and item.keys() == {"configMap"} and item["configMap"].get("name") == config_map
 
 
 def differences(theirs, ours, path):

@@ -14,7 +14,6 @@ MASKS = {
     r"(?!2024|0001)\d{4}-\d\d-\d\dT[\d:]{8}Z": "NOW",
     r"(?<=X509SHA256=)\w+": "0" * 64,
     r'(?<="resourceVersion": ")\d+': "RV",
-    "admissionregistration.k8s.io/v1beta1": "admissionregistration.k8s.io/v1",
 }
 
 

@@ -16,13 +16,6 @@ import yaml
 from report import report
 from servers import arguments, running
 
-# Off in 1.34, taken to be on in 1.36.
-GATES = """
-ContainerRestartRules HostnameOverride EnvFiles ImageVolume StrictIPCIDRValidation RelaxedServiceNameValidation
-DeploymentReplicaSetTerminatingReplicas HPAConfigurableTolerance MutableCSINodeAllocatableCount
-DRAPartitionableDevices DRADeviceTaints DRAConsumableCapacity DRAExtendedResource DRADeviceBindingConditions
-ResourceHealthStatus
-""".split()
 REMOVE = "<removed>"
 BAD = "Bad /..%"
 VOLATILE = {"uid", "resourceVersion", "creationTimestamp", "managedFields", "lastPhaseTransitionTime"}
@@ -221,8 +214,7 @@ def main():
     parser.add_argument("--out", help="a file for the differences, as JSON lines")
     parser.add_argument("pattern", nargs="?", default="", help="a regular expression for the titles of samples")
     options = parser.parse_args()
-    gates = "--feature-gates=" + ",".join(f"{gate}=true" for gate in GATES)
-    with running(options, [gates]) as servers, open(options.out or options.dir / "differences.jsonl", "w+") as out:
+    with running(options) as servers, open(options.out or options.dir / "differences.jsonl", "w+") as out:
         request = base64.b64encode((options.dir / "admin.csr").read_bytes()).decode()
         samples = yaml.safe_load(Path(__file__).with_name("samples.yaml").read_text().replace("$CSR", request))
         del samples["parts"]

@@ -21,7 +21,6 @@ from storage import COLLECTIONS, VOLUMES, Storage
 
 NAMESPACES = ["default", "other"]
 DEVICES = "/apis/resource.k8s.io/v1"
-GATES = "--feature-gates=DRADeviceTaints=true"
 # For a scheduler's watches of different kinds to catch up with each other.
 SETTLE_SECONDS = 1
 
@@ -138,8 +137,8 @@ def main():
     threading.Thread(target=extender.serve_forever, daemon=True).start()
     counts = {"pods": 0, "fit nowhere": 0, "got devices": 0, "have volumes": 0, "differ": 0}
     with (
-        running(options, [GATES, "--runtime-config=resource.k8s.io/v1alpha3=true"]) as servers,
-        scheduler(options, "upstream", options.port, extender.server_port, GATES),
+        running(options) as servers,
+        scheduler(options, "upstream", options.port, extender.server_port),
         scheduler(options, "ours", options.port + 1, extender.server_port),
     ):
         both = Both(servers)

@@ -11,6 +11,9 @@ import time
 from collections import namedtuple
 from pathlib import Path
 
+# The minor version of both servers.
+MINOR = "36"
+
 
 class Answer(namedtuple("Answer", "code headers data")):
     @property
@@ -91,7 +94,10 @@ def running(options, upstream_flags=(), our_flags=()):
             stack.callback(process.kill)
             pids[name] = process.pid
         ports = {"upstream": options.port, "ours": options.port + 1}
-        yield [Server(options.dir, port, pids[name]).ready(name) for name, port in ports.items() if name in pids]
+        servers = [Server(options.dir, port, pids[name]).ready(name) for name, port in ports.items() if name in pids]
+        if options.upstream and (minor := servers[0].send("GET", "/version").body.get("emulationMinor")) != MINOR:
+            print(f"warning: {options.upstream} is Kubernetes 1.{minor}, not 1.{MINOR}; that hides faults", file=sys.stderr)
+        yield servers
 
 
 def run(line, **options):

@@ -7,7 +7,6 @@ import sys
 import yaml
 
 from compare import differences
-from mutate import GATES
 from recording import merged
 from servers import arguments, running
 from walk import HERE, MERGE, PLAN, Walk, stored_kinds, version_of
@@ -51,8 +50,7 @@ def paged(both, path):
 
 def main():
     options = arguments(__doc__).parse_args()
-    gates = "--feature-gates=" + ",".join(f"{gate}=true" for gate in GATES)
-    with running(options, ["--etcd-prefix=/both", gates], ["--etcd-prefix=/both"]) as both:
+    with running(options, ["--etcd-prefix=/both"], ["--etcd-prefix=/both"]) as both:
         request = base64.b64encode((options.dir / "admin.csr").read_bytes()).decode()
         samples = merged(yaml.safe_load((HERE / "samples.yaml").read_text().replace("$CSR", request)), PLAN["samples"])
         both[0].send("POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "default"}})

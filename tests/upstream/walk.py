@@ -15,7 +15,6 @@ import recording
 import wire
 from compare import differences
 from masks import NO_UID, steady, steady_bytes
-from mutate import GATES
 from recording import merged
 from servers import arguments, running
 
@@ -201,10 +200,8 @@ def main():
     options = arguments(__doc__, required=()).parse_args()
     if bool(options.upstream) == bool(options.ours):
         sys.exit(__doc__)
-    gates = ",".join(f"{gate}=true" for gate in GATES + PLAN["gates"])
-    flags = [f"--feature-gates={gates}", "--runtime-config=admissionregistration.k8s.io/v1beta1=true"]
     recorded = recording.read(RECORDED) if options.ours else {}
-    with running(options, flags) as (server,):
+    with running(options) as (server,):
         walks = walk_all(server, recorded)
     if options.upstream:
         return recording.write(RECORDED, walks)

@@ -1,25 +1,12 @@
 # What walk.py needs besides samples.yaml. After a change of either's samples: hack/compare BIN --record.
 
-# Patterns of the lines that walk.py prints, each with its reason: a change since 1.34, or docs/differences.md.
+# Patterns of the lines that walk.py prints. docs/differences.md describes each.
 exceptions:
-# Until 1.36 (ServiceCIDRStatusFieldWiping) an update wrote the status too, which left nothing for the next step to change.
-- 'ServiceCIDR, update: \.object\.(status\.conditions|.*\.f:status): .*, ours has none$'
-- 'ServiceCIDR, status: \.object\.metadata\.managedFields\.status Update status: none'
-- 'ServiceCIDR, watch: .*, ours .*"update"\], \["MODIFIED", "status"\]'
-# Warnings that came with 1.35 and 1.36.
-- 'Service lb, .*\.warnings: \[\], ours \[[^,]*spec\.externalIPs is deprecated[^,]*\]$'
-- 'CSIDriver, .*\.warnings: \[\], ours \["299 - ..spec\.serviceAccountTokenInSecrets is unset.*attributes\W*\]$'
-# 1.35 took the column of Secrets away.
-- 'ServiceAccount, table: .*, ours (\["Name[^,]*, "Age[^,]*|\["w", "AGE")\]$'
-# docs/differences.md.
 - '^autoscaling/v1 .*(/current-metrics|currentAverageValue|\.f:targetCPUUtilizationPercentage: )'
 - 'FlowSchema, .*managedFields\.(api-priority-and-fairness-config-consumer-v1 Apply|kube-apiserver Update) status: '
 - 'ValidatingAdmissionPolicy, .*((status\.(observedGeneration|typeChecking)|\.3\[0\]\.1): none|f:typeChecking\.\.: )'
 - '\.f:(parentRef|validationActions)\.\.: \{\}, ours has none$'
 - 'IPAddress, table: .*"AGE"\], ours \["10.5.0.1", "rs.a.io/ns/p"\]$'
-
-# Off in 1.34 and on in 1.36, besides those of mutate.py. Mutating policies are recorded from v1beta1.
-gates: [MutatingAdmissionPolicy]
 
 # What is not stored, and variants that are about validation only.
 left out: '^parts|Review| (edge-.*|docker|ssh|ref|local|nfs|host|iscsi|windows|resources|external|new|done)$'

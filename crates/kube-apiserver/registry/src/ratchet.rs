@@ -72,6 +72,10 @@ impl<S: Strategy<Object: Metadata<Ty = ObjectMeta>>> Strategy for Ratchet<S> {
         self.0.warnings(object)
     }
 
+    fn update_warnings(&self, new: &S::Object, old: &S::Object) -> Vec<String> {
+        self.0.update_warnings(new, old)
+    }
+
     fn status_warnings(&self, object: &S::Object) -> Vec<String> {
         self.0.status_warnings(object)
     }

@@ -103,6 +103,11 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The same for an update, if they depend on the stored object.
+    fn update_warnings(&self, new: &Self::Object, _old: &Self::Object) -> Vec<String> {
+        self.warnings(new)
+    }
+
     /// The same for a write of the status.
     fn status_warnings(&self, _object: &Self::Object) -> Vec<String> {
         Vec::new()

@@ -83,6 +83,10 @@ impl Strategy for Rules {
         Vec::from_iter(is_unsaid.then(|| ADVICE.to_owned()))
     }
 
+    fn update_warnings(&self, new: &CSIDriver, old: &CSIDriver) -> Vec<String> {
+        if new.spec.token_requests == old.spec.token_requests { Vec::new() } else { Strategy::warnings(self, new) }
+    }
+
     fn has_generation(&self) -> bool {
         true
     }

@@ -97,8 +97,12 @@ pub(super) fn check<S: Strategy>(
         Some(old) => rules.validate_update(&new, old, ctx),
         None => rules.validate_create(&new, ctx),
     };
-    let warn = if ctx.status { S::status_warnings } else { S::warnings };
-    let warnings = if errors.is_empty() { warn(rules, &new) } else { Vec::new() };
+    let warnings = match &old {
+        _ if !errors.is_empty() => Vec::new(),
+        _ if ctx.status => rules.status_warnings(&new),
+        Some(old) => rules.update_warnings(&new, old),
+        None => rules.warnings(&new),
+    };
     let metadata = [Some(&mut *new), old.as_deref_mut()].map(|object| rules.metadata_mut(object?).map(std::mem::take));
     decoded.metadata = Some(Box::new(metadata));
     Ok((errors, warnings))
