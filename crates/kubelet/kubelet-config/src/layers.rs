@@ -8,9 +8,9 @@ use serde_json::{Map, Value, json};
 
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
-use crate::lenient;
 use crate::overrides::{FLAGS, Shape};
 use crate::unsupported::{self, Field};
+use crate::{lenient, memory_qos};
 
 /// Relative to the file that names them.
 const PATHS: [&str; 6] = [
@@ -28,13 +28,23 @@ const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "po
 #[derive(Default)]
 struct Layers {
     fields: Map<String, Value>,
+    memory_qos: Map<String, Value>,
     idle: Vec<String>,
     /// Unsupported values in files, by field. A later layer can still override them.
     refused: BTreeMap<String, anyhow::Error>,
 }
 
-/// Returns the merged configuration, and the fields that were given but are ignored.
-pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
+/// The result of all layers.
+pub struct Merged {
+    pub config: KubeletConfiguration,
+    /// The values of [`memory_qos::FIELDS`].
+    pub memory_qos: Map<String, Value>,
+    /// The fields that were given but are ignored.
+    pub idle: Vec<String>,
+}
+
+/// Reads and merges all layers.
+pub fn read(flags: &Flags) -> anyhow::Result<Merged> {
     let mut all = Layers::default();
     let drop_ins = flags.config_dir.as_deref().map(drop_ins).transpose().context("--config-dir")?.unwrap_or_default();
     flags.config.iter().chain(&drop_ins).try_for_each(|path| all.add_file(path))?;
@@ -42,7 +52,7 @@ pub fn read(flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)
 }
 
 /// Like [`read`], with `document` in the place of `--config`. `--config-dir` may be missing on this host.
-pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
+pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<Merged> {
     anyhow::ensure!(document["apiVersion"] == API_VERSION, "apiVersion must be {API_VERSION}");
     let mut all = Layers::default();
     all.add_document(document, &str::to_owned)?;
@@ -52,7 +62,7 @@ pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<(Kubelet
 }
 
 /// Applies the flags to the layers from files.
-fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<(KubeletConfiguration, Vec<String>)> {
+fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
     for (flag, path, shape, _) in FLAGS {
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
         let mut names = path.split('.');
@@ -75,7 +85,7 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<(KubeletConfiguratio
         config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
         all.idle.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
     }
-    Ok((config, all.idle))
+    Ok(Merged { config, memory_qos: all.memory_qos, idle: all.idle })
 }
 
 /// In the order of their paths, from directories below as well.
@@ -124,6 +134,7 @@ impl Layers {
             Field::Met => {}
             Field::Idle if self.idle.iter().any(|known| known == field) => {}
             Field::Idle => self.idle.push(field.to_owned()),
+            Field::Ours if memory_qos::FIELDS.contains(&field) => merge(&mut self.memory_qos, field, value),
             Field::Ours => {
                 if value.is_object() || !lenient::covers(field, &value) {
                     quote_amounts(field, &mut value);

@@ -8,6 +8,7 @@ pub mod flags;
 pub mod keyring;
 mod layers;
 mod lenient;
+pub mod memory_qos;
 pub mod overrides;
 pub mod resource_managers;
 pub mod settings;

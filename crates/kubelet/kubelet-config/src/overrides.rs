@@ -172,7 +172,12 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
         "How long a soft threshold must be met before pods are evicted, such as memory.available=1m30s",
     ),
     ("fail-swap-on", "failSwapOn", Switch, "Refuse to start if swap is enabled on the node"),
-    ("feature-gates", "featureGates", Switches, "Feature gates, such as NodeSwap=true. Features cannot be switched"),
+    (
+        "feature-gates",
+        "featureGates",
+        Switches,
+        "Feature gates, such as SELinuxMount=false. They override the defaults of --emulated-version",
+    ),
     ("healthz-bind-address", "healthzBindAddress", Text, "IP address on which the healthz endpoint listens"),
     ("healthz-port", "healthzPort", Number, "Port of the healthz endpoint"),
     (

@@ -11,12 +11,14 @@ use features::{Features, Gate};
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::eviction::{self, Thresholds};
+use podsync::memory_qos::Policy;
 use podsync::shutdown::{self, Period};
 
 use crate::credential_provider::{self, Provider};
 use crate::fields::KubeletConfiguration;
 use crate::flags::Flags;
-use crate::layers;
+use crate::layers::{self, Merged};
+use crate::memory_qos;
 use crate::resource_managers::{CpuOptions, validate_reservations};
 
 /// Everything the daemon is told, checked.
@@ -48,7 +50,15 @@ impl Settings {
     }
 
     pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
-        let settings = Self::new(layers::read(flags)?, flags)?;
+        Ok(Self::load_with_memory_qos(flags)?.0)
+    }
+
+    /// Like [`Settings::load`], and also returns the policy that the `MemoryQoS` fields select.
+    ///
+    /// # Errors
+    /// Fails if the configuration is invalid, or forbids the swap that the host has.
+    pub fn load_with_memory_qos(flags: &Flags) -> anyhow::Result<(Settings, Policy)> {
+        let (settings, memory_qos) = Self::with_memory_qos(layers::read(flags)?, flags)?;
         if settings.config.fail_swap_on {
             let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
             ensure!(
@@ -56,7 +66,7 @@ impl Settings {
                 "running with swap on is not supported, please disable swap or set failSwapOn to false"
             );
         }
-        Ok(Settings { credential_providers: credential_provider::read(flags)?, ..settings })
+        Ok((Settings { credential_providers: credential_provider::read(flags)?, ..settings }, memory_qos))
     }
 
     /// Validates a `KubeletConfiguration` with the kubelet's flags, and returns the fields that would be ignored.
@@ -64,7 +74,13 @@ impl Settings {
     /// # Errors
     /// Fails as [`Settings::load`] would, except for the host's swap and credential providers.
     pub fn check(document: &serde_json::Value, flags: &Flags) -> anyhow::Result<Vec<String>> {
-        Ok(Self::new(layers::read_document(document, flags)?, flags)?.idle)
+        Ok(Self::with_memory_qos(layers::read_document(document, flags)?, flags)?.0.idle)
+    }
+
+    fn with_memory_qos(merged: Merged, flags: &Flags) -> anyhow::Result<(Settings, Policy)> {
+        let mut settings = Self::new((merged.config, merged.idle), flags)?;
+        let policy = memory_qos::parse(&merged.memory_qos, settings.is_on(Gate::MemoryQoS), &mut settings.idle)?;
+        Ok((settings, policy))
     }
 
     fn new((mut config, mut idle): (KubeletConfiguration, Vec<String>), flags: &Flags) -> anyhow::Result<Settings> {

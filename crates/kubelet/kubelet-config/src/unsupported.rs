@@ -106,7 +106,6 @@ const IDLE: &[&str] = &[
     "kubeReservedCgroup",
     "kubeletCgroups",
     "maxOpenFiles",
-    "memoryThrottlingFactor",
     "podInfraContainerImage",
     "registryBurst",
     "registryPullQPS",
@@ -124,9 +123,9 @@ const DEPENDENT: &[&str] = &["podCIDR", "showHiddenMetricsForVersion", "staticPo
 
 /// Each field with its only supported value in JSON, and the reason.
 const REFUSED_FIELDS: &[(&str, &str, &str)] = &[
+    ("defaultPodSysctls", "{}", "the alpha feature DefaultPodSysctls is not implemented"),
     ("enableControllerAttachDetach", "true", ATTACH),
     ("enableServer", "true", SERVER),
-    ("memoryReservationPolicy", r#""None""#, "the alpha feature MemoryQoS is not implemented"),
     ("qosReserved", "{}", QOS_RESERVED),
     ("readOnlyPort", "0", "the kubelet API always requires authentication"),
     ("runOnce", "false", RUN_ONCE),

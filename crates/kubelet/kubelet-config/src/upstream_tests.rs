@@ -1,7 +1,9 @@
-//! Checks that upstream's v1.36 flags and configuration files are understood.
+//! Checks that upstream's v1.36 and v1.37 flags and configuration files are understood.
 
 use clap::Parser as _;
 use clap::error::ErrorKind;
+use features::Gate;
+use podsync::memory_qos::Policy;
 use serde_json::json;
 
 use crate::fields::{API_VERSION, KIND};
@@ -44,6 +46,7 @@ const FIELDS: &str = "
     clusterDomain configMapAndSecretChangeDetectionStrategy containerLogMaxFiles containerLogMaxSize
     containerLogMaxWorkers containerLogMonitorInterval containerRuntimeEndpoint contentType cpuCFSQuota
     cpuCFSQuotaPeriod cpuManagerPolicy cpuManagerPolicyOptions cpuManagerReconcilePeriod crashLoopBackOff
+    defaultPodSysctls
     enableContentionProfiling enableControllerAttachDetach enableDebugFlagsHandler enableDebuggingHandlers
     enableProfilingHandler enableServer enableSystemLogHandler enableSystemLogQuery enforceNodeAllocatable
     eventBurst eventRecordQPS evictionHard evictionMaxPodGracePeriod evictionMinimumReclaim
@@ -97,11 +100,15 @@ topologyManagerScope: container
 ";
 
 fn load(fields: &str, flags: &str) -> Result<Settings, String> {
+    Ok(load_with_memory_qos(fields, flags)?.0)
+}
+
+fn load_with_memory_qos(fields: &str, flags: &str) -> Result<(Settings, Policy), String> {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&file, format!("\u{feff}apiVersion: {API_VERSION}\r\nkind: {KIND}\r\n{fields}")).expect("writable");
     let line = format!("kubelet --fail-swap-on=false --config={} {flags}", file.path().display());
     let flags = Flags::try_parse_from(line.split_whitespace()).map_err(|error| error.to_string())?;
-    Settings::load(&flags).map_err(|error| format!("{error:#}"))
+    Settings::load_with_memory_qos(&flags).map_err(|error| format!("{error:#}"))
 }
 
 #[test]
@@ -177,6 +184,8 @@ fn invalid_and_unsupported_values_are_refused_by_name() {
         ("enableSystemLogQuery: true", "--feature-gates=NodeLogQuery=false", "weaken security"),
         ("memorySwap: {swapBehavior: LimitedSwap}", "--feature-gates=NodeSwap=false", "weaken security"),
         ("memoryReservationPolicy: TieredReservation", "", "MemoryQoS"),
+        ("memoryReservationPolicy: Hard", "--emulated-version=1.37", "None or TieredReservation"),
+        ("defaultPodSysctls: {kernel.shmall: '1'}", "", "DefaultPodSysctls"),
         ("topologyManagerPolicy: strict", "", "topologyManagerPolicy"),
         (
             "topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}",
@@ -196,8 +205,8 @@ fn invalid_and_unsupported_values_are_refused_by_name() {
 #[test]
 fn values_that_the_first_release_ignored_only_cause_a_warning() {
     for (fields, flags, expected) in [
-        ("featureGates: {ClusterTrustBundle: true}", "", "ClusterTrustBundle"),
-        ("featureGates: {MemoryQoS: 'true'}", "", "not implemented"),
+        ("featureGates: {CSIVolumeHealth: true}", "", "CSIVolumeHealth"),
+        ("featureGates: {QOSReserved: 'true'}", "", "not implemented"),
         ("featureGates: {Removed: false}", "", "unrecognized"),
         ("featureGates: {NodeSwap: false, NodeLogQuery: false}", "", "always enabled"),
         ("featureGates: []", "", "featureGates"),
@@ -205,6 +214,8 @@ fn values_that_the_first_release_ignored_only_cause_a_warning() {
         ("", "--feature-gates=MemoryQoS=yes", "not a boolean"),
         ("", "--node-status-update-frequency=0s", "must be positive"),
         ("tracing: {samplingRatePerMillion: -1}", "", "samplingRatePerMillion"),
+        ("memoryThrottlingFactor: 2", "--feature-gates=MemoryQoS=true", "at most 1"),
+        ("memoryThrottlingFactor: 0.9", "", "memoryThrottlingFactor"),
         ("tracing: {other: 1}", "", "tracing"),
         ("topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}", "", "at least 8"),
         ("topologyManagerScope: Pod", "", "topologyManagerScope"),
@@ -218,4 +229,29 @@ fn values_that_the_first_release_ignored_only_cause_a_warning() {
         assert!(idle.concat().contains(expected), "{idle:?}");
         assert!(config.tracing.is_none() && !config.node_status_update_frequency.is_zero());
     }
+}
+
+#[test]
+fn the_emulated_version_sets_gate_defaults_that_files_and_flags_override() {
+    for (fields, flags, expected) in [
+        ("", "", false),
+        ("", "--emulated-version=1.37", true),
+        ("featureGates: {SELinuxMount: true}", "", true),
+        ("featureGates: {SELinuxMount: true}", "--emulated-version=1.37 --feature-gates=SELinuxMount=false", false),
+    ] {
+        let settings = load(fields, flags).expect("valid");
+        assert_eq!((settings.is_on(Gate::SELinuxMount), settings.idle.len()), (expected, 0), "{fields} {flags}");
+    }
+}
+
+#[test]
+fn memory_qos_enforces_only_what_is_configured() {
+    let policy = |fields, flags| {
+        let (_, policy) = load_with_memory_qos(fields, flags).expect("valid");
+        (policy.reserves, policy.throttling_factor)
+    };
+    let both = "memoryReservationPolicy: TieredReservation\nmemoryThrottlingFactor: 0.5";
+    assert_eq!(policy("", "--emulated-version=1.37"), (false, None));
+    assert_eq!(policy(both, "--emulated-version=1.37"), (true, Some(0.5)));
+    assert_eq!(policy("memoryThrottlingFactor: 0.5", ""), (false, None));
 }

@@ -138,7 +138,7 @@ async fn follow_dra_driver(deps: &Arc<dyn WatcherDeps>, socket: &Path, info: &Pl
     let endpoint = endpoint(info, socket);
     loop {
         let health = async {
-            dra_health::follow(deps.plugins(), &info.name, socket, endpoint).await;
+            dra_health::follow(deps.plugins(), info, socket, endpoint).await;
             std::future::pending().await
         };
         let error = tokio::select! { error = liveness::unreachable(endpoint) => error, never = health => never };

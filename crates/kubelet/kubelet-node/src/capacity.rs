@@ -120,6 +120,11 @@ pub fn architecture() -> &'static str {
     daemon::architecture()
 }
 
+/// Returns the text of `--version`, with the emulated version before the release and commit.
+fn kubelet_version(emulated: features::Version) -> String {
+    daemon::build_info::version().replacen(daemon::VERSION, &emulated.git_version(), 1)
+}
+
 pub fn system_info(runtime_version: String) -> NodeSystemInfo {
     let os = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
     let pretty = os.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
@@ -131,7 +136,7 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
         container_runtime_version: runtime_version,
         kernel_version: first_line("/proc/sys/kernel/osrelease"),
         kube_proxy_version: String::new(),
-        kubelet_version: daemon::build_info::version().into(),
+        kubelet_version: kubelet_version(daemon::emulation::reported()),
         operating_system: "linux".into(),
         os_image: pretty.to_owned(),
         system_uuid: if uuid.is_empty() { machine_id.clone() } else { uuid },
@@ -140,5 +145,18 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
             .ok()
             .filter(|bytes| *bytes > 0)
             .map(|bytes| NodeSwapStatus { capacity: Some(bytes) }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use features::Version;
+
+    use super::*;
+
+    #[test]
+    fn the_kubelet_version_follows_the_emulated_version_and_keeps_its_suffix() {
+        assert_eq!(kubelet_version(Version::V1_36), daemon::build_info::version());
+        assert_eq!(kubelet_version(Version::V1_37), format!("v1.37.0+coxswain.{}.dev", daemon::build_info::RELEASE));
     }
 }

@@ -17,7 +17,7 @@ use kubelet_devices::memory_manager;
 use kubelet_runtime::cgroups;
 use podsync::admit::{PREEMPTING, admit, ahead_of, bears, crowded_out, victims};
 use podsync::resize::{self, Allocation, Wish};
-use podsync::{PodRuntime, Reason, labels, pod as spec};
+use podsync::{PodRuntime, Reason, labels, newer_fields, pod as spec, sysctl};
 
 use crate::entry::Entry;
 use crate::housekeeping;
@@ -83,7 +83,8 @@ fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionStat
         // However many of the others happen to be known by now.
         others.iter_mut().for_each(|all| all.retain(|other| spec::is_static(other)));
     }
-    let (allocatable, sysctls) = (&deps.machine().allocatable, &deps.settings().config.allowed_unsafe_sysctls);
+    let allocatable = &deps.machine().allocatable;
+    let sysctls = &sysctl::allowed(&deps.settings().config.allowed_unsafe_sysctls, daemon::emulation::reported());
     let [taken, waiting] = others.each_ref().map(|all| Vec::from_iter(all.iter().map(AsRef::as_ref)));
     let others = ahead_of(pod, taken, waiting, |other, beside| {
         admit(other, beside.iter().copied(), allocatable, node.as_deref(), sysctls).is_ok()
@@ -97,6 +98,9 @@ fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionStat
     if let Some(reason) = unfit.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
         deps.events().pod(pod, Type::Warning, &reason.reason, &reason.message);
         return Err(reason);
+    }
+    if let Some(message) = newer_fields::ignored(pod, |gate| deps.settings().is_on(gate)) {
+        deps.events().pod(pod, Type::Warning, "FieldsIgnored", &message);
     }
     Ok(victims.into_iter().filter_map(|victim| preempt(deps.events(), pods, victim)).collect())
 }

@@ -92,7 +92,7 @@ async fn run_handler(
     }
     if let Some(action) = &handler.http_get {
         let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
-        let asking = http::RequestOptions { action, user_agent: http::HOOK_AGENT, timeout };
+        let asking = http::RequestOptions { action, user_agent: &http::hook_agent(), timeout };
         if http_get(&target, &asking).await? == Transport::WithoutTls {
             let host = target.authority();
             let text = format!("request to HTTPS lifecycle hook {host} got HTTP response, retry with HTTP succeeded");

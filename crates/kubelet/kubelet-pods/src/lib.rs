@@ -13,6 +13,7 @@ pub mod killer;
 mod lifecycle;
 pub mod log_rotation;
 pub mod manager;
+pub mod memory_qos;
 pub mod mirror;
 pub mod pleg;
 mod pod_state;

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Api, PostParams};
+use kube::Resource as _;
+use kube::api::{PostParams, Request};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasNode};
-use podsync::{labels, pod as spec};
+use podsync::{labels, newer_fields, pod as spec};
 
 use crate::entry::Entry;
 use crate::status_manager;
@@ -48,6 +49,13 @@ fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod 
     mirror
 }
 
+/// Creates a pod with its newer fields, which `Api::create` would drop.
+async fn create(client: &kube::Client, pod: &Pod) -> kube::Result<Pod> {
+    let body = newer_fields::encode(pod).to_string().into_bytes();
+    let request = Request::new(Pod::url_path(&(), Some(spec::namespace(pod)))).create(&PostParams::default(), body);
+    client.request(request.map_err(kube::Error::BuildRequest)?).await
+}
+
 /// Makes the mirror in the background if there is none, replaces one of another definition.
 pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
     let Some(client) = deps.api().cloned() else { return };
@@ -73,8 +81,7 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
                 },
                 None => {
                     let mirror = mirror_of(&desired.pod, deps.node().get().as_deref());
-                    let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(&mirror));
-                    match api.create(&PostParams::default(), &mirror).await {
+                    match create(&client, &mirror).await {
                         Ok(made) => {
                             entry.update(|desired| desired.mirror = Some(Arc::new(made)));
                             return;

@@ -97,7 +97,7 @@ pub fn keep_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_sec
 
 /// Records that a static pod is being removed.
 pub fn keep_removal(settings: &Settings, entry: &Entry) {
-    let pod = serde_json::to_string(&*entry.desired().pod).unwrap_or_default();
+    let pod = podsync::newer_fields::encode(&entry.desired().pod).to_string();
     keep_termination(settings, entry, Termination::Removed(pod));
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use daemon::watch_file::Watch;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
-use podsync::labels;
+use podsync::{labels, newer_fields};
 use sha2::{Digest, Sha256};
 
 use crate::manager::Pods;
@@ -101,7 +101,7 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
 /// tolerant of whatever befalls the node.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod = pod_manifest::decode(text).context("failed to parse the manifest")?;
-    let meaning = serde_json::to_string(&pod)?;
+    let meaning = meaning(&pod)?;
     ensure!(references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("spec is required")?;
     ensure!(!spec.containers.is_empty(), "spec.containers must not be empty");
@@ -143,6 +143,13 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     meta.uid = Some(uid);
     pod.status = None;
     Ok(pod)
+}
+
+/// Returns the text that identifies a manifest. It must not depend on the emulated version or on the stash's format.
+fn meaning(pod: &Pod) -> serde_json::Result<String> {
+    let restored = newer_fields::encode(pod);
+    let had_stash = pod.metadata.self_link.is_some() && restored["metadata"]["selfLink"].is_null();
+    if had_stash { Ok(restored.to_string()) } else { serde_json::to_string(pod) }
 }
 
 /// The kubelet tells containers and volumes apart by their names, and makes paths of them.
@@ -287,5 +294,22 @@ mod tests {
         check("volumes: [{name: v, projected: {sources: [{serviceAccountToken: {path: p}}]}}]", "serviceaccounts");
         check("volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]", "persistentvolumeclaims");
         check("resourceClaims: [{name: c}]", "resourceclaims");
+    }
+
+    #[test]
+    fn newer_fields_are_kept_and_change_only_the_uid_of_their_manifest() {
+        let pod = |metadata: &str, empty_dir: &str| {
+            let spec = format!("{{containers: [{{name: c}}], volumes: [{{name: v, emptyDir: {{{empty_dir}}}}}]}}");
+            parse(&format!("metadata: {{name: web, {metadata}}}\nspec: {spec}"), Path::new("/m/x"), "n1")
+                .expect("a pod")
+        };
+        let (plain, private) = (pod("", ""), pod("", "mode: 0700"));
+        assert_eq!(podsync::pod::uid(&plain), "c5ca2e443f0561e4e341a928d38034da", "as in earlier releases");
+        assert_eq!(pod("", "unknown: .inf").metadata.uid, plain.metadata.uid);
+        assert!(![&plain, &pod("", "mode: 0750")].iter().any(|other| other.metadata.uid == private.metadata.uid));
+        let saved = pod_manifest::decode(&newer_fields::encode(&private).to_string()).expect("a pod");
+        assert_eq!(newer_fields::empty_dir_mode(&saved, "v"), Ok(Some(0o700)));
+        let forged = format!("selfLink: '{}'", private.metadata.self_link.expect("a stash"));
+        assert_eq!(pod(&forged, "").metadata.self_link, None);
     }
 }

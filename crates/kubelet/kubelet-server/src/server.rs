@@ -156,7 +156,13 @@ impl Server {
             }
             ["pods"] if read => pods::list(&self.pods),
             ["runningpods"] if read => Box::pin(pods::running(self.deps.cri())).await,
-            ["configz"] if read => body::json(&json!({"kubeletconfig": self.deps.settings().config})),
+            ["configz"] if read => {
+                let mut shown = json!(config);
+                if let Some(policy) = self.deps.cgroups().memory_qos() {
+                    kubelet_config::memory_qos::encode_into(policy, &mut shown);
+                }
+                body::json(&json!({"kubeletconfig": shown}))
+            }
             ["checkpoint", namespace, pod, container] if *request.method() == Method::POST => {
                 let (query, target) = (Query::of(request.uri()), [*namespace, *pod, *container]);
                 Box::pin(checkpoint::serve(self.deps.settings(), self.deps.cri(), &self.pods, target, &query)).await

@@ -57,6 +57,17 @@ pub struct EmptyDirOptions {
 
 /// Made once in the life of its pod: mode and owner are the containers' to change from then on. `meta` remembers that.
 pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh: &EmptyDirOptions) -> Result<()> {
+    empty_dir_with_mode(source, path, meta, fresh, None)
+}
+
+/// Like [`empty_dir`]. `mode` replaces 0777, and `fsGroup` adds its permissions to it.
+pub(crate) fn empty_dir_with_mode(
+    source: &EmptyDirVolumeSource,
+    path: &Path,
+    meta: &Path,
+    fresh: &EmptyDirOptions,
+    mode: Option<u32>,
+) -> Result<()> {
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // What was in memory is gone with a restart of the node.
@@ -72,14 +83,21 @@ pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh:
         }
         other => return Err(format!("unknown storage medium {other:?}")),
     }
-    give(path, fresh.fs_group)?;
+    match mode {
+        Some(mode) => set_access(path, fresh.fs_group, mode)?,
+        None => give(path, fresh.fs_group)?,
+    }
     std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(describe(meta))
 }
 
 /// Everybody may write, and what they make belongs to the pod's group if it has one.
 pub(crate) fn give(path: &Path, fs_group: Option<i64>) -> Result<()> {
     let sticky = path.metadata().map_err(describe(path))?.permissions().mode() & 0o1000;
-    let mode = sticky | if fs_group.is_some() { 0o2777 } else { 0o777 };
+    set_access(path, fs_group, sticky | 0o777)
+}
+
+fn set_access(path: &Path, fs_group: Option<i64>, mode: u32) -> Result<()> {
+    let mode = if fs_group.is_some() { mode | 0o2770 } else { mode };
     if let Some(gid) = fs_group.and_then(|gid| u32::try_from(gid).ok()) {
         std::os::unix::fs::chown(path, None, Some(gid)).map_err(describe(path))?;
     }
@@ -177,5 +195,20 @@ mod tests {
         check("made/dir", "DirectoryOrCreate", Ok(()));
         check("made/file", "FileOrCreate", Ok(()));
         check("file", "Socket", Err("is not a socket file"));
+    }
+
+    #[test]
+    fn fs_group_adds_its_permissions_to_the_mode() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let own_group = Some(std::os::unix::fs::MetadataExt::gid(&dir.path().metadata().expect("there")).into());
+        for (mode, fs_group, expected) in [(0o750, None, 0o750), (0o1777, None, 0o1777), (0o700, own_group, 0o2770)] {
+            let [path, meta] = ["volume", "meta"].map(|name| dir.path().join(format!("{name}{mode}")));
+            // A kubelet that restarts with the gate off changes nothing.
+            for mode in [Some(mode), None] {
+                let fresh = EmptyDirOptions { fs_group, memory_bytes: None };
+                empty_dir_with_mode(&EmptyDirVolumeSource::default(), &path, &meta, &fresh, mode).expect("set up");
+                assert_eq!(path.metadata().expect("there").permissions().mode() & 0o7777, expected);
+            }
+        }
     }
 }

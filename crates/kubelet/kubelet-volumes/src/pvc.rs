@@ -187,7 +187,8 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         if let Some((_, found)) = source.claim.as_deref().filter(|_| source.rules.se_linux_mount == Some(true))
             && csi::standing(volume, pod_dir).is_none()
         {
-            selinux::reserve(deps.settings(), pod, &volume.name, found)?;
+            let is_mounted = || csi::is_mounted_without_context(deps.settings(), &source);
+            selinux::reserve(deps.settings(), pod, &volume.name, found, is_mounted)?;
         }
         acquire()?;
         return csi::setup(deps, pod, volume, &source).await;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use client::Key;
 use client::recorder::Type;
+use features::Gate;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
 use kubelet_common::blocking;
@@ -186,7 +187,10 @@ async fn one(
             Some(huge) if huge.starts_with("HugePages") => Some(podsync::resources::page_size(pod, huge)?),
             _ => memory_volume_bytes(pod, source.size_limit.as_ref(), &deps.machine().allocatable),
         };
-        directory::empty_dir(source, &path, &meta, &directory::EmptyDirOptions { fs_group, memory_bytes })?;
+        let is_on = deps.settings().is_on(Gate::EmptyDirVolumeMode);
+        let mode = if is_on { podsync::newer_fields::empty_dir_mode(pod, &volume.name)? } else { None };
+        let options = directory::EmptyDirOptions { fs_group, memory_bytes };
+        directory::empty_dir_with_mode(source, &path, &meta, &options, mode)?;
         return Ok(((path, false), None));
     }
     if let Some(source) = &volume.host_path {

@@ -23,13 +23,14 @@ use kubelet_node::certificates::{self, Role, bootstrap};
 use kubelet_node::{capacity, csi_limits, eviction, image_gc, kernel, lease, register, shutdown};
 use kubelet_pods::manager::Pods;
 use kubelet_pods::worker::WorkerDeps;
-use kubelet_pods::{admission, pleg, static_pods};
+use kubelet_pods::{admission, memory_qos, pleg, static_pods};
 use kubelet_runtime::cgroups::Cgroups;
 use kubelet_runtime::images::Images;
 use kubelet_server::auth::Authenticator;
 use kubelet_server::{pod_resources, server, tls};
 use kubelet_volumes::token::Tokens;
 use kubelet_volumes::{directory, propagation};
+use podsync::memory_qos::Policy;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::task::TaskTracker;
 
@@ -57,6 +58,18 @@ fn start_tracing(settings: &Settings) -> anyhow::Result<Option<traces::Provider>
 
 /// Everything that can fail does so here, before anything runs.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
+    build_with_memory_qos(settings, Policy::default(), token).await
+}
+
+/// Like [`build`], with the policy from [`Settings::load_with_memory_qos`].
+///
+/// # Errors
+/// Fails if the node's directories, sockets or credentials cannot be set up.
+pub async fn build_with_memory_qos(
+    settings: Settings,
+    policy: Policy,
+    token: &CancellationToken,
+) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
         directory::seclude(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
@@ -77,6 +90,8 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     let bound = if settings.config.enforces_allocatable() { &machine.enforced } else { &machine.capacity };
     let milli = |name: &str| bound.get(name).map_or(0, podsync::quantity::milli);
     let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
+    let allocatable_memory = machine.allocatable.get("memory").map_or(0, podsync::quantity::value);
+    let cgroups = memory_qos::configure(cgroups, &settings, policy, allocatable_memory)?;
     let api = bootstrap::connect(&settings).await?;
     let recorder = api.clone().map(|api| Recorder::new(api, "kubelet", Some(&settings.node_name)));
     let events = Events::new(recorder);
@@ -156,6 +171,8 @@ impl App {
         tasks.spawn(token.clone().run_until_cancelled_owned(pod_resources));
         let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
+        let updating = memory_qos::reconcile(self.ctx.clone(), self.pods.clone());
+        tasks.spawn(token.clone().run_until_cancelled_owned(updating));
         tasks.spawn(pleg::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
         tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone(), token.clone()));
         tasks.spawn(eviction::run(self.ctx.clone(), self.pods.clone(), token.clone()));

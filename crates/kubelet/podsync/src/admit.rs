@@ -13,7 +13,7 @@ use crate::eviction::Pressure;
 use crate::plan::Reason;
 use crate::qos::Qos;
 use crate::victim::{EVICTED, may_end};
-use crate::{pod as spec, qos, quantity, resources, sysctl, vanished};
+use crate::{newer_fields, pod as spec, qos, quantity, resources, sysctl, vanished};
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
@@ -29,6 +29,7 @@ pub fn admit<'a>(
         return Err(Reason::new("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"));
     }
     sysctl::admit(pod, sysctls)?;
+    newer_fields::check_supported(pod, None)?;
     fits(pod, running.clone(), allocatable)?;
     if let Some(node) = node {
         suits(pod, &PodInfo::new(pod), &NodeInfo::new(node))?;

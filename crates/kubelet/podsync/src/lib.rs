@@ -16,6 +16,8 @@ pub mod image_gc;
 pub mod image_name;
 pub mod labels;
 pub mod memory;
+pub mod memory_qos;
+pub mod newer_fields;
 pub mod phase;
 pub mod plan;
 pub mod pod;

@@ -3,6 +3,7 @@
 //! Safe ones concern nobody but the pod; the others a node's owner has to allow, and only what the kernel keeps apart
 //! for each pod can be allowed at all.
 
+use features::Version;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::plan::Reason;
@@ -22,6 +23,14 @@ const SAFE: [&str; 12] = [
     "net.ipv4.tcp_syncookies",
     "net.ipv4.tcp_wmem",
 ];
+
+const SAFE_SINCE_1_37: [&str; 2] = ["net.ipv4.tcp_notsent_lowat", "net.ipv4.tcp_slow_start_after_idle"];
+
+/// Returns the patterns for [`admit`]: the configured ones, and the sysctls that `version` adds to the safe ones.
+pub fn allowed(configured: &[String], version: Version) -> Vec<String> {
+    let added = SAFE_SINCE_1_37.into_iter().filter(|_| version >= Version::V1_37);
+    configured.iter().cloned().chain(added.map(str::to_owned)).collect()
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Namespace {
@@ -144,5 +153,14 @@ mod tests {
         check("vm.swappiness", false);
         check("*", false);
         check("net.*.x", false);
+    }
+
+    #[test]
+    fn two_more_are_safe_since_1_37() {
+        for name in SAFE_SINCE_1_37 {
+            let pod = pod_of(json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}}));
+            let admitted = [Version::V1_36, Version::V1_37].map(|version| admit(&pod, &allowed(&[], version)).is_ok());
+            assert_eq!(admitted, [false, true], "{name}");
+        }
     }
 }

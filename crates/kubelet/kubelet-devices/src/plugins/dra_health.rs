@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 
 use super::Plugins;
-use super::wire::dra_health::dra_resource_health_client::DraResourceHealthClient;
-use super::wire::dra_health::{DeviceHealth, HealthStatus, NodeWatchResourcesRequest};
+use super::wire::dra_health::{DeviceHealth, HealthStatus, NodeWatchResourcesRequest, NodeWatchResourcesResponse};
+use super::wire::registration::PluginInfo;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -61,13 +63,23 @@ fn truncate(message: String) -> String {
     format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES - 3)])
 }
 
+/// Returns the method of the newest health service that a driver has. Both versions have the same messages.
+fn method(info: &PluginInfo) -> &'static str {
+    if info.supported_versions.iter().any(|service| service == "v1.DRAResourceHealth") {
+        "/v1.DRAResourceHealth/NodeWatchResources"
+    } else {
+        "/v1alpha1.DRAResourceHealth/NodeWatchResources"
+    }
+}
+
 /// Keeps the reports of the driver that registered through `socket` current. Returns if it has no health service.
-pub async fn follow(plugins: &Plugins, name: &str, socket: &Path, endpoint: &Path) {
+pub async fn follow(plugins: &Plugins, info: &PluginInfo, socket: &Path, endpoint: &Path) {
+    let name = info.name.as_str();
     let reports = Arc::new(Mutex::new(Reports::default()));
     plugins.dra_health.add(name, socket, reports.clone());
-    let mut client = DraResourceHealthClient::new(cri::lazy_channel(endpoint));
+    let mut client = Grpc::new(cri::lazy_channel(endpoint));
     loop {
-        let error = Box::pin(watch(plugins, &mut client, &reports)).await.err();
+        let error = Box::pin(watch(plugins, &mut client, method(info), &reports)).await.err();
         tracing::debug!(?error, driver = name, "DRA health stream ended");
         if !std::mem::take(&mut reports.lock().0).is_empty() {
             plugins.health_changes.notify_one();
@@ -81,10 +93,14 @@ pub async fn follow(plugins: &Plugins, name: &str, socket: &Path, endpoint: &Pat
 
 async fn watch(
     plugins: &Plugins,
-    client: &mut DraResourceHealthClient<Channel>,
+    client: &mut Grpc<Channel>,
+    method: &'static str,
     reports: &Mutex<Reports>,
 ) -> tonic::Result<()> {
-    let mut stream = client.node_watch_resources(NodeWatchResourcesRequest {}).await?.into_inner();
+    client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
+    let (request, path) = (tonic::Request::new(NodeWatchResourcesRequest {}), PathAndQuery::from_static(method));
+    let codec = tonic_prost::ProstCodec::<_, NodeWatchResourcesResponse>::default();
+    let mut stream = client.server_streaming(request, path, codec).await?.into_inner();
     loop {
         let expiry = reports.lock().0.values().map(|(_, expiry)| *expiry).min();
         let next = tokio::time::timeout_at(expiry.unwrap_or_else(|| Instant::now() + MAX_TIMEOUT), stream.message());
@@ -116,6 +132,14 @@ mod tests {
             assert_eq!(reports.get("", ""), ("Unhealthy", Some("é".repeat(510) + "...")));
             assert!(reports.update(Vec::new(), now + Duration::from_secs(lifetime)));
             assert_eq!(reports.get("", ""), UNKNOWN);
+        }
+    }
+
+    #[test]
+    fn the_v1_service_is_used_if_the_driver_registers_it() {
+        for (service, version) in [("v1.DRAResourceHealth", "/v1."), ("v1.DRAPlugin", "/v1alpha1.")] {
+            let supported_versions = vec!["v1alpha1.DRAResourceHealth".to_owned(), service.to_owned()];
+            assert!(method(&PluginInfo { supported_versions, ..PluginInfo::default() }).starts_with(version));
         }
     }
 }

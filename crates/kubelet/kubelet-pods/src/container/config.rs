@@ -54,6 +54,8 @@ fn confinement(settings: &Settings, wanted: &ContainerRequest<'_>) -> cri::v1::L
 pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> Result<ContainerConfig, String> {
     let ContainerRequest { pod, container, .. } = *wanted;
     security::check_non_root(pod, container, wanted.image)?;
+    // Admission does not see ephemeral containers that are added later, nor pods that another kubelet started.
+    podsync::newer_fields::check_supported(pod, Some(&container.name)).map_err(|reason| reason.message)?;
     let environment = interruptible(environment(deps, wanted)).await??;
     let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
     let (command, args) = (expand(&container.command)?, expand(&container.args)?);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 
-use super::http::PROBE_AGENT;
+use super::http::probe_agent;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct CheckRequest {
@@ -26,7 +26,7 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
     let address = format!("{host}:{port}");
     let call = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.and_then(|to| to.user_agent(PROBE_AGENT)).map_err(|e| e.to_string())?;
+        let endpoint = endpoint.and_then(|to| to.user_agent(probe_agent())).map_err(|e| e.to_string())?;
         let channel = endpoint.connect().await.map_err(|_| {
             format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout))
         })?;

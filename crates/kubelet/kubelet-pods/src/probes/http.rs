@@ -23,8 +23,20 @@ const MAX_HEADERS: usize = 1000;
 const MAX_REQUESTS: usize = 10;
 const ESCAPED: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
+/// The user agent of probes at 1.36.
 pub const PROBE_AGENT: &str = "kube-probe/1.36";
+/// The user agent of lifecycle hooks at 1.36.
 pub const HOOK_AGENT: &str = "kube-lifecycle/1.36";
+
+/// Returns the user agent of probes in the emulated version.
+pub(crate) fn probe_agent() -> String {
+    format!("kube-probe/{}", daemon::emulation::reported())
+}
+
+/// Returns the user agent of lifecycle hooks in the emulated version.
+pub(crate) fn hook_agent() -> String {
+    format!("kube-lifecycle/{}", daemon::emulation::reported())
+}
 
 #[derive(Debug)]
 pub struct ProbeResponse {

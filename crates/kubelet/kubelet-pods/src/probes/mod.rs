@@ -188,7 +188,7 @@ impl Task {
         let ip = ips.unwrap_or_default();
         if let Some(action) = &self.probe.http_get {
             let target = http::Target::of(&self.container, action, &ip)?;
-            let asking = http::RequestOptions { action, user_agent: http::PROBE_AGENT, timeout };
+            let asking = http::RequestOptions { action, user_agent: &http::probe_agent(), timeout };
             return Ok(judge_http(http::get(&target, &asking).await));
         }
         let failed = |result: Result<(), String>| result.map_or_else(Report::Failure, |()| Report::Success);

@@ -474,7 +474,7 @@ impl Worker {
     }
 
     fn weigh_class(&self, pod: &Pod) {
-        if podsync::qos::class(pod) == podsync::qos::Qos::Burstable {
+        if podsync::qos::class(pod) == podsync::qos::Qos::Burstable || self.deps.cgroups().memory_qos().is_some() {
             self.deps.cgroups().weigh(&self.pods.active_except(""));
         }
     }

@@ -4,6 +4,7 @@
 //! Groups are found and removed whoever has made them.
 
 mod files;
+mod memory_qos;
 mod slices;
 
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use podsync::qos::{self, Qos};
 use podsync::resources::{self, Limits};
 
 use self::files::Hierarchy;
+use self::memory_qos::MemoryQos;
 use crate::containerd;
 
 /// Lifts a quota, where 0 leaves it as it is.
@@ -69,6 +71,7 @@ pub struct Cgroups {
     gives_processors: bool,
     kills_singly: bool,
     allows_swap: bool,
+    memory_qos: Option<MemoryQos>,
     pod_pids: Option<i64>,
     /// The process limit of all pods together.
     allocatable_pids: Option<i64>,
@@ -94,6 +97,7 @@ impl Cgroups {
             gives_processors: config.cpu_manager_policy == "static",
             kills_singly: config.single_process_oom_kill,
             allows_swap: allows_swap(config),
+            memory_qos: None,
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
             allocatable_pids: max_tasks().and_then(|capacity| allocatable_pids(config, capacity)),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
@@ -147,9 +151,10 @@ impl Cgroups {
         }
     }
 
-    /// Returns [`Cgroups::for_runtime`] with the container's share of swap.
+    /// Returns [`Cgroups::for_runtime`] with the container's share of swap and its memory QoS.
     pub fn for_container(&self, pod: &Pod, container: &Container, limits: Limits) -> cri::v1::LinuxContainerResources {
         let mut linux = self.for_runtime(limits);
+        linux.unified.extend(self.memory_qos_files(pod, container, limits.memory_bytes));
         if self.allows_swap {
             let [node_memory, node_swap] = machine::meminfo(["MemTotal", "SwapTotal"]);
             let swap = podsync::swap::limit(pod, container, node_memory, node_swap);
@@ -203,6 +208,7 @@ impl Cgroups {
         let burstable = pods.iter().filter(|pod| qos::class(pod) == Qos::Burstable);
         let shares = resources::cpu_shares(resources::requested_milli(burstable.map(AsRef::as_ref), "cpu"));
         self.burstable_shares.store(shares, Ordering::Relaxed);
+        self.count_memory_requests(pods);
     }
 
     /// Brings the groups that the pods' live in up to date.
@@ -225,7 +231,8 @@ impl Cgroups {
     async fn try_to_settle(&self) -> anyhow::Result<()> {
         let mut weighed = self.weighed.lock().await;
         let weighing = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
-        if weighed.is_none() {
+        let are_new = weighed.is_none();
+        if are_new {
             let told = containerd::cgroup_driver(&self.cri)
                 .await
                 .context("failed to get the cgroup driver from the container runtime")?;
@@ -239,7 +246,7 @@ impl Cgroups {
             self.create(&self.class(BURSTABLE), weighing(shares), None).await?;
             *weighed = Some(shares);
         }
-        Ok(())
+        self.protect_ancestors(are_new).await
     }
 
     /// Or changes its limits.
@@ -251,6 +258,7 @@ impl Cgroups {
             self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
         }
         self.create(&group, limits, self.pod_pids).await?;
+        self.apply_memory_qos(pod).await?;
         // systemd does not manage the hugetlb controller, so both drivers write its files.
         for (size, bytes) in resources::pod_huge_page_limits(pod).into_iter().filter(|_| self.per_qos) {
             self.hierarchy.limit_huge_pages(&self.parent(pod), &size, bytes)?;

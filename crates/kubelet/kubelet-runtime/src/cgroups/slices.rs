@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use podsync::memory_qos::Values;
 use podsync::resources::{self, Limits};
 use zbus::{OwnedObjectPath, Variant};
 
@@ -81,6 +82,14 @@ pub async fn create(path: &str, limits: Limits, pids: Option<i64>, is_unified: b
         started => started.map(drop),
     };
     result.with_context(|| format!("failed to create or update systemd unit {name}"))
+}
+
+/// Sets the memory protection and throttling of a slice.
+pub async fn set_memory_values(path: &str, values: Values) -> anyhow::Result<()> {
+    let all = [("MemoryMin", values.min), ("MemoryLow", values.low), ("MemoryHigh", values.high.unwrap_or(u64::MAX))];
+    let all = all.map(|(key, value)| (key, Variant::new(value)));
+    let set = connect().await?.set_unit_properties(name(path), true, &all).await;
+    set.with_context(|| format!("failed to update systemd unit {}", name(path)))
 }
 
 /// Queues a job that stops the slice and its processes.

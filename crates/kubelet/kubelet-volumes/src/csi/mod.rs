@@ -120,6 +120,13 @@ pub(crate) fn needs_relabel(volume: &Volume, pod_dir: &Path) -> bool {
     mount.is_some_and(|(_, options)| options.split(',').any(|option| option == "seclabel"))
 }
 
+/// Whether any pod has had this volume mounted without an SELinux context.
+pub(crate) fn is_mounted_without_context(settings: &Settings, source: &Source) -> bool {
+    let is_same = |held: &VolumeState| held.driver == source.driver && held.handle == source.handle;
+    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    all.iter().any(|held| is_same(held) && held.is_asked && held.selinux_context.is_none())
+}
+
 /// How full a published volume is, if its driver tells.
 pub async fn usage(settings: &Settings, plugins: &Plugins, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
     let held = checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;

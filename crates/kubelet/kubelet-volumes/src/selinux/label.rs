@@ -25,10 +25,13 @@ pub fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 ///
 /// The result is `None` if the pod opts out, or sets no level so that the runtime picks a random one.
 pub fn of_volume(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
+    let policy = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.se_linux_change_policy.as_deref());
+    if policy == Some("Recursive") { Ok(None) } else { of_containers(pod, volume, default) }
+}
+
+/// Like [`of_volume`], whatever the pod's `seLinuxChangePolicy`.
+pub fn of_containers(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
-    if context.and_then(|context| context.se_linux_change_policy.as_deref()) == Some("Recursive") {
-        return Ok(None);
-    }
     let mut labels = BTreeSet::new();
     for container in spec::init_containers(pod).iter().chain(spec::containers(pod)) {
         let own = container.security_context.as_ref().and_then(|context| context.se_linux_options.as_ref());
