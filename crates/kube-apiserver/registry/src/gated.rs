@@ -35,6 +35,9 @@ impl Gated {
 
     /// Validates the newer fields that a write adds, changes or removes.
     fn validate_newer(&self, new: &Value, old: Option<&Value>, ctx: &Context, errors: &mut ErrorList) {
+        if self.features.is_on(features::Gate::SELinuxMount) {
+            crate::selinux_policy::allow_mount_option(new, errors);
+        }
         // A status write keeps the stored spec, and may be validated without it.
         if ctx.status {
             return;
@@ -111,8 +114,12 @@ impl Erased for Gated {
         ctx: &Context,
         decoded: &mut Decoded,
     ) -> Result<(ErrorList, Vec<String>), Error> {
-        let (mut errors, warnings) = self.rules.check_with(new, old, ctx, decoded)?;
+        let (mut errors, mut warnings) = self.rules.check_with(new, old, ctx, decoded)?;
+        let was_refused = !errors.is_empty();
         self.validate_newer(new, old, ctx, &mut errors);
+        if was_refused && errors.is_empty() {
+            warnings = self.rules.warnings(new)?;
+        }
         Ok((errors, warnings))
     }
 

@@ -16,6 +16,7 @@ pub mod pod_amounts;
 pub mod pod_security;
 pub mod quota;
 mod ratchet;
+mod selinux_policy;
 pub mod strategy;
 pub mod validation;
 pub mod warnings;

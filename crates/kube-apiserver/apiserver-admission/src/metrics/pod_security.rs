@@ -5,9 +5,6 @@ use apiserver_model::metrics::{Counters, plain};
 use prometheus_client::registry::Registry;
 use registry::pod_security::{Level, Standard, Version};
 
-/// Later versions share a series: a label may name any.
-const OWN_MINOR: u64 = 36;
-
 /// Its operation, `pod` or `controller`, and its subresource.
 type Write = [&'static str; 3];
 
@@ -34,9 +31,11 @@ impl PodSecurityMetrics {
     }
 
     pub fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {
+        // Later versions share a series: a label may name any.
+        let own_minor = u64::from(daemon::emulation::reported().minor());
         let version: Text = match (standard.level, standard.version) {
             (Level::Privileged, _) | (_, Version::Latest) => "latest".into(),
-            (_, Version::Minor(minor)) if minor <= OWN_MINOR => format!("v1.{minor}").into(),
+            (_, Version::Minor(minor)) if minor <= own_minor => format!("v1.{minor}").into(),
             _ => "future".into(),
         };
         let [decision, level, mode] =

@@ -63,6 +63,11 @@ fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     Some(settings.defaults.under(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0)
 }
 
+/// Returns the standard to check. Messages and metrics show the one that the namespace names.
+fn effective(a: &Attributes<'_>, standard: Standard) -> Standard {
+    standard.at(a.listers.builtin().features.version())
+}
+
 fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
     [
         if a.old.is_none() { "create" } else { "update" },
@@ -81,7 +86,7 @@ fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
     note(a, "enforce-policy", || policy.enforce.to_string());
     let lazy = &mut LazyPod::new(pod);
-    let found = lazy.findings(policy.enforce)?;
+    let found = lazy.findings(effective(a, policy.enforce))?;
     a.pod_security_metrics.evaluated(counted_as(a), "enforce", policy.enforce, found.is_empty());
     if found.is_empty() {
         return advise(a, policy, lazy);
@@ -93,7 +98,7 @@ fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
 /// Tells the audit and the client.
 fn advise(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
     let mut words = |mode: &'static str, standard: Standard| {
-        let found = pod.findings(standard)?;
+        let found = pod.findings(effective(a, standard))?;
         if found.is_empty() {
             return Ok(None);
         }
@@ -193,5 +198,7 @@ fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
     let unchecked =
         |error| a.writer.warn(format!("an existing pod in namespace {namespace:?} was not checked: {error}"));
     let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().map_err(unchecked).ok()).filter(counts);
-    apart(|| pod_security::warnings(namespace, enforce, pods)).into_iter().for_each(|warning| a.writer.warn(warning));
+    let server = a.listers.builtin().features.version();
+    let warnings = apart(|| pod_security::warnings_at(server, namespace, enforce, pods));
+    warnings.into_iter().for_each(|warning| a.writer.warn(warning));
 }

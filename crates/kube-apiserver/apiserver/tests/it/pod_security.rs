@@ -78,3 +78,23 @@ async fn pods_meet_the_standard_of_their_namespace() {
         assert_eq!(crate::metrics::sum(&c, &format!("pod_security_{name}_total"), labels).await, 1.0, "{labels}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_latest_baseline_and_selinux_policies_follow_the_emulated_version() {
+    let sysctls = json!({"sysctls": [{"name": "net.ipv4.tcp_notsent_lowat", "value": "1"}]});
+    let contexts = [("tuned", sysctls), ("labeled", json!({"seLinuxChangePolicy": "MountOption"}))];
+    for (version, expected) in [("1.36", [403, 422]), ("1.37", [201, 201])] {
+        let h = Harness::with_flags(&[&format!("--emulated-version={version}")]).await;
+        let c = h.admin();
+        let labels = json!({"pod-security.kubernetes.io/enforce": "baseline"});
+        assert_eq!(c.post(NAMESPACES, &namespace(labels)).await.0, 201);
+        let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
+        assert_eq!(c.post(&format!("{NAMESPACES}/strict/serviceaccounts"), &account).await.0, 201);
+        for ((name, context), expected) in contexts.iter().zip(expected) {
+            let mut object = pod(name);
+            object["spec"]["securityContext"] = context.clone();
+            let (code, answer) = c.post(&format!("{NAMESPACES}/strict/pods"), &object).await;
+            assert_eq!(code, expected, "{version}: {answer}");
+        }
+    }
+}

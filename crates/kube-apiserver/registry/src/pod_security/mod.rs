@@ -134,6 +134,15 @@ impl Version {
     }
 }
 
+impl Standard {
+    /// Returns the standard that a server of this version checks: `latest` and later versions mean its own.
+    #[must_use]
+    pub fn at(self, server: features::Version) -> Self {
+        let minor = server.minor().into();
+        if self.version.is_since(minor) { Self { version: Version::Minor(minor), ..self } } else { self }
+    }
+}
+
 impl fmt::Display for Standard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.level.name())?;
@@ -161,10 +170,20 @@ pub fn details(findings: &[Finding]) -> String {
 
 /// What to tell who asks for a stricter standard than the pods of the namespace meet.
 pub fn warnings(namespace: &str, standard: Standard, pods: impl IntoIterator<Item = Pod>) -> Vec<String> {
+    warnings_at(features::Version::default(), namespace, standard, pods)
+}
+
+/// Like [`warnings`], for a server of the given version.
+pub fn warnings_at(
+    server: features::Version,
+    namespace: &str,
+    standard: Standard,
+    pods: impl IntoIterator<Item = Pod>,
+) -> Vec<String> {
     let mut falling_short: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pod in pods {
         let Some(spec) = &pod.spec else { continue };
-        let findings = check(standard, &pod.metadata, spec);
+        let findings = check(standard.at(server), &pod.metadata, spec);
         if !findings.is_empty() {
             let reasons: Vec<&str> = findings.iter().map(|finding| finding.reason).collect();
             falling_short.entry(reasons.join(", ")).or_default().push(text(&pod.metadata.name).to_owned());

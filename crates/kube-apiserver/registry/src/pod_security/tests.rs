@@ -76,6 +76,18 @@ fn baseline_of_pods() {
 }
 
 #[test]
+fn the_sysctls_of_1_37_need_that_policy_version_and_that_server() {
+    let names = ["net.ipv4.tcp_slow_start_after_idle", "net.ipv4.tcp_notsent_lowat"];
+    let pod = pod(json!({"securityContext": {"sysctls": names.map(|name| json!({"name": name, "value": "1"}))}}));
+    let allowed = |server| {
+        let versions = [Version::Minor(36), Version::Minor(37), Version::Latest];
+        versions.map(|version| found(standard(Level::Baseline, version).at(server), &pod).is_empty())
+    };
+    assert_eq!(allowed(features::Version::V1_36), [false; 3]);
+    assert_eq!(allowed(features::Version::V1_37), [false, true, true]);
+}
+
+#[test]
 fn restricted_asks_for_more() {
     let restricted = standard(Level::Restricted, Version::Latest);
     assert_eq!(

@@ -62,7 +62,13 @@ pub static TABLE: &[Check] = &[
     baseline("seccompProfile_baseline", &[(0, seccomp_baseline::check_0), (19, seccomp_baseline::check_19)]),
     baseline(
         "sysctls",
-        &[(0, sysctls::check_0), (27, sysctls::check_27), (29, sysctls::check_29), (32, sysctls::check_32)],
+        &[
+            (0, sysctls::check_0),
+            (27, sysctls::check_27),
+            (29, sysctls::check_29),
+            (32, sysctls::check_32),
+            (37, sysctls::check_37),
+        ],
     ),
     baseline("windowsHostProcess", &[(0, windows_host_process::check)]),
     restricted(

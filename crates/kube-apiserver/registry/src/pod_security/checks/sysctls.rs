@@ -4,7 +4,7 @@ use super::Finding;
 use crate::pod_security::subject::Subject;
 
 /// In the order in which they came to be held safe.
-const SAFE: [&str; 12] = [
+const SAFE: [&str; 14] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
     "net.ipv4.tcp_syncookies",
@@ -17,6 +17,8 @@ const SAFE: [&str; 12] = [
     "net.ipv4.tcp_keepalive_probes",
     "net.ipv4.tcp_rmem",
     "net.ipv4.tcp_wmem",
+    "net.ipv4.tcp_slow_start_after_idle",
+    "net.ipv4.tcp_notsent_lowat",
 ];
 
 pub fn check_0(pod: &Subject<'_>) -> Option<Finding> {
@@ -32,6 +34,10 @@ pub fn check_29(pod: &Subject<'_>) -> Option<Finding> {
 }
 
 pub fn check_32(pod: &Subject<'_>) -> Option<Finding> {
+    check(pod, &SAFE[..12])
+}
+
+pub fn check_37(pod: &Subject<'_>) -> Option<Finding> {
     check(pod, &SAFE)
 }
 
