@@ -122,9 +122,9 @@ mod tests {
             let error = command.clone().try_get_matches_from(arguments).err().map(|error| error.to_string());
             Ok(verdict(error.is_none(), &error.unwrap_or_default()))
         };
-        let arguments = ["--gate=1", "--gates=WatchList=true,KMSv1=true,PodsAPI=true", "--mode=ABAC"];
+        let arguments = ["--gate=1", "--gates=WatchList=true,KMSv1=true,QOSReserved=true", "--mode=ABAC"];
         let (errors, _) = collect(arguments.map(str::to_owned).into(), validate).expect("runs");
-        let expected = ["'--gate'", "gate KMSv1", "gate PodsAPI", "'ABAC'"];
+        let expected = ["'--gate'", "gate KMSv1", "gate QOSReserved", "'ABAC'"];
         assert_eq!(errors.len(), expected.len(), "{errors:?}");
         assert!(errors.iter().zip(expected).all(|(error, text)| error.contains(text)), "{errors:?}");
     }

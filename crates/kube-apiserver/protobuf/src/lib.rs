@@ -10,6 +10,7 @@ mod decode;
 mod encode;
 mod form;
 mod frame;
+mod pod;
 mod tags;
 mod union;
 mod wire;
@@ -17,6 +18,7 @@ mod wire;
 pub use decode::{Unknown, decode, envelope};
 pub use encode::{encode, escaped, has_form};
 pub use frame::{envelope_head, field, field_head, watch_frame, wrap};
+pub use pod::encode_pod;
 pub use wire::Error;
 
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";

@@ -1,7 +1,7 @@
 //! What is known about one pod, shared between its worker, its sources and the HTTPS API.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 
 use daemon::CancellationToken;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -10,7 +10,7 @@ use kubelet_volumes::volume::Volumes;
 use parking_lot::Mutex;
 use podsync::resize::Allocation;
 use podsync::{PodRuntime, Probed, Reason};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::checkpoint_writer::CheckpointWriter;
 use crate::sandbox_record::SandboxRecord;
@@ -28,6 +28,17 @@ pub const OWN_CONDITIONS: [&str; 7] = [
 
 /// Of one pod at a time: each takes two open files and some buffers.
 const MAX_LOG_READERS: usize = 256;
+
+static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+
+/// Returns a receiver that is notified when a pod is added or forgotten, or its [`Entry::pod`] may have changed.
+pub fn changes() -> watch::Receiver<()> {
+    CHANGES.subscribe()
+}
+
+pub(crate) fn notify_change() {
+    CHANGES.send_replace(());
+}
 
 /// The newest word of the pod's source.
 #[derive(Debug, Clone)]
@@ -117,6 +128,7 @@ impl Entry {
     pub fn update(&self, change: impl FnOnce(&mut Desired)) {
         change(&mut self.desired.lock());
         self.updated.notify_one();
+        notify_change();
     }
 
     pub fn evict(&self, reason: Reason, grace_seconds: i64) {
@@ -163,6 +175,7 @@ impl Entry {
         let runs = view.runtime.any_running();
         *self.view.lock() = view;
         self.unseen.cancel();
+        notify_change();
         if !runs {
             std::mem::take(&mut *self.heirs.lock()).values().filter_map(Weak::upgrade).for_each(|heir| heir.wake());
         }

@@ -305,7 +305,7 @@ mod tests {
         };
         let (plain, private) = (pod("", ""), pod("", "mode: 0700"));
         assert_eq!(podsync::pod::uid(&plain), "c5ca2e443f0561e4e341a928d38034da", "as in earlier releases");
-        assert_eq!(pod("", "unknown: .inf").metadata.uid, plain.metadata.uid);
+        assert_eq!(pod("", "unknown: {[1]: a}").metadata.uid, plain.metadata.uid);
         assert!(![&plain, &pod("", "mode: 0750")].iter().any(|other| other.metadata.uid == private.metadata.uid));
         let saved = pod_manifest::decode(&newer_fields::encode(&private).to_string()).expect("a pod");
         assert_eq!(newer_fields::empty_dir_mode(&saved, "v"), Ok(Some(0o700)));

@@ -25,9 +25,9 @@ impl From<Bytes> for Body {
 }
 
 impl Body {
-    pub(crate) fn with_trailer_frame(data: Bytes, trailers: http::HeaderMap) -> Body {
-        let frames = [Frame::data(data), Frame::trailers(trailers)].map(Ok);
-        Body(StreamBody::new(tokio_stream::iter(frames)).boxed_unsync())
+    /// A body of data and trailer frames.
+    pub(crate) fn with_frames(frames: impl futures::Stream<Item = Frame<Bytes>> + Send + 'static) -> Body {
+        Body(StreamBody::new(frames.map(Ok)).boxed_unsync())
     }
 
     /// What is sent into the channel, until its sender is dropped.

@@ -5,12 +5,14 @@
 pub mod auth;
 pub mod body;
 mod checkpoint;
+mod grpc;
 mod log_query;
 pub mod logs;
 pub mod metrics;
 pub mod node_logs;
 pub mod pod_resources;
 pub mod pods;
+pub mod pods_api;
 mod preauth;
 pub mod request;
 pub mod server;

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use client::{Informer, Recorder};
 use daemon::CancellationToken;
 use daemon::health::Health;
+use features::Gate;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::api::Api;
 use kube::runtime::watcher;
@@ -27,7 +28,7 @@ use kubelet_pods::{admission, memory_qos, pleg, static_pods};
 use kubelet_runtime::cgroups::Cgroups;
 use kubelet_runtime::images::Images;
 use kubelet_server::auth::Authenticator;
-use kubelet_server::{pod_resources, server, tls};
+use kubelet_server::{pod_resources, pods_api, server, tls};
 use kubelet_volumes::token::Tokens;
 use kubelet_volumes::{directory, propagation};
 use podsync::memory_qos::Policy;
@@ -45,6 +46,7 @@ pub struct App {
     tls: tls::Tls,
     plugins: (Watcher, UnixListener),
     pod_resources: UnixListener,
+    pods_api: Option<UnixListener>,
     tracing: Option<traces::Provider>,
 }
 
@@ -130,7 +132,9 @@ pub async fn build_with_memory_qos(
     });
     let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx.settings, &ctx.plugins)?);
     let pod_resources = pod_resources::bind(&ctx.settings)?;
-    Ok(App { plugins, pod_resources, tracing, ctx, pods: Arc::default(), health, api_listener, health_listener, tls })
+    let pods_api = ctx.settings.is_on(Gate::PodsAPI).then(|| pods_api::bind(&ctx.settings)).transpose()?;
+    let pods = Arc::default();
+    Ok(App { plugins, pod_resources, pods_api, tracing, ctx, pods, health, api_listener, health_listener, tls })
 }
 
 /// Without any of them the node would be Ready, and deaf.
@@ -169,6 +173,9 @@ impl App {
         let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
         let pod_resources = pod_resources::run(self.ctx.clone(), self.pods.clone(), self.pod_resources);
         tasks.spawn(token.clone().run_until_cancelled_owned(pod_resources));
+        if let Some(listener) = self.pods_api {
+            tasks.spawn(token.clone().run_until_cancelled_owned(pods_api::run(self.pods.clone(), listener)));
+        }
         let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
         let updating = memory_qos::reconcile(self.ctx.clone(), self.pods.clone());

@@ -11,7 +11,7 @@ use kubelet_volumes::volume_manager;
 use podsync::pod as spec;
 
 use super::{Worker, WorkerDeps};
-use crate::entry::Entry;
+use crate::entry::{Entry, notify_change};
 use crate::manager::{Pods, is_same, key};
 use crate::{admission, mirror, pod_state, status_manager};
 
@@ -108,6 +108,7 @@ impl Pods {
 
     fn spawn(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: Arc<Entry>) {
         self.table.lock().entries.insert(entry.uid.clone(), entry.clone());
+        notify_change();
         tokio::spawn(self.clone().supervise(deps.clone(), entry));
     }
 
@@ -156,6 +157,7 @@ impl Pods {
         table.ended.remove(uid);
         let restored = table.restored.remove(uid);
         drop(table);
+        notify_change();
         if let Some(pod) = restored {
             self.start(deps, pod);
         }
