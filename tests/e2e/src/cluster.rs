@@ -77,6 +77,9 @@ impl Cluster {
         let mounts = Vec::from_iter(python_dirs()?.iter().chain([&root]).map(|dir| format!("--mount={dir}:ro")));
         all.extend(mounts.iter().map(String::as_str).filter(|mount| !mount.starts_with("--mount=/usr")));
         all.push("--no-restart");
+        // This alpha gate affects only the pods that use its field. A running cluster cannot gain it.
+        all.push("--extra-arg=kube-apiserver=--feature-gates=EmptyDirVolumeMode=true");
+        all.push("--extra-arg=kubelet=--feature-gates=EmptyDirVolumeMode=true");
         let store = std::env::var("COXSWAIN_STORE").unwrap_or_default();
         if !store.is_empty() {
             all.extend(["--store", &store]);

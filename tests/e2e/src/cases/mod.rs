@@ -8,6 +8,7 @@ mod customs;
 mod deployments;
 mod devices;
 mod down;
+mod emulation;
 mod faults;
 mod hostile;
 mod lifecycle;
@@ -154,6 +155,10 @@ cases![ALL:
     csi_migration::in_tree_volumes_use_their_csi_driver,
     volumes::staging_errors_do_not_block_deletion,
     volumes::selinux_labels_reach_the_driver_or_the_runtime,
+    volumes::selinux_mounts_outlive_a_change_of_version,
+    emulation::workloads_keep_the_mode_of_an_empty_dir,
+    emulation::static_pods_keep_newer_fields,
+    emulation::a_kubelet_changes_its_version_and_restarts_nothing,
     workloads::an_autoscaler_follows_the_load,
     workloads::daemon_sets_cover_the_nodes,
     workloads::jobs_complete_and_cron_jobs_start_them,

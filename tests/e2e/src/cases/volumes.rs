@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
+use super::emulation::at_version;
 use super::termination::pod;
 use crate::cluster::{Cluster, PATIENCE, contains, eventually};
 
@@ -111,7 +112,55 @@ fn relabelled(c: &Cluster, pod: &str) -> anyhow::Result<String> {
     Ok(paths.join(" "))
 }
 
+pub fn selinux_mounts_outlive_a_change_of_version(c: &Cluster) -> anyhow::Result<()> {
+    let driver = super::devices::plugin(c, "volumes")?;
+    c.sh_in("node-2", SELINUX_POLICY)?;
+    let rules = "apiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: disk.example.com}
+spec: {attachRequired: false, seLinuxMount: true}\n";
+    let disk = |name| {
+        volume(name, &format!("mountOptions: [{name}], csi: {{driver: disk.example.com, volumeHandle: {name}}}"))
+    };
+    c.apply(&[rules, &disk("old"), &disk("new"), &disk("opted-out")].concat())?;
+    c.await_json("pvc old new opted-out", "{.items[*].status.phase}", "Bound Bound Bound")?;
+    let create = |name: &str, claim: &str, context: &str| {
+        let spec = format!(
+            "securityContext: {{{context}}}, volumes: [{{name: v, persistentVolumeClaim: {{claimName: {claim}}}}}]"
+        );
+        c.apply(&pod(name, "trap exit TERM; sleep 800 & wait", "volumeMounts: [{name: v, mountPath: /v}]", &spec))
+    };
+    let (own, other) = ("seLinuxOptions: {level: s1}", "seLinuxOptions: {level: s2}");
+    let runs = |name, claim, context| create(name, claim, context).and_then(|_| super::devices::runs(c, name));
+    let conflicts = |name, claim| {
+        create(name, claim, other)?;
+        eventually(PATIENCE, || contains(&c.k(&format!("describe pod {name}"))?, &["conflicting SELinux labels"]))?;
+        c.k(&format!("delete pod {name} --now")).map(drop)
+    };
+    let recursive = format!("{own}, seLinuxChangePolicy: Recursive");
+    at_version(c, "1.36", || runs("old-1", "old", own))?;
+    at_version(c, "1.37", || {
+        runs("old-2", "old", own)?;
+        runs("new-1", "new", own)?;
+        runs("opted-out", "opted-out", &recursive)?;
+        conflicts("other-1", "old")
+    })?;
+    at_version(c, "1.36", || runs("new-2", "new", own).and_then(|()| conflicts("other-2", "new")))?;
+    let calls = driver.text();
+    let published =
+        |flags| calls.lines().filter(|call| call.starts_with("NodePublish") && call.contains(flags)).count();
+    let flags = [r#"["old"]"#, r#"["new", "context=\"u:r:file_t:s1\""]"#, r#"["opted-out"]"#];
+    ensure!(flags.map(published) == [2, 2, 1] && !calls.contains("NodeUn"), "{calls}");
+    c.k("delete pod old-1 old-2 new-1 new-2 opted-out --now")?;
+    c.k("delete pvc,pv old new opted-out")?;
+    c.k("delete csidriver/disk.example.com")?;
+    c.sh_in("node-2", "rm -r /selinux /etc/selinux")?;
+    driver.stop()
+}
+
 pub fn selinux_labels_reach_the_driver_or_the_runtime(c: &Cluster) -> anyhow::Result<()> {
+    at_version(c, "1.36", || only_read_write_once_pod_gets_a_context(c))
+}
+
+fn only_read_write_once_pod_gets_a_context(c: &Cluster) -> anyhow::Result<()> {
     let driver = super::devices::plugin(c, "volumes")?;
     c.sh_in("node-2", SELINUX_POLICY)?;
     let rules = "apiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: disk.example.com}

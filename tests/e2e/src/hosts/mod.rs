@@ -23,6 +23,7 @@ mod living;
 mod load;
 mod machine;
 mod machines;
+mod memory_qos;
 mod numa;
 mod offline_images;
 mod orphans;
@@ -173,9 +174,11 @@ pub const MACHINE: &[Case] = cases![
     machine::debian_becomes_a_cluster_by_one_command,
     machine::pods_live_on_its_kernel,
     numa::pods_are_aligned_to_numa_nodes_and_use_swap,
+    memory_qos::memory_qos_follows_the_configuration_with_cgroupfs,
     machine::volumes_are_mounted_by_nfs,
     machine::a_worker_joins_and_the_machine_loses_power,
     machine::systemd_keeps_the_cgroups_of_a_hardened_cluster,
+    memory_qos::memory_qos_follows_the_configuration_with_systemd,
     wireguard::wireguard_is_needed_to_hide_pod_payloads,
     wireguard::wireguard_leaves_no_pod_payload_in_a_capture,
     wireguard::wireguard_serves_node_ports_to_control_plane_hosts,
