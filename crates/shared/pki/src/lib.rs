@@ -10,6 +10,8 @@ pub mod jws;
 pub mod key;
 pub mod kubeconfig;
 pub mod layout;
+pub mod pem;
+pub mod pod_key;
 pub mod request;
 pub mod signature;
 pub mod token;
