@@ -28,7 +28,7 @@ use crate::plugins::{
     custom_warnings, declared_features, default_classes, default_tolerations, deny_external_ips, event_rate_limit,
     extended_resource_toleration, image_policy, limit_ranger, namespace_exists, namespace_lifecycle, node_restriction,
     node_token, owner_references, pod_groups, pod_node_selector, pod_resize, pod_security, policy_parameters, priority,
-    privileged, runtime_class, service_account, storage_protection, taint_nodes, toleration_restriction,
+    privileged, runtime_class, service_account, signers, storage_protection, taint_nodes, toleration_restriction,
     topology_labels,
 };
 use crate::resource_quota;
@@ -158,6 +158,10 @@ async fn validating_plugins(api: &dyn AdmissionContext, a: &Attributes<'_>, obje
     let owners = owner_references::validate(a, object, |kind: &Gvk| resource_of(api, kind));
     run(api, OwnerReferencesPermissionEnforcement, Step::Validate, a.operation, owners).await?;
     check::<certificates::Certificates>(api, a, object).await?;
+    if signers::ClusterTrustBundleAttest::applies_to(a) {
+        check::<signers::ClusterTrustBundleAttest>(api, a, object).await?;
+    }
+    check::<signers::PodCertificateSigning>(api, a, object).await?;
     check::<claim_resize::PersistentVolumeClaimResize>(api, a, object).await?;
     check::<pod_groups::PodGroupWorkloadExists>(api, a, object).await?;
     check::<declared_features::NodeDeclaredFeatureValidator>(api, a, object).await?;

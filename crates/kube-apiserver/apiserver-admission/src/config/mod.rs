@@ -18,14 +18,14 @@ pub use self::compat::PluginId;
 use self::file::Settings;
 
 /// Plugins that are on by default upstream, but active only with feature gates that cannot be enabled here.
-const GATED: [&str; 2] = ["ClusterTrustBundleAttest", "JobValidation"];
+const GATED: [&str; 1] = ["JobValidation"];
 
 /// Upstream's deprecated plugins, which are not implemented.
 const MISSING: [&str; 2] = ["AlwaysAdmit", "AlwaysDeny"];
 
 /// An admission plugin that flags can enable and disable, by its upstream name.
 ///
-/// Those listed before `AlwaysPullImages` are enabled by default.
+/// Those listed before `AlwaysPullImages`, and `ClusterTrustBundleAttest`, are enabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
 #[non_exhaustive]
@@ -67,6 +67,7 @@ pub enum PluginName {
     OwnerReferencesPermissionEnforcement,
     PodNodeSelector,
     PodTolerationRestriction,
+    ClusterTrustBundleAttest,
 }
 
 impl PluginName {
@@ -78,13 +79,13 @@ impl PluginName {
     }
 
     fn is_enabled_by_default(self) -> bool {
-        (self as usize) < Self::AlwaysPullImages as usize
+        (self as usize) < Self::AlwaysPullImages as usize || self == Self::ClusterTrustBundleAttest
     }
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct AdmissionFlags {
-    /// Admission plugins to enable. Those listed before AlwaysPullImages are enabled by default
+    /// Admission plugins to enable. Those listed before AlwaysPullImages, and ClusterTrustBundleAttest, are enabled by default
     #[arg(long, value_delimiter = ',', value_name = "PLUGINS", value_parser = enabled_plugin())]
     enable_admission_plugins: Vec<NamedPlugin>,
     /// Admission plugins to disable. Accepts the same names as --enable-admission-plugins
@@ -182,10 +183,14 @@ mod tests {
             Vec::from_iter(PluginName::value_variants().iter().copied().filter(|plugin| flags.is_enabled(*plugin)))
         };
         let mut expected = enabled(&[]);
+        assert_eq!(expected.pop(), Some(PluginName::ClusterTrustBundleAttest));
         assert_eq!((expected.len(), expected.last()), (26, Some(&PluginName::ResourceQuota)));
         expected.retain(|plugin| *plugin != PluginName::Priority);
         expected.extend([PluginName::AlwaysPullImages, PluginName::NamespaceExists]);
         let enable = "--enable-admission-plugins=NamespaceExists,AlwaysPullImages";
-        assert_eq!(enabled(&[enable, "--disable-admission-plugins=Priority,PodNodeSelector"]), expected);
+        assert_eq!(
+            enabled(&[enable, "--disable-admission-plugins=Priority,PodNodeSelector,ClusterTrustBundleAttest"]),
+            expected
+        );
     }
 }

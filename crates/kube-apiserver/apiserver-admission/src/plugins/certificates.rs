@@ -14,7 +14,7 @@ use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
-const GROUP: &str = "certificates.k8s.io";
+pub(super) const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 /// Records the requester of a CSR, and runs the enabled certificate checks.
@@ -77,14 +77,17 @@ fn is_signed(old: &Value, new: &Value) -> bool {
     ["certificate", "conditions"].iter().any(|field| old["status"][field] != new["status"][field])
 }
 
-/// For the signer itself, or for all of its domain.
-fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
+/// Whether the user has `verb` on the signer itself, or on all signers of its domain.
+pub(super) fn may_act_for_signer(a: &Attributes<'_>, signer: &str, verb: &str) -> bool {
     let domain = signer.split_once('/').map_or(signer, |(domain, _)| domain);
-    let allowed = [signer, &format!("{domain}/*")].iter().any(|name| {
+    [signer, &format!("{domain}/*")].iter().any(|name| {
         let asked = authz::Attributes::resource(verb, GROUP, "signers", "", name);
         a.authorizer.decide(a.writer.user, &asked).allowed
-    });
-    if allowed {
+    })
+}
+
+fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> Result<(), ApiError> {
+    if may_act_for_signer(a, signer, verb) {
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");

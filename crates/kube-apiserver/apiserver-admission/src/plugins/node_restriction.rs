@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::{ApiError, meta};
 use serde_json::Value;
 
-use super::certificates;
+use super::{certificates, node_certificate};
 use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
@@ -72,6 +72,9 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         ("", "persistentvolumeclaims", "status") => check_claim(a, object, node),
         ("", "persistentvolumeclaims", _) => Err(a.refuse(meta::name(object), "may only update PVC status")),
         ("certificates.k8s.io", "certificatesigningrequests", "") if a.old.is_none() => check_request(a, object),
+        ("certificates.k8s.io", "podcertificaterequests", _) => {
+            Box::pin(node_certificate::check(a, object, node)).await
+        }
         ("resource.k8s.io", "resourceslices", _) if object["spec"]["nodeName"] != node => {
             let verb = a.operation.name().to_lowercase();
             let why = format!("can only {verb} ResourceSlice with the same NodeName as the requesting node");

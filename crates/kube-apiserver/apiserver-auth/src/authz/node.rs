@@ -24,6 +24,8 @@ pub struct Nodes {
     volumes: Arc<Cache>,
     attachments: Arc<Cache>,
     slices: Arc<Cache>,
+    /// `None` while PodCertificateRequests are not served.
+    certificate_requests: Option<Arc<Cache>>,
     references: PodReferences,
     volumes_by_claim: Mutex<VolumesByClaim>,
     /// Where a pod's node is in the fields of its entries.
@@ -37,12 +39,15 @@ impl Nodes {
     pub fn new(caches: &Caches) -> Option<Self> {
         let pods = caches.get("pods")?.clone();
         let node_field = pods.kind.row.selectable.iter().position(|(name, _)| name == "spec.nodeName")?;
-        let role =
-            bootstrap::policy().cluster_roles.into_iter().find(|role| role.metadata.name.as_deref() == Some(ROLE))?;
+        let role = bootstrap::policy_with(pods.kind.features)
+            .cluster_roles
+            .into_iter()
+            .find(|role| role.metadata.name.as_deref() == Some(ROLE))?;
         Some(Self {
             volumes: caches.get("persistentvolumes")?.clone(),
             attachments: caches.get("volumeattachments")?.clone(),
             slices: caches.get("resourceslices")?.clone(),
+            certificate_requests: caches.get("podcertificaterequests").cloned(),
             references: PodReferences::default(),
             volumes_by_claim: Mutex::default(),
             rules: role.rules.unwrap_or_default(),
@@ -100,6 +105,11 @@ impl Nodes {
                 demand(sub.is_empty(), "cannot authorize ResourceSlice subresources")?;
                 return self.slices(node, asked);
             }
+            ("certificates.k8s.io", "podcertificaterequests", sub) => {
+                demand(self.certificate_requests.is_some(), "")?;
+                demand(sub.is_empty(), "nodes may not access the status subresource of PodCertificateRequests")?;
+                return self.of_certificate_requests(node, asked);
+            }
             ("", "nodes", sub) => return of_node(node, asked, sub),
             ("", "pods", sub) => return self.of_pods(node, asked, sub),
             _ => {}
@@ -120,6 +130,18 @@ impl Nodes {
                       delete, deletecollection"
                     .to_owned(),
             ),
+        }
+    }
+
+    fn of_certificate_requests(&self, node: &str, asked: &Attributes) -> Result<(), String> {
+        match &*asked.verb {
+            "create" => Ok(()),
+            "get" => self.related(node, asked),
+            "list" | "watch" => demand(
+                asked.selects("spec.nodeName", node),
+                "can only list/watch podcertificaterequests with nodeName field selector",
+            ),
+            verb => Err(format!("nodes may not {verb} podcertificaterequests")),
         }
     }
 
@@ -148,6 +170,9 @@ impl Nodes {
                 .is_some_and(|volume| is_made_by(node, &volume) || self.is_mounted(node, &volume)),
             "volumeattachments" => on_node(&self.attachments),
             "resourceslices" => on_node(&self.slices),
+            "podcertificaterequests" => (self.certificate_requests.as_ref())
+                .and_then(|cache| cache.get(&format!("{namespace}/{name}")))
+                .is_some_and(|request| request.value()["spec"]["nodeName"] == node),
             "secrets" => self.is_used(node, namespace, "secrets", name) || self.opens_volume(node, namespace, name),
             resource => self.is_used(node, namespace, resource, name),
         };
@@ -269,6 +294,7 @@ mod tests {
             volumes: cache("persistentvolumes", "", &[volume, foreign]),
             attachments: cache("volumeattachments", "storage.k8s.io", &[]),
             slices: cache("resourceslices", "resource.k8s.io", &[]),
+            certificate_requests: None,
             node_field: node_field.expect("a field"),
             references: PodReferences::default(),
             volumes_by_claim: Mutex::default(),

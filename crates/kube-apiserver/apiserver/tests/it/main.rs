@@ -41,6 +41,7 @@ mod outbound;
 mod outsider;
 mod patches;
 mod placement;
+mod pod_certificates;
 mod pod_security;
 mod policies;
 mod policy_inputs;

@@ -6,6 +6,7 @@
 pub mod admission;
 pub mod affinity;
 pub mod balancer;
+pub(crate) mod certificate;
 pub mod condition;
 pub mod container;
 pub mod crd;

@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::volume_mount::descending;
 use super::{
-    Error, ErrorList, Path, each, env, forbid_set, items, json, maybe_name, maybe_one_of, names, required,
+    Error, ErrorList, Path, certificate, each, env, forbid_set, items, json, maybe_name, maybe_one_of, names, required,
     required_name, resources, selector, text, volume_driver,
 };
 
@@ -301,6 +301,7 @@ fn paths(p: &VolumeProjection) -> Vec<&str> {
     all.extend(items.into_iter().flatten().flatten().map(|i| i.path.as_str()));
     all.extend(p.downward_api.iter().flat_map(|d| d.items.iter().flatten()).map(|i| i.path.as_str()));
     all.extend(p.cluster_trust_bundle.iter().map(|t| t.path.as_str()));
+    all.extend(p.pod_certificate.iter().flat_map(certificate::source_paths).map(|(_, target)| target));
     all
 }
 
@@ -328,6 +329,16 @@ fn projection(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
         downward_file(item, &path.child("downwardAPI"), errs);
     }
     token(p, &path.child("serviceAccountToken"), errs);
+    if let Some(source) = &p.cluster_trust_bundle {
+        let path = path.child("clusterTrustBundle");
+        certificate::bundle_source(source, &path, errs);
+        local_path(&source.path, &path.child("path"), errs);
+    }
+    if let Some(source) = &p.pod_certificate {
+        let path = path.child("podCertificate");
+        certificate::certificate_source(source, &path, errs);
+        certificate::source_paths(source).for_each(|(field, target)| local_path(target, &path.child(field), errs));
+    }
 }
 
 fn token(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {

@@ -68,7 +68,24 @@ fn projected(source: &VolumeProjection) -> Option<Source<'_>> {
         .chain(source.secret.iter().map(|of| keys(&of.items, "Secret", &of.name)))
         .chain(fields.map(|paths| (paths, "DownwardAPI", None)))
         .chain(source.service_account_token.iter().map(|of| (vec![&*of.path], "ServiceAccountToken", None)))
+        .chain(
+            source
+                .cluster_trust_bundle
+                .iter()
+                .map(|of| (vec![&*of.path], "ClusterTrustBundle", of.name.as_deref().or(of.signer_name.as_deref()))),
+        )
         .next()
+}
+
+fn pod_certificate(source: &VolumeProjection) -> impl Iterator<Item = Source<'_>> {
+    let files = source.pod_certificate.iter().flat_map(|of| {
+        [
+            (text(&of.certificate_chain_path), "PodCertificate chain"),
+            (text(&of.key_path), "PodCertificate key"),
+            (text(&of.credential_bundle_path), "PodCertificate credential bundle"),
+        ]
+    });
+    files.filter(|(path, _)| !path.is_empty()).map(|(path, sort)| (vec![path], sort, None))
 }
 
 fn shown((_, sort, name): &Source<'_>) -> String {
@@ -90,7 +107,8 @@ fn files(volume: &Volume, found: &mut Vec<String>) {
         }
     }
     let sources = || volume.projected.iter().flat_map(|of| of.sources.iter().flatten());
-    for pair in overlaps(&sources().filter_map(projected).collect::<Vec<_>>()) {
+    let all = sources().flat_map(|source| projected(source).into_iter().chain(pod_certificate(source)));
+    for pair in overlaps(&all.collect::<Vec<_>>()) {
         let [later, earlier] = pair.map(|(path, source)| format!("{path:?} {}", shown(source)));
         found.push(format!("volume {:?} (Projected): overlapping paths: {later} with {earlier}", volume.name));
     }

@@ -18,6 +18,7 @@ mod namespace;
 mod networking;
 mod node;
 mod pod;
+mod pod_certificates;
 mod pod_update;
 mod rbac;
 mod samples;
