@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api::promoted::{ClusterTrustBundle, PodCertificateRequest};
 use client::informer::{Cached, Fields, Handler};
 use client::kube::api::{Api, ListParams};
 use client::kube::runtime::watcher;
@@ -16,6 +17,7 @@ use client::{Change, Informer, Key};
 use controllers::Kind;
 use controllers::meta::Meta;
 use daemon::CancellationToken;
+use features::{Features, Gate};
 use futures::future::{FutureExt as _, join_all};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
@@ -40,6 +42,11 @@ use crate::expectations::{Seen, Written};
 
 /// Other Leases are elections and change all the time.
 pub const NODE_LEASES: &str = "kube-node-lease";
+
+/// Kinds that are watched only while their gate is on. No controller waits for them, because the API server may stop
+/// serving them, so their caches can be behind after a failover.
+const GATED: &[(&str, Gate)] =
+    &[("ClusterTrustBundle", Gate::ClusterTrustBundle), ("PodCertificateRequest", Gate::PodCertificateRequest)];
 
 const METADATA: (&str, Fields) = ("metadata", Fields::Except(&[("managedFields", Fields::None)]));
 
@@ -292,7 +299,7 @@ macro_rules! informers {
             /// Waits until all but the Secret caches are listed. `revision` is 0, or [`client::informer::LATEST`] to
             /// include all completed writes: resources in different stores share no other.
             pub async fn catch_up(&self, revision: u64) {
-                self.catch_up_kinds(revision, |kind| kind != "Secret").await;
+                self.catch_up_kinds(revision, |kind| kind != "Secret" && GATED.iter().all(|gated| gated.0 != kind)).await;
             }
 
             /// Like [`Self::catch_up`], for the Secret caches.
@@ -363,6 +370,8 @@ informers! {
     budgets: PodDisruptionBudget = Feed::new(),
     autoscalers: HorizontalPodAutoscaler = Feed::new(),
     signing_requests: CertificateSigningRequest = Feed::new(),
+    trust_bundles: ClusterTrustBundle = Feed::selected(&format!("spec.signerName={}", controllers::pod_certificates::SERVING_SIGNER)),
+    certificate_requests: PodCertificateRequest = Feed { fields: Fields::Only(&[METADATA]), ..Feed::new() },
     resource_quotas: ResourceQuota = Feed::new(),
     cluster_roles: ClusterRole = Feed::new(),
     service_cidrs: ServiceCIDR = Feed::new(),
@@ -385,6 +394,12 @@ pub struct Pending {
 }
 
 impl Pending {
+    /// Drops the feeds of kinds whose gate is off.
+    pub fn enabled_by(mut self, features: Features) -> Self {
+        self.feeds.retain(|feed| GATED.iter().all(|&(kind, gate)| feed.kind().kind != kind || features.is_on(gate)));
+        self
+    }
+
     /// Fills the caches of the kinds that are served.
     pub fn start_served(&mut self, served: impl Fn(&Kind) -> bool, client: &Client, token: &CancellationToken) {
         for feed in self.feeds.extract_if(.., |feed| served(&feed.kind())) {

@@ -141,7 +141,7 @@ impl Manager {
         if let Some(collector) = &collector {
             collector.share_informers(&mut informers);
         }
-        let (pending, samples) = (informers.into_pending(), self.samples.clone());
+        let (pending, samples) = (informers.into_pending().enabled_by(self.flags.features()), self.samples.clone());
         token
             .run_until_cancelled(
                 Kinds { client, samples, pending, counted, collector, rediscover, watching }.start().boxed(),

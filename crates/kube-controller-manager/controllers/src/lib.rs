@@ -35,6 +35,7 @@ pub mod node_lifecycle;
 pub mod node_match;
 pub mod node_ttl;
 pub mod plan;
+pub mod pod_certificates;
 pub mod pod_gc;
 pub mod pods;
 mod rejected_pods;

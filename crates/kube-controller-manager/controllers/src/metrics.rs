@@ -141,6 +141,9 @@ metrics! {
     ROOT_CA_SYNCS "root_ca_cert_publisher_sync_total" None, "Number of kube-root-ca.crt ConfigMap syncs";
     ROOT_CA_DURATION "root_ca_cert_publisher_sync_duration_seconds" MILLISECONDS,
         "kube-root-ca.crt ConfigMap sync duration in seconds";
+    TRUST_BUNDLE_SYNCS "clustertrustbundle_publisher_sync_total" None, "Number of syncs of the API server's ClusterTrustBundle";
+    TRUST_BUNDLE_DURATION "clustertrustbundle_publisher_sync_duration_seconds" MILLISECONDS,
+        "Sync duration of the API server's ClusterTrustBundle in seconds";
     LATE_CLASSES "retroactive_storageclass_total" None,
         "Number of retroactive default StorageClass assignments to PVCs";
     LATE_CLASS_ERRORS "retroactive_storageclass_errors_total" None,

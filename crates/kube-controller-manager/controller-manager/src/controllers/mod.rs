@@ -29,6 +29,7 @@ mod legacy_token;
 mod node_ipam;
 mod node_lifecycle;
 mod node_ttl;
+mod pod_certificates;
 mod pod_gc;
 mod replica_set;
 mod replication_controller;
@@ -92,9 +93,7 @@ pub const ONLY_BY_NAME: [&str; 2] = ["bootstrap-signer-controller", "token-clean
 pub const ABSENT: &[&str] = &[
     "cloud-node-lifecycle",
     "cloud-node-lifecycle-controller",
-    "kube-apiserver-serving-clustertrustbundle-publisher-controller",
     "node-route-controller",
-    "podcertificaterequest-cleaner-controller",
     "resourcepoolstatusrequest-controller",
     "route",
     "selinux-warning-controller",
@@ -211,6 +210,18 @@ pub const TABLE: &[Row] = &[
         "csrcleaner",
         "certificate-controller",
         certificate::cleaner,
+    ),
+    row(
+        ["podcertificaterequest-cleaner-controller"; 2],
+        "podcertificaterequestcleaner",
+        "podcertificaterequestcleaner",
+        pod_certificates::cleaner,
+    ),
+    row(
+        ["kube-apiserver-serving-clustertrustbundle-publisher-controller"; 2],
+        "kube-apiserver-serving-clustertrustbundle-publisher",
+        "kube-apiserver-serving-clustertrustbundle-publisher",
+        pod_certificates::publisher,
     ),
     row(
         ["ephemeral-volume-controller", "ephemeral-volume"],

@@ -153,9 +153,16 @@ fn a_seed_replays_what_happened() {
     assert_ne!(figures(7), figures(14));
 }
 
+/// Returns the short names of the controllers that run in 1.36, the version of the simulated API server.
+fn simulated() -> impl Iterator<Item = &'static str> {
+    const GATED: &[&str] =
+        &["kube-apiserver-serving-clustertrustbundle-publisher-controller", "podcertificaterequest-cleaner-controller"];
+    controller_manager::manager::names().into_iter().map(|(_, name)| name).filter(|name| !GATED.contains(name))
+}
+
 #[test]
 fn every_controller_has_a_scene() {
-    for (_, name) in controller_manager::manager::names() {
+    for name in simulated() {
         assert!(scenes::SCENES.iter().any(|scene| scene.is_about(name)), "{name}");
     }
 }
@@ -170,6 +177,5 @@ fn a_controller_that_is_left_out_is_missed() {
         };
         processes::run_all(1..700, without).is_ok()
     };
-    let names = controller_manager::manager::names().into_iter().map(|(_, name)| name);
-    assert_eq!(Vec::from_iter(names.filter(is_spare)), [""; 0]);
+    assert_eq!(Vec::from_iter(simulated().filter(is_spare)), [""; 0]);
 }

@@ -1,0 +1,62 @@
+//! The publisher of the API server's ClusterTrustBundle, and the cleaner of PodCertificateRequests.
+
+use std::time::Duration;
+
+use api::promoted::{ClusterTrustBundle, PodCertificateRequest};
+use client::Key;
+use controllers::metrics::{Sample, TRUST_BUNDLE_DURATION, TRUST_BUNDLE_SYNCS};
+use controllers::{Failure, Plan, pod_certificates};
+use features::Gate;
+use jiff::Timestamp;
+
+use super::{Built, Setup, built};
+use crate::informers::Cache;
+use crate::work::Controller;
+
+/// How often the publisher checks whether discovery has found the kind. An empty list sends no event.
+const RECHECK: Duration = Duration::from_secs(10);
+
+struct Publisher {
+    bundles: Cache<ClusterTrustBundle>,
+    pem: String,
+}
+
+pub fn publisher(setup: &mut Setup) -> Built {
+    let work = setup.work("ca_cert_publisher_cluster_trust_bundles");
+    let pem = setup.flags.root_ca.clone().unwrap_or_default();
+    if setup.flags.features().is_on(Gate::ClusterTrustBundle) && !pem.is_empty() {
+        let waker = work.clone();
+        setup.informers.trust_bundles.on_change(move |_| waker.add(Key::default()));
+        work.add(Key::default());
+    }
+    built(work, 1, Publisher { bundles: setup.caches.trust_bundles.clone(), pem })
+}
+
+impl Controller for Publisher {
+    fn tally(&self, _key: &Key, _plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
+        [TRUST_BUNDLE_SYNCS.of(1), TRUST_BUNDLE_DURATION.of(took.as_secs_f64())]
+            .map(|sample| sample.with("code", &code.to_string()))
+            .into()
+    }
+
+    fn plan(&self, _key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
+        if !self.bundles.is_served() {
+            return Plan { requeue_after: Some(RECHECK), ..Plan::default() };
+        }
+        pod_certificates::publish(&self.pem, &self.bundles.list())
+    }
+}
+
+struct Cleaner(Cache<PodCertificateRequest>);
+
+pub fn cleaner(setup: &mut Setup) -> Built {
+    let work = setup.work("podcertificaterequest_cleaner");
+    work.on_self(&mut setup.informers.certificate_requests);
+    built(work, 1, Cleaner(setup.caches.certificate_requests.clone()))
+}
+
+impl Controller for Cleaner {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
+        self.0.get(key).map(|request| pod_certificates::clean(&request, now)).unwrap_or_default()
+    }
+}
