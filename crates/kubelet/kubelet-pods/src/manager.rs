@@ -173,6 +173,13 @@ impl Pods {
         }
     }
 
+    /// Makes one pod refresh its volumes.
+    pub fn mark_pod_stale(&self, uid: &str) {
+        if let Some(entry) = self.get(uid) {
+            self.mark(&entry);
+        }
+    }
+
     pub(crate) fn mark(&self, entry: &Entry) {
         self.table.lock().stale.insert(entry.uid.clone());
         entry.wake();

@@ -40,6 +40,11 @@ pub struct File {
 /// By relative path.
 pub type Files = BTreeMap<String, File>;
 
+/// Returns the directory that holds the current files of a volume.
+pub(crate) fn current_set(dir: &Path) -> PathBuf {
+    dir.join(DATA)
+}
+
 /// True when something had to be written.
 pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<bool> {
     write_with_mounts(dir, files, fs_group, &[])

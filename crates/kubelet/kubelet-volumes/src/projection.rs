@@ -12,9 +12,9 @@ use kubelet_runtime::downward_api::{self, DownwardValues};
 use podsync::pod as spec;
 
 use crate::atomic_writer::{File, Files};
-use crate::fs_group;
 use crate::token::Tokens;
 use crate::volume::Result;
+use crate::{certificates, fs_group};
 
 const DEFAULT_MODE: i32 = 0o644;
 /// Of one volume: thousands of items may name the same large key.
@@ -60,6 +60,7 @@ pub fn of(volume: &Volume) -> Option<Projection> {
     Some(Projection { plugin: "projected", sources, default_mode: mode(s.default_mode), in_memory: true })
 }
 
+/// Computes the files of a volume. Fails for `clusterTrustBundle` and `podCertificate` sources.
 pub async fn payload(
     objects: &ObjectCache,
     tokens: &Tokens,
@@ -68,9 +69,22 @@ pub async fn payload(
     projection: &Projection,
     facts: &DownwardValues,
 ) -> Result<Payload> {
+    payload_with(objects, tokens, pod, volume, projection, facts, None).await
+}
+
+pub(crate) async fn payload_with(
+    objects: &ObjectCache,
+    tokens: &Tokens,
+    pod: &Pod,
+    volume: &str,
+    projection: &Projection,
+    facts: &DownwardValues,
+    certificates: Option<&certificates::Setup<'_>>,
+) -> Result<Payload> {
+    let certificates = certificates.map(|setup| (setup, setup.start(&projection.sources)));
     let mut payload = Payload { files: Files::new(), refresh_at: None };
     let (mode, spent) = (projection.default_mode, &mut TotalSize(0));
-    for source in &projection.sources {
+    for (index, source) in projection.sources.iter().enumerate() {
         if let Some(source) = &source.config_map {
             payload.files.extend(config_map(objects, pod, source, mode, spent).await?);
         } else if let Some(source) = &source.secret {
@@ -80,6 +94,13 @@ pub async fn payload(
         } else if let Some(source) = &source.service_account_token {
             let refresh_at = token(tokens, pod, volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
+        } else if let Some((source, (setup, deadline))) = source.cluster_trust_bundle.as_ref().zip(certificates) {
+            let anchors = Box::pin(setup.trust_bundle(source, deadline)).await?;
+            payload.files.insert(source.path.clone(), owned_by(pod, spent.file(anchors.as_bytes(), mode)?));
+        } else if let Some((source, (setup, deadline))) = source.pod_certificate.as_ref().zip(certificates) {
+            for (path, text) in Box::pin(setup.pod_certificate(index, source, deadline)).await? {
+                payload.files.insert(path.to_owned(), owned_by(pod, spent.file(text.as_bytes(), mode)?));
+            }
         } else if *source != VolumeProjection::default() {
             return Err("projected volume source type is not supported on this node".into());
         }
@@ -200,11 +221,15 @@ async fn token(
     files: &mut Files,
 ) -> Result<Timestamp> {
     let token = tokens.get(pod, volume, source).await.map_err(|e| format!("failed to fetch token: {e}"))?;
-    // One user for the whole pod, or its group, may own the token; otherwise it is readable as the volume says.
-    let owner = sole_user(pod).and_then(|uid| u32::try_from(uid).ok());
-    let mode = if owner.is_some() || fs_group::Group::of(pod).is_some() { 0o600 } else { mode };
-    files.insert(source.path.clone(), File { uid: owner, ..file(token.text.into_bytes(), mode) });
+    files.insert(source.path.clone(), owned_by(pod, file(token.text.into_bytes(), mode)));
     Ok(token.refresh_at)
+}
+
+/// Restricts a credential to the pod's only user or its `fsGroup`. Without either, it keeps the volume's mode.
+fn owned_by(pod: &Pod, file: File) -> File {
+    let uid = sole_user(pod).and_then(|uid| u32::try_from(uid).ok());
+    let mode = if uid.is_some() || fs_group::Group::of(pod).is_some() { 0o600 } else { file.mode };
+    File { mode, uid, ..file }
 }
 
 fn sole_user(pod: &Pod) -> Option<i64> {

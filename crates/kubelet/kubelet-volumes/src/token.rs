@@ -10,6 +10,8 @@ use kubelet_common::accessors;
 use parking_lot::Mutex;
 use podsync::pod as spec;
 
+use crate::certificates::Certificates;
+
 /// No token is kept longer than a day, however long it lives.
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(24);
 const DEFAULT_LIFETIME_SECONDS: i64 = 3600;
@@ -38,11 +40,17 @@ type Cache = BTreeMap<String, BTreeMap<(String, String), Token>>;
 pub struct Tokens {
     api: Option<kube::Client>,
     cache: Mutex<Cache>,
+    certificates: Certificates,
 }
 
 impl Tokens {
     pub fn new(api: Option<kube::Client>) -> Tokens {
-        Tokens { api, cache: Mutex::default() }
+        Tokens { certificates: Certificates::new(api.clone()), api, cache: Mutex::default() }
+    }
+
+    /// Returns the pods' certificates and trust bundles, which are forgotten along with their tokens.
+    pub fn certificates(&self) -> &Certificates {
+        &self.certificates
     }
 
     pub async fn get(&self, pod: &Pod, volume: &str, source: &ServiceAccountTokenProjection) -> Result<Token, Error> {
@@ -83,6 +91,7 @@ impl Tokens {
 
     pub fn forget(&self, uid: &str) {
         self.cache.lock().remove(uid);
+        self.certificates.forget(uid);
     }
 }
 

@@ -25,7 +25,7 @@ use crate::mounts::{self, remove_pod_dir, unmount_below};
 use crate::provisioned::reclaim::POD_REMOVED;
 use crate::provisioned::records::Records;
 use crate::volume::{Result, SetupError, VolumePath, Volumes, is_inline_csi, list, place};
-use crate::{atomic_writer, directory, layout, nfs, projection, pvc, sub_path};
+use crate::{atomic_writer, certificates, directory, layout, nfs, projection, pvc, sub_path};
 
 dependencies! {
     /// Dependencies of [`remove`].
@@ -209,7 +209,16 @@ async fn one(
         return Err("volume type is not supported on this node".to_owned().into());
     };
     let path = place(dir, projection.plugin, volume);
-    let payload = projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts);
+    let setup = certificates::Setup {
+        certificates: deps.tokens().certificates(),
+        settings: deps.settings(),
+        events: deps.events(),
+        pod,
+        volume: &volume.name,
+        published: &atomic_writer::current_set(&path),
+    };
+    let payload =
+        projection::payload_with(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts, Some(&setup));
     let payload = interruptible(payload).await??;
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;

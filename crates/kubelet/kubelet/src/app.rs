@@ -130,6 +130,7 @@ pub async fn build_with_memory_qos(
         services,
         machine,
     });
+    health.metrics().register(|registry| ctx.tokens.certificates().register(registry));
     let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx.settings, &ctx.plugins)?);
     let pod_resources = pod_resources::bind(&ctx.settings)?;
     let pods_api = ctx.settings.is_on(Gate::PodsAPI).then(|| pods_api::bind(&ctx.settings)).transpose()?;
@@ -307,11 +308,15 @@ fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &Loops, token: &Cancel
 }
 
 async fn follow_objects(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
-    let mut changes = ctx.objects.changes();
+    let (mut changes, mut certificates) = (ctx.objects.changes(), ctx.tokens.certificates().changes());
     loop {
-        let change = tokio::select! { () = token.cancelled() => return, change = changes.recv() => change };
-        match change {
-            Ok(reference) => pods.mark_stale(&reference),
+        let marked = tokio::select! {
+            () = token.cancelled() => return,
+            change = changes.recv() => change.map(|reference| pods.mark_stale(&reference)),
+            uid = certificates.recv() => uid.map(|uid| pods.mark_pod_stale(&uid)),
+        };
+        match marked {
+            Ok(()) => {}
             Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => pods.mark_all_stale(),
             Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
         }

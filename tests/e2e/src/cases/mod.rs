@@ -17,6 +17,7 @@ mod node_features;
 mod nodes;
 mod output;
 mod outside;
+mod pod_certificates;
 mod pods;
 mod policies;
 mod pressure;
@@ -152,6 +153,7 @@ cases![ALL:
     node_features::dra_device_health_reaches_the_pod_status,
     node_features::optional_kubelet_features_work_together,
     devices::a_volume_is_attached_for_as_long_as_it_is_used,
+    pod_certificates::a_pod_reads_its_trust_bundle_and_certificate,
     csi_migration::in_tree_volumes_use_their_csi_driver,
     volumes::staging_errors_do_not_block_deletion,
     volumes::selinux_labels_reach_the_driver_or_the_runtime,
