@@ -145,3 +145,23 @@ async fn a_node_requests_only_for_its_pods_and_only_the_signer_answers() {
     let denied = expect(signer.patch(&status, "merge", &denial).await, 200, "");
     assert_eq!((&denied["status"], &denied["metadata"]["labels"]), (&denial["status"], &Value::Null));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_v1beta1_accepts_a_proof_of_possession() {
+    use rcgen::{PublicKeyData as _, SigningKey as _};
+    let h = Harness::with_flags(&["--emulated-version=1.37", "--runtime-config=certificates.k8s.io/v1beta1"]).await;
+    let (admin, key) = (h.admin(), rcgen::KeyPair::generate().expect("a key"));
+    let mut request = request_of(&h, "n").await;
+    let proof = key.sign(request["spec"]["podUID"].as_str().expect("a UID").as_bytes()).expect("a proof");
+    request["spec"]["stubPKCS10Request"].take();
+    for (field, bytes) in [("pkixPublicKey", key.subject_public_key_info()), ("proofOfPossession", proof)] {
+        request["spec"][field] = base64::prelude::BASE64_STANDARD.encode(bytes).into();
+    }
+    expect(admin.post(REQUESTS, &request).await, 422, "stubPKCS10Request");
+    let beta = REQUESTS.replace("/v1/", "/v1beta1/");
+    expect(admin.post(&beta, &request).await, 201, "");
+    let labels = json!({"metadata": {"labels": {"a": "b"}}});
+    expect(admin.patch(&format!("{REQUESTS}/n"), "merge", &labels).await, 200, "");
+    let stored = expect(admin.get(&format!("{beta}/n")).await, 200, "");
+    assert_eq!(stored["spec"]["pkixPublicKey"], request["spec"]["pkixPublicKey"]);
+}
