@@ -1,17 +1,25 @@
-//! Builds volume contents against a fake API server. Time is paused, so waits take no real time.
+//! Projects trust bundles and pod certificates against a fake API server. Time is paused, so waits take no real time.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::time::Duration;
 
+use futures::FutureExt as _;
 use http::{Method, Request, Response};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use kube::client::Body;
+use kubelet_common::events::Events;
 use kubelet_common::object_cache::ObjectCache;
+use kubelet_config::settings::Settings;
 use kubelet_runtime::downward_api::DownwardValues;
+use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::*;
+use crate::certificates::{Setup, trust_bundles};
 use crate::token::Tokens;
+use crate::volume::Result;
 use crate::{atomic_writer, projection};
 
 /// The API server's state. It holds one kind of object at a time.
@@ -140,7 +148,7 @@ fn certificate() -> Value {
         "userAnnotations": {"a.io/c": "d"}, "credentialBundlePath": "both", "keyPath": "key", "certificateChainPath": "chain"}})
 }
 
-fn bundle(name: &str, signer: &str, labels: Value, anchors: &[&[u8]]) -> Value {
+fn bundle(name: &str, signer: &str, labels: &Value, anchors: &[&[u8]]) -> Value {
     let anchors = Vec::from_iter(anchors.iter().map(|der| pem(der))).join("a comment\n");
     json!({"metadata": {"name": name, "labels": labels}, "spec": {"signerName": signer, "trustBundle": anchors}})
 }
@@ -148,9 +156,9 @@ fn bundle(name: &str, signer: &str, labels: Value, anchors: &[&[u8]]) -> Value {
 #[test]
 fn bundles_are_selected_by_name_or_by_signer_and_labels() {
     let bundles = [
-        bundle("one", "a.io/b", json!({"live": "yes"}), &[b"2", b"1"]),
-        bundle("two", "a.io/b", json!({}), &[b"2", b"3"]),
-        bundle("foreign", "a.io/other", json!({"live": "yes"}), &[b"4"]),
+        bundle("one", "a.io/b", &json!({"live": "yes"}), &[b"2", b"1"]),
+        bundle("two", "a.io/b", &json!({}), &[b"2", b"3"]),
+        bundle("foreign", "a.io/other", &json!({"live": "yes"}), &[b"4"]),
     ];
     let bundles = bundles.map(|bundle| serde_json::from_value(bundle).expect("a bundle"));
     for (source, expected) in [
@@ -172,9 +180,9 @@ async fn a_pod_follows_its_bundles_until_it_is_forgotten() {
     let selector = json!({"matchLabels": {"live": "yes"}});
     let source = json!({"clusterTrustBundle": {"signerName": "a.io/b", "labelSelector": selector, "path": "ca"}});
     assert!(node.mount(source.clone()).await.expect_err("no bundle").contains("matched zero"));
-    node.send("ADDED", bundle("one", "a.io/b", json!({"live": "yes"}), &[b"1"])).await;
+    node.send("ADDED", bundle("one", "a.io/b", &json!({"live": "yes"}), &[b"1"])).await;
     assert_eq!(node.mount(source.clone()).await.expect("mounted")["ca"], pem(b"1"));
-    node.send("MODIFIED", bundle("one", "a.io/b", json!({}), &[b"1"])).await;
+    node.send("MODIFIED", bundle("one", "a.io/b", &json!({}), &[b"1"])).await;
     assert!(node.mount(source).await.is_err());
     node.tokens.forget("u");
     tokio::time::timeout(Duration::from_secs(120), node.server.closed()).await.expect("the watch ends");

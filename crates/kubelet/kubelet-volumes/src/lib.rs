@@ -27,6 +27,8 @@ pub mod volume_manager;
 mod wiped;
 
 #[cfg(test)]
+mod certificates_tests;
+#[cfg(test)]
 #[path = "../../kubelet-runtime/src/file_lease.rs"]
 mod file_lease;
 #[cfg(test)]

@@ -166,15 +166,17 @@ pub(super) struct Issuer {
     pub node: String,
     pub pod: Pod,
     pub source: PodCertificateProjection,
+    /// When the certificate expires that an earlier kubelet process has written to the volume.
+    pub inherited_expiry: Option<Timestamp>,
 }
 
 impl Issuer {
     async fn run(self, state: watch::Sender<State>) {
+        let mut current = self.inherited_expiry.map(|expires| (Timestamp::now() + OVERDUE_AFTER, expires));
         loop {
-            let current = state.borrow().credential.clone();
             let obtained = Box::pin(self.obtain(&state));
             let warnings = async {
-                self.warn_when_late(current.as_deref()).await;
+                self.warn_when_late(current).await;
                 std::future::pending().await
             };
             let credential = match tokio::select! { biased; never = warnings => never, result = obtained => result } {
@@ -182,10 +184,10 @@ impl Issuer {
                 Err(refusal) => {
                     state.send_modify(|state| state.refusal = Some(refusal));
                     drop(self.changes.send(spec::uid(&self.pod).to_owned()));
-                    return self.warn_when_late(current.as_deref()).await;
+                    return self.warn_when_late(current).await;
                 }
             };
-            drop(current);
+            current = Some((credential.overdue_at(), credential.expires));
             state.send_modify(|state| state.credential = Some(credential.clone()));
             drop(self.changes.send(spec::uid(&self.pod).to_owned()));
             sleep(CLOCK_CHECK).await;
@@ -193,11 +195,12 @@ impl Issuer {
         }
     }
 
-    async fn warn_when_late(&self, current: Option<&Credential>) {
-        let Some(current) = current else { return };
-        sleep_until(current.overdue_at().min(current.expires)).await;
+    /// `current` tells when the pod's certificate is overdue for renewal and when it expires.
+    async fn warn_when_late(&self, current: Option<(Timestamp, Timestamp)>) {
+        let Some((overdue_at, expires)) = current else { return };
+        sleep_until(overdue_at.min(expires)).await;
         self.events.pod(&self.pod, Type::Warning, "CertificateOverdueForRefresh", "PodCertificate refresh overdue");
-        sleep_until(current.expires).await;
+        sleep_until(expires).await;
         self.events.pod(&self.pod, Type::Warning, "CertificateExpired", "PodCertificate expired");
     }
 

@@ -2,9 +2,7 @@
 
 mod issuance;
 mod metrics;
-#[cfg(test)]
-mod tests;
-mod trust_bundles;
+pub(crate) mod trust_bundles;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -107,6 +105,8 @@ impl Setup<'_> {
     fn issuance(&self, index: usize, source: &PodCertificateProjection) -> Result<issuance::Receiver> {
         let client = self.client("podCertificate", Gate::PodCertificateRequest)?;
         let start = || {
+            let published = self.published_files(source).unwrap_or_default();
+            let inherited = published.iter().find_map(|(_, pem)| pki::inspect::facts(pem).ok());
             Handle::spawn(Issuer {
                 client: client.clone(),
                 events: self.events.clone(),
@@ -114,11 +114,18 @@ impl Setup<'_> {
                 node: self.settings.node_name.clone(),
                 pod: issuance::identity(self.pod),
                 source: source.clone(),
+                inherited_expiry: inherited.map(|facts| facts.not_after),
             })
         };
         let mut all = self.certificates.issuances.lock();
         let of_pod = all.entry(spec::uid(self.pod).to_owned()).or_default();
         Ok(of_pod.entry((self.volume.to_owned(), index)).or_insert_with(start).state.clone())
+    }
+
+    /// Returns a source's files from the last setup, if there was one.
+    fn published_files<'s>(&self, source: &'s PodCertificateProjection) -> Option<Vec<(&'s str, String)>> {
+        let read = |path| std::fs::read_to_string(self.published.join(path)).ok();
+        outputs(source).map(|(path, _)| Some((path, read(path)?))).collect()
     }
 
     /// Returns the paths and contents of a `podCertificate` source.
@@ -131,11 +138,10 @@ impl Setup<'_> {
         let mut state = self.issuance(index, source)?;
         // After a restart of the kubelet, the old files stay until a new certificate is issued. The volume's other
         // sources are refreshed meanwhile.
-        if state.borrow().credential.is_none() {
-            let read = |(path, _)| Some((path, std::fs::read_to_string(self.published.join::<&str>(path)).ok()?));
-            if let Some(files) = outputs(source).map(read).collect() {
-                return Ok(files);
-            }
+        if state.borrow().credential.is_none()
+            && let Some(files) = self.published_files(source)
+        {
+            return Ok(files);
         }
         let _ = timeout_at(deadline, state.wait_for(issuance::State::is_settled).map(drop)).await;
         let credential = state.borrow().result()?;

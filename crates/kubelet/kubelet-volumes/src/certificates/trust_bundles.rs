@@ -82,7 +82,7 @@ fn selects(source: &Source, bundle: &ClusterTrustBundle) -> bool {
 
 /// Returns the certificates of the selected bundles, without duplicates or comments. They are sorted, so that the file
 /// changes only when the set does.
-pub(super) fn contents(source: &Source, bundles: &[Arc<ClusterTrustBundle>]) -> Result<String> {
+pub(crate) fn contents(source: &Source, bundles: &[Arc<ClusterTrustBundle>]) -> Result<String> {
     let selected = bundles.iter().filter(|bundle| selects(source, bundle));
     let blocks = selected.flat_map(|bundle| pki::pem::blocks(&bundle.spec.trust_bundle));
     let anchors: BTreeSet<_> = blocks.filter(|block| block.label == "CERTIFICATE").map(|block| block.der).collect();
