@@ -75,15 +75,28 @@ fn unreadable(why: impl ToString) -> Error {
 }
 
 /// Whether a request in DER is signed by the key which it is for, and says the same to all who read it.
+///
+/// Accepts RSA keys from 1,024 bits, because the key size is each signer's policy. [`Authority::sign`] needs 2,048.
 pub fn check(der: &[u8]) -> Result<(), Error> {
-    decode(der).map(drop)
+    decode_with(der, SmallRsa::Accept).map(drop)
 }
 
 fn read(pem: &str) -> Result<Request, Error> {
     decode(&parse_x509_pem(pem.as_bytes()).map_err(unreadable)?.1.contents)
 }
 
+/// How to treat an RSA key of fewer than 2,048 bits.
+#[derive(Clone, Copy, PartialEq)]
+enum SmallRsa {
+    Accept,
+    Reject,
+}
+
 fn decode(der: &[u8]) -> Result<Request, Error> {
+    decode_with(der, SmallRsa::Reject)
+}
+
+fn decode_with(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
     if der.len() > MAX_BYTES {
         return Err(unreadable(format!("larger than {MAX_BYTES} bytes")));
     }
@@ -92,9 +105,13 @@ fn decode(der: &[u8]) -> Result<Request, Error> {
         return Err(unreadable("trailing data after the request"));
     }
     let info = &request.certification_request_info;
+    let is_small = matches!(info.subject_pki.parsed(), Ok(PublicKey::RSA(rsa)) if rsa.modulus.len() < 2048 / 8);
+    if is_small && small_rsa == SmallRsa::Reject {
+        return Err(unreadable("RSA key has fewer than 2048 bits"));
+    }
     check_key(&info.subject_pki)?;
-    crate::signature::verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw)
-        .map_err(unreadable)?;
+    let verify = if is_small { crate::signature::verify_small_rsa } else { crate::signature::verify };
+    verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw).map_err(unreadable)?;
     let (fields, raw_key) = (members(info.raw)?, info.subject_pki.raw.to_vec());
     if fields.get(2) != Some(&raw_key) || members(&raw_key)?.len() != 2 {
         return Err(unreadable("malformed public key"));
@@ -113,7 +130,6 @@ fn decode(der: &[u8]) -> Result<Request, Error> {
 
 fn check_key(key: &SubjectPublicKeyInfo) -> Result<(), Error> {
     match key.parsed().map_err(unreadable)? {
-        PublicKey::RSA(rsa) if rsa.modulus.len() < 2048 / 8 => Err(unreadable("RSA key has fewer than 2048 bits")),
         PublicKey::RSA(_) | PublicKey::EC(_) => Ok(()),
         _ if key.algorithm.algorithm == OID_SIG_ED25519 && key.algorithm.parameters.is_none() => Ok(()),
         _ => Err(unreadable("public key must be RSA, ECDSA or Ed25519")),

@@ -1,11 +1,12 @@
 //! Verifies X.509 signatures, including those of P-521 keys, which `ring` lacks.
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier as _;
-use ring::digest;
+use ring::{digest, signature as ring_signature};
 use x509_parser::asn1_rs::{BitString, Oid};
 use x509_parser::error::X509Error;
 use x509_parser::oid_registry::{
-    OID_NIST_EC_P521, OID_SIG_ECDSA_WITH_SHA256, OID_SIG_ECDSA_WITH_SHA384, OID_SIG_ECDSA_WITH_SHA512,
+    OID_NIST_EC_P521, OID_PKCS1_SHA1WITHRSA, OID_PKCS1_SHA256WITHRSA, OID_PKCS1_SHA512WITHRSA,
+    OID_SIG_ECDSA_WITH_SHA256, OID_SIG_ECDSA_WITH_SHA384, OID_SIG_ECDSA_WITH_SHA512,
 };
 use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
@@ -43,4 +44,23 @@ pub(crate) fn verify(
     let (_, hash) = named.ok_or(X509Error::SignatureUnsupportedAlgorithm)?;
     let is_valid = verify_p521(&key.subject_public_key.data, hash, message, &signature.data);
     if is_valid { Ok(()) } else { Err(X509Error::SignatureVerificationError) }
+}
+
+/// Verifies the signature of an RSA key of at least 1,024 bits. Nothing may be trusted because of it.
+pub(crate) fn verify_small_rsa(
+    key: &SubjectPublicKeyInfo<'_>,
+    algorithm: &AlgorithmIdentifier<'_>,
+    signature: &BitString<'_>,
+    message: &[u8],
+) -> Result<(), X509Error> {
+    let supported = [
+        (OID_PKCS1_SHA1WITHRSA, &ring_signature::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY),
+        (OID_PKCS1_SHA256WITHRSA, &ring_signature::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY),
+        (OID_PKCS1_SHA512WITHRSA, &ring_signature::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY),
+    ];
+    let named = supported.into_iter().find(|(oid, _)| *oid == algorithm.algorithm);
+    let (_, parameters) = named.ok_or(X509Error::SignatureUnsupportedAlgorithm)?;
+    ring_signature::UnparsedPublicKey::new(parameters, &key.subject_public_key.data)
+        .verify(message, &signature.data)
+        .map_err(|_| X509Error::SignatureVerificationError)
 }

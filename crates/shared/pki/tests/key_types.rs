@@ -81,3 +81,20 @@ fn generated_keys_have_the_requested_type() {
         assert_eq!(jws::VerifyingKey::from_der(&public[0]).expect(name).algorithm(), expected);
     }
 }
+
+#[test]
+fn a_request_for_a_small_rsa_key_is_valid_but_not_signed() {
+    let (dir, now) = (TempDir::new().expect("a directory"), Timestamp::now());
+    let ca = Authority::load(&Authority::create("ca", now).expect("created")).expect("valid");
+    shell(&dir, "openssl genrsa -out key 1024");
+    for hash in ["sha1", "sha256", "sha512"] {
+        let pem = shell(&dir, &format!("openssl req -new -key key -{hash} -subj /CN=user | tee request"));
+        shell(&dir, "openssl req -in request -outform DER -out der");
+        let mut der = std::fs::read(dir.path().join("der")).expect("readable");
+        pki::request::check(&der).expect(hash);
+        *der.last_mut().expect("a signature") ^= 1;
+        assert!(pki::request::check(&der).is_err(), "{hash}");
+        let error = ca.sign(&pem, &[], jiff::SignedDuration::from_hours(1), now).expect_err(hash);
+        assert!(error.to_string().contains("fewer than 2048 bits"), "{error}");
+    }
+}
