@@ -7,12 +7,13 @@ use std::time::Duration;
 use clap::CommandFactory as _;
 use daemon::CancellationToken;
 use daemon::health::Health;
+use daemon::idle::IdleTimer;
 use daemon::places::Places;
 use daemon::trust::{ClientTrust, Shown};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use kubelet_config::flags::Flags;
 use kubelet_pods::manager::Pods;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -105,7 +106,7 @@ impl Server {
         });
         // HTTP/1.1 only: upgrades are what this API is mostly for.
         let connection = hyper::server::conn::http1::Builder::new()
-            .timer(TokioTimer::new())
+            .timer(IdleTimer::new(move || trusted.is_cancelled()))
             .header_read_timeout(HANDSHAKE_TIMEOUT)
             .max_buf_size(MAX_HEAD)
             .serve_connection(TokioIo::new(stream), service)

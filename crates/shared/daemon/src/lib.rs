@@ -17,6 +17,7 @@ pub mod flags;
 pub mod framing;
 pub mod gates;
 pub mod health;
+pub mod idle;
 pub mod indentation;
 pub mod join;
 mod log_limit;

@@ -19,12 +19,13 @@ use apiserver_model::http::{reply, stall};
 use apiserver_model::user::User;
 use apiserver_request::connections::{Caller, Callers};
 use daemon::CancellationToken;
+use daemon::idle::IdleTimer;
 use daemon::trust::Shown;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
 use rustls::ServerConfig;
 use rustls_pki_types::CertificateDer;
@@ -48,7 +49,7 @@ use crate::revocation::HostCertificate;
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const SHUTTING_DOWN: &str = "The apiserver is shutting down, please try again later.\n";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A peer that sends half a header is let go after this.
+/// How long an unauthenticated HTTP/1.1 connection may take to send its next request header. See [`IdleTimer`].
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_CONNECTIONS: usize = 16_384;
@@ -252,6 +253,8 @@ async fn connection(
     let revoked = peer.host.clone().map(|host| Signal::new(chain.api.revocations.clone().until_revoked(host)));
     let streams = Streams::new(chain.porch.inside.clone());
     let mut builder = Builder::new(streams.clone());
+    let client = caller.clone();
+    let idle_timer = IdleTimer::new(move || client.is_known());
     let (max_streams, by_chance) = (chain.api.config.max_streams, closing.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
         let (chain, peer, caller, queues) = (chain.clone(), peer.clone(), caller.clone(), queues.clone());
@@ -300,7 +303,7 @@ async fn connection(
             Ok::<_, Infallible>(response)
         })
     });
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_headers(MAX_HEADER_LINES);
+    builder.http1().timer(idle_timer).header_read_timeout(HEADER_TIMEOUT).max_headers(MAX_HEADER_LINES);
     builder
         .http2()
         .timer(CoarseTimer)
