@@ -1,6 +1,7 @@
 //! HTTPS clients that keep their connections: one for each [`Key`].
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,6 +85,9 @@ impl Clients {
             // A proxy outside the cluster cannot reach a Service.
             settings.proxy = None;
         }
+        if is_loopback(&to.name) {
+            settings = settings.with_http2();
+        }
         let made = Client::new(settings, "kube-apiserver-admission").map_err(|e| format!("{e:#}"))?;
         let mut clients = self.pool.lock();
         if clients.len() >= MAX_CLIENTS {
@@ -92,6 +96,12 @@ impl Clients {
         clients.insert(key, made.clone());
         Ok(made)
     }
+}
+
+/// As upstream, only a webhook on this host is offered HTTP/2. Elsewhere, one shared connection would send all calls
+/// to the same replica behind a load balancer.
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
 /// Connects with `dialer`. An egress selector's proxy takes precedence over `HTTPS_PROXY`.
@@ -160,4 +170,15 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
         code => &format!("the server responded with the status code {code} but did not return more information"),
     };
     message.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_webhooks_on_this_host_are_offered_http2() {
+        assert!(["LocalHost", "127.0.0.2", "::1"].into_iter().all(is_loopback));
+        assert!(!["localhost.default.svc", "10.0.0.1", "example.com"].into_iter().any(is_loopback));
+    }
 }

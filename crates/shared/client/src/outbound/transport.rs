@@ -28,6 +28,8 @@ use crate::metrics::Call;
 
 const MAX_IDLE_PER_HOST: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(30);
+const HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Covers dialing and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -89,6 +91,17 @@ impl Settings {
     #[must_use]
     pub fn or_env_proxy(mut self) -> Self {
         self.proxy.get_or_insert_with(Proxy::from_env);
+        self
+    }
+
+    /// Also offers HTTP/2, so that concurrent requests share a connection. Pings detect a broken one.
+    #[must_use]
+    pub fn with_http2(mut self) -> Self {
+        self.http2 = true;
+        self.builder
+            .http2_keep_alive_interval(HTTP2_PING_INTERVAL)
+            .http2_keep_alive_timeout(HTTP2_PING_TIMEOUT)
+            .http2_keep_alive_while_idle(true);
         self
     }
 }
