@@ -10,16 +10,17 @@ use anyhow::{Context as _, ensure};
 use api::meta;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::object::{self, MAX_DEPTH, fits};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{Error, Stored};
 use crate::gated_fields::GatedFields;
 
+const OLD_ADMISSION: &str = "admissionregistration.k8s.io/v1beta1";
 const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
 /// Versions, and how the names of those of their kinds begin that became stable with the same fields and numbers. Upstream
 /// stores a kind in its last beta for one more release.
 const ALIKE: [(&str, &[&str]); 8] = [
-    ("admissionregistration.k8s.io/v1beta1", &["ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"]),
+    (OLD_ADMISSION, &["Validating", "Mutating"]),
     ("apiregistration.k8s.io/v1beta1", &["APIService"]),
     ("certificates.k8s.io/v1beta1", &["ClusterTrustBundle", "PodCertificateRequest"]),
     ("flowcontrol.apiserver.k8s.io/v1beta3", &["FlowSchema", "PriorityLevelConfiguration"]),
@@ -74,13 +75,20 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
             bring_up_definition(&mut object).context("the CRD has no versions")?;
             meta::set_type(&mut object, &kept.row);
         }
+        if object["apiVersion"] == OLD_ADMISSION {
+            default_beta_webhooks(&mut object);
+        }
         (version(kept, object["apiVersion"].as_str().unwrap_or_default())?, object)
     } else {
         let unknown = protobuf::envelope(bytes)?;
         let kind = version(kept, unknown.api_version)?;
         let object =
             protobuf::decode(unknown.raw, kind.message.as_ref().context("protobuf is not supported for this kind")?)?;
-        (kind, object.into())
+        let mut object = object.into();
+        if unknown.api_version == OLD_ADMISSION {
+            default_beta_webhooks(&mut object);
+        }
+        (kind, object)
     };
     ensure!(fits(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
     meta::set_type(&mut object, &kind.row);
@@ -105,6 +113,25 @@ fn version(kept: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
              it: {mend}"
         )
     })
+}
+
+/// Webhooks have the same fields in v1beta1 as in v1, but other defaults.
+fn default_beta_webhooks(configuration: &mut Value) {
+    let webhooks = configuration.get_mut("webhooks").and_then(Value::as_array_mut).into_iter().flatten();
+    for webhook in webhooks.filter_map(Value::as_object_mut) {
+        for (field, default) in [
+            ("failurePolicy", json!("Ignore")),
+            ("matchPolicy", json!("Exact")),
+            ("sideEffects", json!("Unknown")),
+            ("timeoutSeconds", json!(30)),
+            ("admissionReviewVersions", json!(["v1beta1"])),
+        ] {
+            let value = webhook.entry(field).or_insert(Value::Null);
+            if value.is_null() || *value == "" || *value == json!([]) {
+                *value = default;
+            }
+        }
+    }
 }
 
 /// v1beta1 says once what all versions of a definition have in common, which is why upstream still stores that.
@@ -143,8 +170,6 @@ fn rename(members: &mut Map<String, Value>, old: &str, new: &str) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// `metadata.name` is `a`.
@@ -199,5 +224,23 @@ mod tests {
         assert_eq!([&spec["versions"][0]["schema"], &spec["versions"][1]["schema"]], [&schema; 2]);
         assert_eq!(spec["versions"][1]["additionalPrinterColumns"][0]["jsonPath"], ".a");
         assert_eq!(spec["conversion"]["webhook"]["clientConfig"]["url"], "https://a");
+    }
+
+    #[test]
+    fn webhooks_stored_as_v1beta1_keep_the_defaults_of_that_version() {
+        for kind in ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"] {
+            let webhook = json!({"name": "w", "clientConfig": {}, "failurePolicy": "Fail"});
+            let text = json!({"apiVersion": OLD_ADMISSION, "kind": kind, "metadata": {}, "webhooks": [webhook]});
+            let message =
+                protobuf::wrap(OLD_ADMISSION, kind, &[NAMED, b"\x12\x0b\x0a\x01w\x12\x00\x22\x04Fail"].concat());
+            for stored in [text.to_string().into(), message] {
+                let read = object(&format!("{}s/a", kind.to_lowercase()), stored);
+                assert_eq!(read["apiVersion"], "admissionregistration.k8s.io/v1");
+                let fields =
+                    ["failurePolicy", "matchPolicy", "sideEffects", "timeoutSeconds", "admissionReviewVersions"];
+                let values = fields.map(|field| &read["webhooks"][0][field]);
+                assert_eq!(json!(values), json!(["Fail", "Exact", "Unknown", 30, ["v1beta1"]]));
+            }
+        }
     }
 }
