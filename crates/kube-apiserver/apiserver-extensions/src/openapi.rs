@@ -65,4 +65,21 @@ mod tests {
             assert_eq!(made_anew, path == "apis/sea.example.com/v1", "{path}");
         }
     }
+
+    #[test]
+    fn version_and_discovery_are_described() {
+        let catalog = Catalog::builtin();
+        let (index, documents) = catalog.documents.openapi_v3(&catalog);
+        let parse = |document: &Document| serde_json::from_slice::<serde_json::Value>(&document.bytes).expect("JSON");
+        assert!(parse(index)["paths"]["version"].is_object());
+        assert!(
+            parse(&documents["version"])["components"]["schemas"]["io.k8s.apimachinery.pkg.version.Info"].is_object()
+        );
+        let core = parse(&documents["api/v1"]);
+        let list = &core["components"]["schemas"]["io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList"];
+        assert_eq!(
+            list["x-kubernetes-group-version-kind"],
+            json!([{"group": "", "version": "v1", "kind": "APIResourceList"}])
+        );
+    }
 }

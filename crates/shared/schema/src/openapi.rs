@@ -53,9 +53,13 @@ pub fn document_path(group: &str, version: &str) -> String {
 
 /// `/openapi/v3`: where each document is, as (group, version, hash of the document).
 pub fn v3_index(documents: &[(&str, &str, &str)]) -> Vec<u8> {
+    v3_index_of_paths(documents.iter().map(|&(group, version, hash)| (document_path(group, version), hash)))
+}
+
+/// Like [`v3_index`], from each document's path below `/openapi/v3/` and its hash.
+pub fn v3_index_of_paths<'a>(documents: impl IntoIterator<Item = (String, &'a str)>) -> Vec<u8> {
     let mut found = Map::new();
-    for (group, version, hash) in documents {
-        let path = document_path(group, version);
+    for (path, hash) in documents {
         let url = format!("/openapi/v3/{path}?hash={hash}");
         found.insert(path, json!({"serverRelativeURL": url}));
     }
@@ -65,12 +69,25 @@ pub fn v3_index(documents: &[(&str, &str, &str)]) -> Vec<u8> {
 /// `/openapi/v3/<document_path>`. Follows from the rows of the group version and from what is built in alone.
 pub fn v3(schemas: &Schemas, table: &Table, group: &str, version: &str) -> Vec<u8> {
     let rows: Vec<_> = table.of(group, version).collect();
+    v3_document(
+        &json!(paths::render(Dialect::V3, schemas, &rows)),
+        &definitions::render(Dialect::V3, schemas, &rows, table),
+    )
+}
+
+/// `/openapi/v3/version`, which describes `/version`.
+pub fn v3_version(schemas: &Schemas, table: &Table) -> Vec<u8> {
+    let paths = json!({"/version/": discovery::version_path(Dialect::V3)});
+    v3_document(&paths, &definitions::render_one(Dialect::V3, schemas, discovery::BUILD, table))
+}
+
+fn v3_document(paths: &Value, definitions: &Value) -> Vec<u8> {
     let document = json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": paths::render(Dialect::V3, schemas, &rows),
+        "paths": paths,
         "components": {
-            "schemas": definitions::render(Dialect::V3, schemas, &rows, table),
+            "schemas": definitions,
             "securitySchemes": {"BearerToken": bearer_token()},
         },
     });

@@ -12,6 +12,9 @@ use serde_json::Value;
 use super::Catalog;
 use crate::blocking::apart;
 
+/// The OpenAPI v3 document of `/version`, which is the same for every catalog.
+static VERSION: OnceLock<Document> = OnceLock::new();
+
 #[derive(Clone, Debug)]
 pub struct Document {
     /// The encoded document.
@@ -72,13 +75,15 @@ impl Documents {
     pub fn openapi_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, Document>) {
         once(&self.openapi_v3, || {
             let versions = catalog.table.group_versions();
-            let all: Vec<(&str, &str, Document)> = versions
+            let mut all: HashMap<String, Document> = versions
                 .into_iter()
-                .map(|(group, version)| (group, version, self.of(catalog, group, version)))
+                .map(|(group, version)| (openapi::document_path(group, version), self.of(catalog, group, version)))
                 .collect();
-            let listed: Vec<(&str, &str, &str)> = all.iter().map(|(g, v, d)| (*g, *v, d.hash.as_str())).collect();
-            let index = Document::new(openapi::v3_index(&listed));
-            (index, all.into_iter().map(|(g, v, d)| (openapi::document_path(g, v), d)).collect())
+            let version =
+                VERSION.get_or_init(|| Document::new(openapi::v3_version(Schemas::builtin(), &catalog.table)));
+            all.insert("version".to_owned(), version.clone());
+            let index = openapi::v3_index_of_paths(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
+            (Document::new(index), all)
         })
     }
 

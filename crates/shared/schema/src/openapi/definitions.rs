@@ -62,6 +62,13 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
     Value::Object(out)
 }
 
+/// Renders one definition and those that it refers to.
+pub(super) fn render_one(dialect: Dialect, schemas: &Schemas, name: &str, table: &Table) -> Value {
+    let mut found = BTreeMap::new();
+    schemas.definition(name).into_iter().for_each(|definition| collect(definition, &mut found));
+    found.into_iter().map(|(name, definition)| (name, definition_body(dialect, definition, table))).collect()
+}
+
 /// The name of a kind's definition: `io.k8s.api.apps.v1.Deployment`.
 pub(super) fn name(schemas: &Schemas, row: &Resource, group: &str, version: &str, kind: &str) -> Option<String> {
     if row.custom.is_some() && (group, version, kind) == (&*row.group, &*row.version, &*row.kind) {
@@ -115,6 +122,9 @@ fn definition_body(dialect: Dialect, definition: &Definition, table: &Table) -> 
         let builtin = |(group, version): &(&str, &str)| table.of(group, version).any(|row| row.custom.is_none());
         let versions = table.group_versions().into_iter().filter(builtin);
         gvks = versions.map(|(group, version)| gvk(group, version, "DeleteOptions")).collect();
+    }
+    if discovery::is_kind(&definition.name) {
+        gvks = vec![gvk("", "v1", definition.short_name())];
     }
     if !gvks.is_empty() {
         body.insert("x-kubernetes-group-version-kind".to_owned(), gvks.into());

@@ -12,7 +12,7 @@ const RESOURCES: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList";
 const GROUP: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroup";
 const GROUPS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroupList";
 const VERSIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIVersions";
-const BUILD: &str = "io.k8s.apimachinery.pkg.version.Info";
+pub(super) const BUILD: &str = "io.k8s.apimachinery.pkg.version.Info";
 
 /// What they answer with. A document of v3 is of one group version, and has nothing above that.
 pub(super) fn definitions(dialect: Dialect) -> &'static [&'static str] {
@@ -22,12 +22,26 @@ pub(super) fn definitions(dialect: Dialect) -> &'static [&'static str] {
     }
 }
 
+/// Returns whether a definition is a discovery response. Those are kinds of the core group.
+pub(super) fn is_kind(definition: &str) -> bool {
+    [RESOURCES, GROUP, GROUPS, VERSIONS].contains(&definition)
+}
+
+/// Returns the path item of `/version/`.
+pub(super) fn version_path(dialect: Dialect) -> Value {
+    path_item(dialect, "version", "getCodeVersion", BUILD)
+}
+
+fn path_item(dialect: Dialect, tag: &str, id: &str, answer: &str) -> Value {
+    let responses = responses(dialect, Some(answer), "get", &[super::paths::JSON]);
+    json!({"get": {"tags": [tag], "operationId": id, "responses": responses}})
+}
+
 pub(super) fn paths(dialect: Dialect, rows: &[&Arc<Resource>]) -> Map<String, Value> {
     let mut paths = Map::new();
     let mut add = |path: &str, tag: &str, id: &str, answer: &str| {
         if definitions(dialect).contains(&answer) {
-            let get = json!({"tags": [tag], "operationId": id, "responses": responses(dialect, Some(answer), "get", &[super::paths::JSON])});
-            paths.insert(format!("/{path}/"), json!({"get": get}));
+            paths.insert(format!("/{path}/"), path_item(dialect, tag, id, answer));
         }
     };
     add("api", "core", "getCoreAPIVersions", VERSIONS);
