@@ -12,7 +12,7 @@ use schema::discovery::{self, Aggregated};
 use crate::aggregation::discovery_cache::Scope;
 use crate::{aggregation, etag};
 
-const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+pub(crate) const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 /// Upstream has removed this version, which clients from 1.26 to 1.29 request.
 const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 

@@ -52,6 +52,32 @@ pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
     found
 }
 
+/// Returns the resources of a group version in an APIGroupDiscoveryList, unless it is missing or stale.
+pub(super) fn aggregated_resources(list: &Value, group: &str, version: &str) -> Option<Vec<Value>> {
+    let item = list["items"].as_array()?.iter().find(|item| Form::Aggregated.name(item) == group)?;
+    let entry = item["versions"].as_array()?.iter().find(|entry| entry["version"] == version)?;
+    if entry["freshness"] == "Stale" {
+        return None;
+    }
+    let mut resources = entry["resources"].as_array().cloned().unwrap_or_default();
+    for resource in &mut resources {
+        default_response_kind(resource)?;
+        for subresource in resource.get_mut("subresources").and_then(Value::as_array_mut).into_iter().flatten() {
+            default_response_kind(subresource)?;
+        }
+    }
+    Some(resources)
+}
+
+/// Older versions of client-go panic without a `responseKind`. Returns `None` if the entry is not an object.
+fn default_response_kind(entry: &mut Value) -> Option<()> {
+    let kind = entry.as_object_mut()?.entry("responseKind").or_insert(Value::Null);
+    if kind.is_null() {
+        *kind = json!({"group": "", "version": "", "kind": ""});
+    }
+    Some(())
+}
+
 fn scope(listed: &Value) -> &str {
     if listed["namespaced"] == true { "Namespaced" } else { "Cluster" }
 }
@@ -100,9 +126,12 @@ impl Form {
             Self::Plain => json!({"groupVersion": format!("{}/{version}", remote.group), "version": version}),
             Self::Aggregated => {
                 let known = remote.known();
-                let freshness = if known.available { "Current" } else { "Stale" };
-                let resources = known.resources.clone().unwrap_or_default();
-                json!({"version": version, "resources": resources, "freshness": freshness})
+                let freshness = if remote.is_current() { "Current" } else { "Stale" };
+                let mut entry = json!({"version": version, "freshness": freshness});
+                if let Some(resources) = known.resources.as_ref().filter(|resources| !resources.is_empty()) {
+                    entry["resources"] = resources.clone().into();
+                }
+                entry
             }
         }
     }
@@ -187,7 +216,7 @@ mod tests {
         assert_eq!(listed, [r#""apps" "v1" null"#, r#""m.io" "v1" null"#, r#""a.io" "v2" "v1""#]);
         let mut groups = Vec::new();
         merge(&mut groups, Form::Aggregated, &versions);
-        assert_eq!(groups[0]["versions"], json!([{"version": "v1", "resources": [], "freshness": "Stale"}]));
+        assert_eq!(groups[0]["versions"], json!([{"version": "v1", "freshness": "Stale"}]));
     }
 
     #[test]
@@ -207,5 +236,23 @@ mod tests {
     fn a_parent_that_is_not_listed_has_the_scope_of_its_subresource() {
         let list = json!({"resources": [{"name": "pods/cpu", "namespaced": true}]});
         assert_eq!(resources(&list, "g", "v1")[0]["scope"], "Namespaced");
+    }
+
+    #[test]
+    fn resources_are_read_from_aggregated_discovery() {
+        let list = json!({"items": [{"metadata": {"name": "g"}, "versions": [
+            {"version": "v1", "resources": [{"resource": "as"}]},
+            {"version": "v2", "freshness": "Stale"},
+            {"version": "v3", "resources": [1]},
+        ]}]});
+        let expected = json!({"resource": "as", "responseKind": {"group": "", "version": "", "kind": ""}});
+        let found = ["v1", "v2", "v3", "v4"].map(|version| aggregated_resources(&list, "g", version));
+        assert_eq!(found, [Some(vec![expected]), None, None, None]);
+    }
+
+    #[test]
+    fn an_available_version_is_stale_until_its_resources_are_known() {
+        let remote = Remote::new(&service("m.io", "v1", 100, false), true, None).expect("it has a Service");
+        assert_eq!(Form::Aggregated.version(&remote)["freshness"], "Stale");
     }
 }

@@ -1,6 +1,7 @@
 //! Another API server that serves a version of a group, as its APIService describes it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use apiserver_model::catalog::documents::Document;
 use apiserver_model::webhook::{self, ServiceAddress};
@@ -25,6 +26,8 @@ pub struct Remote {
     /// Whom to believe, and as whom; the error is what is wrong with the description.
     trust: Result<(Arc<ClientConfig>, ServerName<'static>), String>,
     known: ArcSwap<RemoteState>,
+    /// Whether the last attempt to read its resources succeeded. That does not depend on the availability check.
+    is_current: AtomicBool,
 }
 
 /// What was last heard of it.
@@ -59,6 +62,7 @@ impl Remote {
             service,
             described: (object.metadata.uid.clone(), spec),
             known: ArcSwap::from_pointee(RemoteState { available, ..RemoteState::default() }),
+            is_current: AtomicBool::new(false),
         })
     }
 
@@ -72,7 +76,18 @@ impl Remote {
     }
 
     pub fn learn(&self, known: RemoteState) {
+        self.learn_discovery(known.available && known.resources.is_some(), known);
+    }
+
+    /// Like [`Self::learn`], for resources that may be current although the server is not available.
+    pub(super) fn learn_discovery(&self, is_current: bool, known: RemoteState) {
+        // First, because cached discovery documents are renewed when `known` changes.
+        self.is_current.store(is_current, Ordering::SeqCst);
         self.known.store(Arc::new(known));
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::SeqCst)
     }
 
     pub fn destination(&self, (host, port): ServiceAddress) -> Result<Destination, String> {

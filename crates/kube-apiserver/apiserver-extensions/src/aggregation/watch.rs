@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_model::catalog::documents::Document;
+use apiserver_model::http::reply::JSON;
 use apiserver_model::user::{MASTERS, User};
 use apiserver_model::webhook::ServiceAddress;
 use apiserver_rest::proxy::Destination;
@@ -83,29 +84,54 @@ fn silent(remote: &Remote, finding: Finding) -> Finding {
 
 /// With whether every question had its answer.
 async fn ask(api: &dyn AggregationContext, remote: &Remote) -> (Finding, bool) {
-    let mut why = String::new();
+    let mut failure = Unfetched::Failed(String::new());
     for _ in 0..ATTEMPTS {
-        match fetch(api, remote, &discovery::path(&remote.group, &remote.version)).await {
+        match fetch_body(api, remote, &discovery::path(&remote.group, &remote.version), JSON).await {
             Ok(listed) => {
+                let resources = resources(api, remote, &listed).await;
+                let is_discovered = resources.is_some();
                 let (documents, known) = (fetch(api, remote, "/openapi/v3").await, remote.known());
-                let resources = Some(discovery::resources(&listed, &remote.group, &remote.version));
                 let (openapi, has_answered) = match documents {
                     Ok(index) => (discovery::document(&index, &remote.group, &remote.version), true),
                     Err(Unfetched::Refused(_)) => (None, true),
                     // A server that has just started may take long to make its documents.
-                    Err(Unfetched::Failed(_)) => (known.openapi.clone(), false),
+                    Err(Unfetched::ServerError(_) | Unfetched::Failed(_)) => (known.openapi.clone(), false),
                 };
                 // It is large: the same resources and the same hash of v3 are taken for the same document.
                 let is_same = known.available && known.resources == resources && known.openapi == openapi;
                 let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
                 let converted = known.converted.clone().filter(|_| openapi.is_none());
                 remote.learn(RemoteState { available: true, resources, openapi, openapi_v2, converted });
-                return (Finding::passed(), has_answered);
+                return (Finding::passed(), has_answered && is_discovered);
             }
-            Err(error) => why = error.to_string(),
+            Err(error) => failure = error,
         }
     }
-    (silent(remote, Finding::failed("FailedDiscoveryCheck", why)), false)
+    let finding = Finding::failed("FailedDiscoveryCheck", failure.to_string());
+    // A server that responds to the check with an error may still list its resources.
+    if !matches!(failure, Unfetched::Failed(_))
+        && let resources @ Some(_) = aggregated_resources(api, remote).await
+    {
+        remote.learn_discovery(true, RemoteState { available: false, resources, ..(*remote.known()).clone() });
+        return (finding, false);
+    }
+    (silent(remote, finding), false)
+}
+
+/// Reads the resources from the response of the group version, or else from the server's aggregated discovery.
+async fn resources(api: &dyn AggregationContext, remote: &Remote, listed: &[u8]) -> Option<Vec<Value>> {
+    let listed: Value = serde_json::from_slice(listed).unwrap_or_default();
+    if listed["resources"].is_array() || listed["groupVersion"].is_string() {
+        return Some(discovery::resources(&listed, &remote.group, &remote.version));
+    }
+    aggregated_resources(api, remote).await
+}
+
+async fn aggregated_resources(api: &dyn AggregationContext, remote: &Remote) -> Option<Vec<Value>> {
+    let body = fetch_body(api, remote, "/apis", crate::discovery::AGGREGATED_V2).await;
+    let body =
+        body.inspect_err(|why| tracing::debug!(name = remote.name, %why, "failed to fetch discovery of APIService"));
+    discovery::aggregated_resources(&serde_json::from_slice(&body.ok()?).ok()?, &remote.group, &remote.version)
 }
 
 async fn learn_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
@@ -130,21 +156,34 @@ enum Unfetched {
     /// It has said that there is no such document for this server.
     #[error("{0}")]
     Refused(String),
+    /// It responded with a 5xx status.
+    #[error("{0}")]
+    ServerError(String),
     #[error("{0}")]
     Failed(String),
 }
 
 async fn fetch(api: &dyn AggregationContext, remote: &Remote, path: &str) -> Result<Value, Unfetched> {
+    let body = fetch_body(api, remote, path, JSON).await?;
+    serde_json::from_slice(&body).map_err(|error| Unfetched::Refused(format!("invalid response from {path}: {error}")))
+}
+
+async fn fetch_body(
+    api: &dyn AggregationContext,
+    remote: &Remote,
+    path: &str,
+    accept: &'static str,
+) -> Result<Bytes, Unfetched> {
     let of = &remote.service;
     let addresses = service_resolver::resolve_all(api, &of.namespace, &of.name, of.port);
-    let mut failure = String::new();
+    let mut failure = Unfetched::Failed(String::new());
     for address in addresses.map_err(|error| Unfetched::Failed(error.to_string()))?.into_iter().take(proxy::MAX_TRIES) {
-        match fetch_at(api, remote, address, path).await {
-            Err(Unfetched::Failed(why)) => failure = why,
+        match fetch_at(api, remote, address, path, accept).await {
+            Err(error @ (Unfetched::ServerError(_) | Unfetched::Failed(_))) => failure = error,
             answered => return answered,
         }
     }
-    Err(Unfetched::Failed(failure))
+    Err(failure)
 }
 
 async fn fetch_at(
@@ -152,26 +191,32 @@ async fn fetch_at(
     remote: &Remote,
     address: ServiceAddress,
     path: &str,
-) -> Result<Value, Unfetched> {
+    accept: &'static str,
+) -> Result<Bytes, Unfetched> {
     let url = format!("https://{}:{}{path}", address.0, address.1);
     let words = |why: &str| format!("failing or missing response from {url}: {why}");
     let to = remote.destination(address).map_err(Unfetched::Failed)?;
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, get(api, &to, path)).await;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, get(api, &to, path, accept)).await;
     match answer.unwrap_or_else(|_| Err("timed out".to_owned())) {
         Ok((code, _)) if !code.is_success() => {
             let why = words(&format!("bad status from {url}: {}", code.as_u16()));
-            Err(if code.is_server_error() { Unfetched::Failed(why) } else { Unfetched::Refused(why) })
+            Err(if code.is_server_error() { Unfetched::ServerError(why) } else { Unfetched::Refused(why) })
         }
-        Ok((_, body)) => serde_json::from_slice(&body).map_err(|error| Unfetched::Refused(words(&error.to_string()))),
+        Ok((_, body)) => Ok(body),
         Err(why) => Err(Unfetched::Failed(words(&why))),
     }
 }
 
-async fn get(api: &dyn AggregationContext, to: &Destination, path: &str) -> Result<(StatusCode, Bytes), String> {
+async fn get(
+    api: &dyn AggregationContext,
+    to: &Destination,
+    path: &str,
+    accept: &'static str,
+) -> Result<(StatusCode, Bytes), String> {
     let mut request = Request::get(path).body(apiserver_rest::proxy::empty()).map_err(|e| e.to_string())?;
     let host = http::HeaderValue::try_from(to.authority()).map_err(|e| e.to_string())?;
     request.headers_mut().insert(header::HOST, host);
-    request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static("application/json"));
+    request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static(accept));
     // Whoever serves there must let this one see what there is.
     let user = User { name: "system:kube-aggregator".to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
     identity::put(request.headers_mut(), &user).map_err(|e| e.to_string())?;
