@@ -3,6 +3,7 @@
 //! Who writes an object is let through by all that are asked, or not at all. The server's own writes are nobody's
 //! business. Webhooks hear of no configuration of admission, and policies of no policy: a mistake must stay possible to mend.
 
+mod annotations;
 mod config;
 mod matching;
 mod params;

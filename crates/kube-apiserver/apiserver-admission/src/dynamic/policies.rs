@@ -12,8 +12,9 @@ use apiserver_request::audit::AuditContext;
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use schema::cel::{COST_BUDGET, MATCH_CONDITIONS_COST_BUDGET, Variables};
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::annotations::validation_failure;
 use super::params;
 use super::policy::{Binding, Body, Bound, Mutation, Policy, Validation};
 use super::reinvocation::Reinvocation;
@@ -47,7 +48,7 @@ impl Finding {
 struct Notes {
     /// A policy that is used several times may have several values for a key.
     own: BTreeMap<String, BTreeSet<String>>,
-    failures: Vec<Value>,
+    failures: Vec<String>,
 }
 
 impl Notes {
@@ -56,17 +57,15 @@ impl Notes {
             && binding.actions.iter().any(|action| action == "Audit")
             && self.failures.len() < MAX_FAILURES
         {
-            self.failures.push(json!({
-                "message": finding.message, "policy": policy, "binding": binding.name, "expressionIndex": finding.index,
-                "validationActions": binding.actions,
-            }));
+            let Finding { message, index, .. } = finding;
+            self.failures.push(validation_failure(message, policy, &binding.name, *index, &binding.actions));
         }
     }
 
     fn tell(self, trail: &mut AuditContext) {
         self.own.into_iter().for_each(|(key, values)| trail.annotate(key, Vec::from_iter(values).join(", ")));
         if !self.failures.is_empty() {
-            trail.annotate(FAILURES.to_owned(), Value::from(self.failures).to_string());
+            trail.annotate(FAILURES.to_owned(), format!("[{}]", self.failures.join(",")));
         }
     }
 }
@@ -403,6 +402,7 @@ fn patched(object: Value, operations: Value) -> Result<Value, String> {
 #[cfg(test)]
 mod tests {
     use schema::cel::{Expression, Scope};
+    use serde_json::json;
 
     use super::*;
 

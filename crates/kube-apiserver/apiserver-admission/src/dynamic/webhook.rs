@@ -7,8 +7,9 @@ use apiserver_model::webhook::Endpoint;
 use apiserver_model::{match_conditions, patch_operations};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhook;
 use schema::cel::{Expression, MATCH_CONDITIONS_COST_BUDGET, Scope};
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::annotations;
 use super::matching::Criteria;
 use super::review::{self, Answer};
 use super::subject::{Objects, Subject};
@@ -116,9 +117,7 @@ impl Webhook {
     ) -> Result<bool, ApiError> {
         let changed = self.change(subject, objects, turn).await;
         let mutated = matches!(changed, Ok(true));
-        let told =
-            || json!({"configuration": self.configuration(), "webhook": self.name, "mutated": mutated}).to_string();
-        turn.annotate(subject, "mutation", told);
+        turn.annotate(subject, "mutation", || annotations::mutation(self.configuration(), &self.name, mutated));
         changed
     }
 
@@ -129,11 +128,7 @@ impl Webhook {
     async fn change(&self, subject: &Subject<'_>, objects: &mut Objects, turn: Invocation) -> Result<bool, ApiError> {
         let (answer, version) = (self.answer(subject, objects, turn, true).await?, turn.version);
         let Some(answer) = answer.filter(|answer| !answer.patch.is_empty()) else { return Ok(false) };
-        turn.annotate(subject, "patch", || {
-            let (configuration, patch) = (self.configuration(), &answer.patch);
-            json!({"configuration": configuration, "webhook": self.name, "patch": patch, "patchType": "JSONPatch"})
-                .to_string()
-        });
+        turn.annotate(subject, "patch", || annotations::patch(self.configuration(), &self.name, &answer.patch));
         let Some(object) = &mut objects.object else {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
