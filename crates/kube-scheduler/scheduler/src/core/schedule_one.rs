@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use scheduling::framework::Cycle;
-use scheduling::schedule::PostFilter;
+use scheduling::schedule::{Nomination, PostFilter};
 use scheduling::{Outcome, PodInfo};
 
 use super::{Choice, Core, Effect, FilterRequest, PreemptRequest, Report};
@@ -109,7 +109,8 @@ impl Core {
         let message = outcome.message().expect("the outcome is a failure");
         let (diagnosis, post) = match outcome {
             Outcome::Unfit(diagnosis, post) => (diagnosis, post),
-            _ => (Box::default(), PostFilter::default()),
+            // There are no nodes, so the nominated node is gone too.
+            _ => (Box::default(), PostFilter { nomination: Nomination::Clear, ..PostFilter::default() }),
         };
         if post.attempted {
             self.metrics.preemption(post.victims.len());

@@ -187,6 +187,19 @@ fn preemption_evicts_promises_and_then_binds() {
 }
 
 #[test]
+fn a_nomination_is_cleared_when_the_last_node_is_deleted() {
+    let mut rig = Rig::new(&["n"]);
+    let low = on(&pod("low", 800, 1), "n");
+    rig.pod(&low);
+    rig.pod(&pod("high", 800, 9));
+    assert_eq!(rig.report().nomination, Nomination::Set("n".into()));
+    rig.core.node_deleted("n", rig.now);
+    rig.core.pod_deleted(&low, rig.now);
+    rig.now += 2 * SECOND;
+    assert_eq!(rig.report().nomination, Nomination::Clear);
+}
+
+#[test]
 fn a_higher_promise_takes_over_a_lower_one() {
     let mut rig = Rig::new(&["n"]);
     rig.pod(&on(&pod("victim", 800, 1), "n"));
