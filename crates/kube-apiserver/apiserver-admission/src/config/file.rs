@@ -7,6 +7,7 @@ use apiserver_model::config_file::VERSIONS;
 use apiserver_model::webhook::Users;
 use clap::ValueEnum as _;
 use registry::pod_security::{PREFIX, Policy};
+use registry::quota::LimitedResources;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
@@ -30,6 +31,7 @@ pub struct Settings {
     pub image_policy: Option<ImagePolicy>,
     pub node_selectors: NodeSelectors,
     pub tolerations: Tolerations,
+    pub limited_resources: LimitedResources,
 }
 
 #[derive(Debug, Default)]
@@ -81,6 +83,12 @@ struct LimitsFile {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct QuotaFile {
+    limited_resources: Option<LimitedResources>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct WebhooksFile {
     kube_config_file: PathBuf,
 }
@@ -119,13 +127,14 @@ impl Settings {
             "MutatingAdmissionWebhook" => self.for_mutating = entry.users(from)?,
             "ValidatingAdmissionWebhook" => self.for_validating = entry.users(from)?,
             "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::new(entry.section(from)?)?),
+            "ResourceQuota" => self.limited_resources = entry.limited_resources(from)?,
             "PodNodeSelector" => self.node_selectors = NodeSelectors::new(entry.section(from)?)?,
             "PodTolerationRestriction" => {
                 self.tolerations = entry.read::<Tolerations>(from, "Configuration")?.validated()?
             }
             _ => bail!(
                 "only EventRateLimit, ImagePolicyWebhook, PodNodeSelector, PodSecurity, PodTolerationRestriction, \
-                 MutatingAdmissionWebhook and ValidatingAdmissionWebhook can be configured"
+                 ResourceQuota, MutatingAdmissionWebhook and ValidatingAdmissionWebhook can be configured"
             ),
         }
         Ok(())
@@ -162,6 +171,17 @@ impl Entry {
         let is_empty = given.is_null() || given.as_object().is_some_and(serde_json::Map::is_empty);
         ensure!(is_empty || given.get(key).is_some(), "{key} is required");
         Ok(Option::<T>::deserialize(&given[key]).context(key)?.unwrap_or_default())
+    }
+
+    fn limited_resources(self, from: &Path) -> anyhow::Result<LimitedResources> {
+        let name = self.name.clone();
+        let given = self.document(from)?;
+        // The kind has this name in resourcequota.admission.k8s.io, which preceded apiserver.config.k8s.io/v1.
+        let kind = if given["kind"] == "Configuration" { "Configuration" } else { "ResourceQuotaConfiguration" };
+        let file: QuotaFile = Self { name, configuration: Some(given), path: None }.read(from, kind)?;
+        let limited = file.limited_resources.unwrap_or_default();
+        ensure!(limited.is_valid(), "limitedResources: resource is required");
+        Ok(limited)
     }
 
     fn users(self, from: &Path) -> anyhow::Result<Users> {

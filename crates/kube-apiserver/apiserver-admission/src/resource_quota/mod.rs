@@ -25,20 +25,24 @@ pub async fn charge(
         return Ok(Charge::default());
     }
     a.listers.caches().own_writes(cache).await?;
-    if cache.is_empty() {
+    let resource = quota::resource_name(&a.kind.row.group, &a.kind.row.plural);
+    let limited = Some(&a.flags.settings.limited_resources).filter(|limited| limited.concerns(&resource));
+    if cache.is_empty() && limited.is_none() {
         return Ok(Charge::default());
     }
-    let resource = quota::resource_name(&a.kind.row.group, &a.kind.row.plural);
     let quotas = cache.whole(namespace)?;
     let mut quotas: Vec<ResourceQuota> =
         quotas.iter().map(|entry| entry.typed()).collect::<Result<_, _>>().map_err(ApiError::internal)?;
-    quotas.retain(|q| quota::concerns(q, &resource));
-    if quotas.is_empty() {
+    if limited.is_none() && !quotas.iter().any(|q| quota::concerns(q, &resource)) {
         return Ok(Charge::default());
     }
     let read = |object: &Value| subject(a, &resource, object).map_err(ApiError::internal);
     let demand = Demand { new: read(object)?, old: a.old.map(read).transpose()?, lenient: a.subresource == "status" };
     let now = a.writer.now;
+    if let Some(limited) = limited {
+        limited.check(&resource, &quotas, &demand, now).map_err(|why| a.refuse(meta::name(object), &why))?;
+    }
+    quotas.retain(|q| quota::concerns(q, &resource));
     if quota::admit(&quotas, &demand, now).is_ok_and(|added| added.iter().all(|amounts| amounts.is_empty())) {
         return Ok(Charge::default());
     }

@@ -5,6 +5,7 @@
 
 mod claim;
 mod devices;
+mod limited;
 mod pod;
 mod service;
 
@@ -19,6 +20,7 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde_json::{Error, Value};
 
 pub use self::devices::as_extended;
+pub use self::limited::LimitedResources;
 use crate::amounts::Amounts;
 use crate::decode::from_value;
 use crate::validation::text;
