@@ -164,7 +164,13 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let options = Deletion::parse(&decode::delete_options(request).await?, &request.query)?;
     let writer = Writer::of(request, options.dry_run);
-    let (page, failure) = (read::page(call).await?, OnceLock::new());
+    let (mut page, failure) = (read::page(call).await?, OnceLock::new());
+    if kind.is("scheduling.k8s.io", "priorityclasses") {
+        // Only the built-in classes can have this prefix. They cannot be deleted, but must not protect the others.
+        for kept in page.items.extract_if(.., |class| class.name().starts_with("system-")) {
+            request.warn(format!("system priority class {:?} was not deleted", kept.name()));
+        }
+    }
     let delete = async |at: usize| {
         let entry = &page.items[at];
         let deleted = delete::one(api, kind.kept_as(), &writer, entry.namespace(), entry.name(), &options).await;

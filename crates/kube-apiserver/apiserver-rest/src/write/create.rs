@@ -49,6 +49,7 @@ pub(crate) async fn create(
 ) -> Result<Bytes, ApiError> {
     let mut new = super::defaulted(kind, object)?;
     super::set_type(kind, &mut new);
+    super::owners::dedup_before_admission(&mut new, writer);
     managed_fields::created(kind, writer, new.edit(Changed::Nothing));
     create_owned(deps, kind, writer, new).await
 }
@@ -83,9 +84,7 @@ async fn write_path(deps: &WriteDeps<'_>, write: Write<'_>, mut new: Draft) -> R
     let has_version = meta::resource_version(&new).parse::<u64>().is_ok_and(|version| version > 0);
     check_new(kind, new.edit(Changed::Metadata))?;
     deps.admission.mutate(write, &mut new).await?;
-    api::objectmeta::drop_repeated_owners(new.edit(Changed::Metadata))
-        .into_iter()
-        .for_each(|warning| writer.warn(warning));
+    super::owners::dedup_after_admission(&mut new, writer);
     let Some(prefix) = name_prefix(&new).map(str::to_owned) else {
         return attempt(deps, write, &mut new, has_version).await?;
     };

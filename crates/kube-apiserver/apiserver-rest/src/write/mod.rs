@@ -9,6 +9,7 @@ pub mod delete;
 pub(crate) mod deps;
 pub mod loopback;
 pub mod managed_fields;
+mod owners;
 pub(crate) mod pending;
 pub mod update;
 

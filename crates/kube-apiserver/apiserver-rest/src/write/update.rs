@@ -268,9 +268,7 @@ async fn requested(
     let kind = target.kind;
     let mut new = change.of(deps, writer, kind, &old.value).await?;
     check_uid(kind, &new, meta::uid(&old.value))?;
-    api::objectmeta::drop_repeated_owners(new.edit(Changed::Metadata))
-        .into_iter()
-        .for_each(|warning| writer.warn(warning));
+    super::owners::dedup_before_admission(&mut new, writer);
     if target.owns == Owns::Changes {
         managed_fields::updated(
             deps.objects.converters(),
@@ -298,9 +296,7 @@ async fn prepare(
 ) -> Result<(), ApiError> {
     let (kind, status) = (target.kind, target.rules == Rules::Status);
     // A webhook that adds an owner adds it at every update.
-    api::objectmeta::drop_repeated_owners(new.edit(Changed::Metadata))
-        .into_iter()
-        .for_each(|warning| writer.warn(warning));
+    super::owners::dedup_after_admission(new, writer);
     keep_metadata(new, &old.value);
     if let Some(part) = change.part {
         let new = new.edit(Changed::Anything);

@@ -168,6 +168,7 @@ impl Chain {
         if is_refused && let Some(body) = request.take_body() {
             body::discard(body).await;
         }
+        let result = plain_if_overdue(result, request.deadline);
         let mut response = respond(result, request.accept, &request.audit_id, &request.warnings());
         if let Some(Classified { schema_uid, level_uid }) = request.classified.take() {
             response.headers_mut().insert("x-kubernetes-pf-flowschema-uid", schema_uid);
@@ -409,6 +410,18 @@ impl Chain {
     }
 }
 
+/// Sends the Status of an expired request as plain text, as upstream does. client-go then reports that the server may
+/// still be processing the request.
+fn plain_if_overdue(result: Result<Reply, ApiError>, deadline: Option<Instant>) -> Result<Reply, ApiError> {
+    match result {
+        Err(error) if error.code() == 504 && deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
+            let content_type = HeaderValue::from_static(apiserver_model::http::reply::TEXT);
+            Ok(Reply { content_type, ..Reply::failure(&error) })
+        }
+        other => other,
+    }
+}
+
 /// Returns whether a list reads only one node's pods. The cache chooses its index by the first `spec.nodeName` term.
 fn uses_node_index(info: &RequestInfo) -> bool {
     let first = info.fields.iter().find(|(field, _)| field == "spec.nodeName");
@@ -460,5 +473,13 @@ mod tests {
         };
         let selectors = ["spec.nodeName=n", "spec.nodeName!=n", "spec.nodeName=,spec.nodeName=n"];
         assert_eq!(selectors.map(is_indexed), [true, false, false]);
+    }
+
+    #[test]
+    fn only_the_timeout_of_the_whole_request_is_plain_text() {
+        let reply = |deadline| plain_if_overdue(Err(ApiError::timeout("", 0)), Some(deadline));
+        assert!(reply(Instant::now() + STARTING).is_err());
+        let plain = reply(Instant::now()).expect("a reply");
+        assert!(plain.code == 504 && plain.content_type == apiserver_model::http::reply::TEXT);
     }
 }

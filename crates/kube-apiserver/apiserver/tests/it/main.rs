@@ -59,6 +59,7 @@ mod silent_store;
 mod strangers;
 mod streams;
 mod unheard;
+mod upstream_details;
 mod verbs;
 mod versions;
 mod watches;
