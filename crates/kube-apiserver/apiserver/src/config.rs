@@ -130,8 +130,9 @@ pub struct Flags {
     /// Feature gates as comma-separated NAME=true|false pairs. GenericWorkload=true lets pods belong to PodGroups
     #[arg(long, default_value = "", value_parser = feature_gates)]
     pub feature_gates: Gates,
-    /// API versions to enable or disable. Only resource.k8s.io/v1beta2 and scheduling.k8s.io/v1alpha2 can be changed. The
-    /// latter (Workloads and PodGroups) requires the GenericWorkload feature gate
+    /// API versions to enable or disable. resource.k8s.io/v1beta2 and scheduling.k8s.io/v1alpha2 can be enabled. The
+    /// latter (Workloads and PodGroups) requires the GenericWorkload feature gate. Versions and resources of the apps,
+    /// autoscaling and batch groups can be disabled while they have no objects
     #[arg(long, value_delimiter = ',')]
     pub runtime_config: Vec<String>,
     /// Allow privileged containers
@@ -204,13 +205,22 @@ impl CommandLine {
         let endpoint_reconciler = flags.endpoint_reconciler.selected();
         let features = flags.features();
         let beta_resources = runtime_config::beta_resources(flags.runtime_config.iter().map(String::as_str), features);
+        let disabled_resources = runtime_config::disabled_resources(flags.runtime_config.iter().map(String::as_str));
         let etcd_overrides = EtcdOverrides::new(
             &flags.etcd_overrides.etcd_servers_overrides.join(","),
             flags.etcd_cafile.clone(),
             flags.etcd_certfile.clone().zip(flags.etcd_keyfile.clone()),
         )?;
         let config = flags.into_config(endpoint_reconciler)?;
-        Ok(Settings { config, options, endpoint_reconciler, etcd_overrides, beta_resources, features })
+        Ok(Settings {
+            config,
+            options,
+            endpoint_reconciler,
+            etcd_overrides,
+            beta_resources,
+            disabled_resources,
+            features,
+        })
     }
 }
 
@@ -226,6 +236,8 @@ pub struct Settings {
     pub(crate) etcd_overrides: EtcdOverrides,
     /// The resources that `--runtime-config` adds, other than Workloads and PodGroups.
     pub(crate) beta_resources: Vec<Resource>,
+    /// The default resources that `--runtime-config` turns off.
+    pub(crate) disabled_resources: Vec<Resource>,
     /// The emulated version and the feature gates.
     pub features: Features,
 }

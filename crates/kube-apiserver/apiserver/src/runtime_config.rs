@@ -1,13 +1,21 @@
-//! `--runtime-config`, which enables the optional API versions. Others may only be set to their defaults.
+//! `--runtime-config`, which enables the optional API versions and disables the workload APIs. Others may only be set to
+//! their defaults.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
 use api::table::Resource;
+use apiserver_storage::listers::Listers;
 use features::{Features, Gate, Version};
 
 pub const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const WORKLOADS: &str = "scheduling.k8s.io/v1alpha2";
+/// The default groups that can be disabled. The API server, kubelets or network daemons depend on the others.
+const DISPENSABLE_GROUPS: [&str; 3] = ["apps", "autoscaling", "batch"];
+
+fn dispensable() -> impl Iterator<Item = Resource> {
+    api::resources::all().into_iter().filter(|row| DISPENSABLE_GROUPS.contains(&&*row.group))
+}
 
 /// Returns the optional beta resources whose gates are on.
 fn betas(features: Features) -> Vec<Resource> {
@@ -46,9 +54,13 @@ pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result
             (WORKLOADS | "api/alpha" | "api/beta", _) | ("api/ga" | "api/v1", true) => {}
             _ if is_on == is_served && !name.starts_with("api/") => {}
             _ if betas.iter().any(|row| row.api_version() == name || resource_name(row) == name) => {}
+            _ if dispensable().any(|row| row.api_version() == name || resource_name(&row) == name) => {}
             // Only the gate and the version decide whether this group is served.
             ("storagemigration.k8s.io/v1", false) => {}
-            _ => bail!("--runtime-config={entry}: only {optional} can be enabled or disabled"),
+            _ => bail!(
+                "--runtime-config={entry}: only {optional} can be enabled, and only they and the groups {} disabled",
+                DISPENSABLE_GROUPS.join(", ")
+            ),
         }
         entries.push((name, is_on));
     }
@@ -62,6 +74,26 @@ pub fn beta_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>, fea
     let mut rows = betas(features);
     rows.retain(|row| setting(&entries, &[&resource_name(row), &row.api_version(), "api/beta", "api/all"]));
     rows
+}
+
+/// Returns the default resources that the flag disables.
+pub fn disabled_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>) -> Vec<Resource> {
+    let entries = runtime_config.into_iter().filter_map(|entry| parse(entry).ok());
+    let negated = Vec::from_iter(entries.map(|(name, is_on)| (name, !is_on)));
+    dispensable().filter(|row| setting(&negated, &[&resource_name(row), &row.api_version()])).collect()
+}
+
+/// Waits for the caches, and fails if a disabled resource has objects.
+///
+/// Controllers would take those for deleted: they would outlive their namespace, and the garbage collector could not
+/// orphan them.
+pub async fn check_disabled_are_empty(api: &dyn Listers) -> anyhow::Result<()> {
+    api.caches().wait_loaded().await;
+    for kind in api.builtin().unreachable() {
+        let (count, resource) = (api.cached(&kind.storage_path).len(), kind.row.group_resource());
+        ensure!(count == 0, "--runtime-config disables {resource}, but {count} still exist; delete them first");
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -78,7 +110,7 @@ mod tests {
         check("apps/v1=true,batch/v1beta1=false", Some(false));
         check("api/all=true", Some(true));
         check("api/alpha=false,api/all=true", Some(false));
-        for refused in ["apps/v1=false", "apps/v1/deployments=false", "api/all=false", "batch/v1beta1", "v1=perhaps"] {
+        for refused in ["policy/v1=false", "v1/pods=false", "api/all=false", "batch/v1beta1", "v1=perhaps"] {
             check(refused, None);
         }
     }
@@ -95,6 +127,19 @@ mod tests {
             let entries = Vec::from_iter(given.split(',').map(str::to_owned));
             serves_workloads(&entries, false).expect("valid");
             assert_eq!(beta_resources(given.split(','), Features::DEFAULT).len(), expected, "{given}");
+        }
+    }
+
+    #[test]
+    fn the_most_specific_entry_disables_a_workload_resource() {
+        for (given, expected) in [
+            ("apps/v1=true,api/beta=false", &[][..]),
+            ("batch/v1/cronjobs=false", &["cronjobs"]),
+            ("batch/v1/cronjobs=true,batch/v1=false", &["jobs"]),
+        ] {
+            serves_workloads(&Vec::from_iter(given.split(',').map(str::to_owned)), false).expect("valid");
+            let disabled = disabled_resources(given.split(','));
+            assert_eq!(Vec::from_iter(disabled.iter().map(|row| &*row.plural)), expected, "{given}");
         }
     }
 }

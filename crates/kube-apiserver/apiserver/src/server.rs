@@ -73,7 +73,15 @@ impl Server {
     /// # Errors
     /// Fails if a file that the settings name cannot be loaded.
     pub async fn new(settings: Settings, leaving: CancellationToken) -> anyhow::Result<Self> {
-        let Settings { mut config, options, endpoint_reconciler, etcd_overrides, beta_resources, features } = settings;
+        let Settings {
+            mut config,
+            options,
+            endpoint_reconciler,
+            etcd_overrides,
+            beta_resources,
+            disabled_resources,
+            features,
+        } = settings;
         apiserver_auth::authn::jwt_provider::install();
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let mut clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
@@ -90,7 +98,9 @@ impl Server {
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
         let rows = [api::resources::all(), api::resources::gated(features), optional, beta_resources].concat();
-        let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features));
+        let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features).without(|row| {
+            disabled_resources.iter().any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
+        }));
         let health = Health::new();
         let egress = options.egress(health.metrics())?;
         let control_plane = egress.dialer(Network::ControlPlane);
@@ -197,6 +207,7 @@ impl Server {
         let leases = api.leases();
         let served = tokio::select! {
             Err(reason) = leases.started() => Err(anyhow::Error::msg(reason)),
+            Err(error) = crate::runtime_config::check_disabled_are_empty(&*api) => Err(error),
             (served, ()) = async { tokio::join!(serving, control_plane::leave(&*api, &api.leaving)) } => served,
             Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("an API server background task panicked"),
         };

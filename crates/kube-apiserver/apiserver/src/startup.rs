@@ -93,7 +93,10 @@ impl Startup {
 
     /// Creates the cluster's default objects, then runs the built-in controllers until the server stops.
     pub async fn run(self, api: Arc<Api>) {
-        api.caches.wait_loaded().await;
+        // The server exits with this error. Until then, discovery must not claim that the resource is gone.
+        if crate::runtime_config::check_disabled_are_empty(&*api).await.is_err() {
+            return;
+        }
         self.finish(Step::Caches);
         api.aggregated.refresh(&*api);
         self.finish(Step::ApiServiceRoutes);

@@ -275,6 +275,8 @@ pub struct Catalog {
     by_plural: HashMap<String, Vec<Arc<Kind>>>,
     /// The versions of what has several, by where it is kept.
     versions: HashMap<String, Vec<Arc<Kind>>>,
+    /// The built-in kinds that are stored but not served.
+    disabled: Vec<Arc<Kind>>,
 }
 
 impl Catalog {
@@ -311,7 +313,24 @@ impl Catalog {
             features,
             by_plural: by_plural(&kinds),
             versions: versions(kinds.into_iter()),
+            disabled: Vec::new(),
         }
+    }
+
+    /// Stops serving the kinds that `is_disabled` selects. They stay among the [stored](Self::stored) kinds.
+    #[must_use]
+    pub fn without(mut self, is_disabled: impl Fn(&Resource) -> bool) -> Self {
+        for kinds in self.by_plural.values_mut() {
+            self.disabled.extend(kinds.extract_if(.., |kind| is_disabled(&kind.row)));
+        }
+        self.table = Table::from_shared(self.table.rows().iter().filter(|row| !is_disabled(row)).cloned().collect());
+        self
+    }
+
+    /// Returns the stored kinds that are served in no version.
+    pub fn unreachable(&self) -> impl Iterator<Item = &Arc<Kind>> {
+        let is_served = |kind: &Kind| self.table.rows().iter().any(|row| kind.is(&row.group, &row.plural));
+        self.disabled.iter().filter(move |kind| kind.kept.is_none() && !is_served(kind))
     }
 
     /// The same with these custom resources.
@@ -320,8 +339,9 @@ impl Catalog {
         let kinds: Vec<_> = self.by_plural.values().flatten().chain(customs).cloned().collect();
         let by_plural = by_plural(&kinds);
         let table = Table::from_shared(rows.cloned().collect());
-        let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()));
-        Self { table, documents: self.documents.successor(), features: self.features, by_plural, versions }
+        let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()).chain(self.disabled.clone()));
+        let disabled = self.disabled.clone();
+        Self { table, documents: self.documents.successor(), features: self.features, by_plural, versions, disabled }
     }
 
     /// Every version of a kind, served or not, when there are several.
@@ -335,7 +355,12 @@ impl Catalog {
 
     /// Every kind that is kept in the store.
     pub fn stored(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
-        self.by_plural.values().flatten().filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none()).cloned()
+        self.by_plural
+            .values()
+            .flatten()
+            .chain(&self.disabled)
+            .filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none())
+            .cloned()
     }
 
     pub fn has_group_version(&self, group: &str, version: &str) -> bool {

@@ -53,6 +53,7 @@ pub(super) fn from_config(config: Config, options: Options) -> anyhow::Result<Se
         endpoint_reconciler: reconciler(texts),
         etcd_overrides: EtcdOverrides::new(overrides.unwrap_or_default(), file("etcd-cafile"), identity)?,
         beta_resources: runtime_config::beta_resources(versions.split(','), features),
+        disabled_resources: runtime_config::disabled_resources(versions.split(',')),
         config,
         options,
     })

@@ -50,6 +50,7 @@ mod recovery;
 mod refusals;
 mod request_tracing;
 mod revocation;
+mod runtime_config;
 #[path = "../../../registry/tests/strategies/samples.rs"]
 mod samples;
 mod separate_stores;
