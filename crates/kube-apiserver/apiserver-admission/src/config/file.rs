@@ -102,7 +102,11 @@ fn is_skipped_if_disabled(plugin: PluginName) -> bool {
 
 impl Settings {
     pub(crate) fn load(path: &Path, is_enabled: &dyn Fn(PluginName) -> bool) -> anyhow::Result<Self> {
-        let entries = match daemon::config::load_any::<File>(path, VERSIONS, "AdmissionConfiguration") {
+        let entries = match daemon::config::load_any::<File>(
+            path,
+            &[VERSIONS, &["apiserver.k8s.io/v1alpha1"]].concat(),
+            "AdmissionConfiguration",
+        ) {
             Ok(file) => file.plugins,
             Err(error) => unversioned_entries(path).ok_or(error)?,
         };
