@@ -220,7 +220,7 @@ test("health, metrics, Host check and certificate reload", async ({ request }) =
   expect((await request.get("/", { headers: { host: "other.test" } })).status()).toBe(403);
   const text = async (path: string) => (await request.get(`http://127.0.0.1:10243${path}`)).text();
   expect(await text("/readyz")).toBe("ok");
-  expect(await text("/metrics")).toContain('dashboard_requests_total{route="page",code="403"} 1');
+  expect(await text("/metrics")).toContain('dashboard_requests_total{code="403",route="page"} 1');
   expect(await servedName()).toBe("first");
   await issueCertificate("renewed");
   await expect.poll(servedName).toBe("renewed");

@@ -262,6 +262,11 @@ async fn check<P: Plugin>(api: &dyn PluginRuntime, a: &Attributes<'_>, object: &
     }
 }
 
+/// Checks the permissions that parts of a ResourceClaim's status require. Other writes pass.
+pub fn authorize_claim_status<'a>(a: Attributes<'a>, object: &'a Value) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move { claim_status::ResourceClaimStatus::validate(&a, object).await })
+}
+
 /// Runs what only refuses.
 pub fn validate<'a>(
     api: &'a dyn AdmissionContext,

@@ -525,7 +525,7 @@ mod tests {
             let got = message.err().unwrap_or_default();
             assert!(got.contains(expected), "{extra:?}: {got}");
         };
-        check(&["--authorization-mode=AlwaysAllow", "--advertise-address=10.0.0.1"], "AlwaysAllow is not supported");
+        check(&["--authorization-mode=ABAC", "--advertise-address=10.0.0.1"], "must be set together");
         check(&["--enable-logs-handler"], "/var/log is not served");
         check(&["--service-account-signing-endpoint=@signer"], "cannot be used with");
         check(&["--cors-allowed-origins=example.com"], "must anchor");

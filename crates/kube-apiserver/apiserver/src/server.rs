@@ -90,7 +90,8 @@ impl Server {
         }
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
-        let tls = config.tls.build(&clients, &addresses).context("failed to set up TLS serving")?;
+        let health = Health::new();
+        let tls = config.tls.build_checked(&clients, &addresses, &health).context("failed to set up TLS serving")?;
         let backend = backend(&config).context("failed to set up the kubelet client")?;
         let identity = config.proxy_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose();
         let identity = identity.context("failed to load --proxy-client-cert-file and --proxy-client-key-file")?;
@@ -101,7 +102,6 @@ impl Server {
         let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features).without(|row| {
             disabled_resources.iter().any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
         }));
-        let health = Health::new();
         let egress = options.egress(health.metrics())?;
         let control_plane = egress.dialer(Network::ControlPlane);
         let store = Store::connect_via(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
@@ -140,6 +140,7 @@ impl Server {
         let auditor =
             config.audit.build_via(health.metrics(), &control_plane).context("failed to set up audit logging")?;
         let authenticator = authenticator.context("failed to set up authentication")?;
+        let authenticator = authenticator.with_always_allow(authorizer.allows_all());
         let tracer = options.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
         let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
         let aggregated = Aggregated::new(identity);

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use apiserver_model::config_file::read;
 use clap::Args;
 use daemon::flags::BooleanArg as _;
+use daemon::health::Health;
 use daemon::tls::{self, ClientAuth, ReloadingCert};
 use daemon::trust::ClientTrust;
 use jiff::Timestamp;
@@ -48,6 +49,16 @@ pub struct Flags {
 impl Flags {
     /// Needs a runtime. The addresses are for a certificate that has to be made.
     pub fn build(&self, clients: &Arc<ClientTrust>, addresses: &[IpAddr]) -> anyhow::Result<ServerConfig> {
+        self.build_checked(clients, addresses, &Health::new())
+    }
+
+    /// Like [`Self::build`], and adds a liveness check of the certificate that loopback clients get.
+    pub(crate) fn build_checked(
+        &self,
+        clients: &Arc<ClientTrust>,
+        addresses: &[IpAddr],
+        health: &Health,
+    ) -> anyhow::Result<ServerConfig> {
         let policy = self.spoken.policy()?;
         let (cert, key) = match self.tls_cert_file.clone().zip(self.tls_private_key_file.clone()) {
             Some(given) => given,
@@ -56,12 +67,23 @@ impl Flags {
             })?,
         };
         let mut all = Certificates { usual: ReloadingCert::load(&cert, &key)?, named: Vec::new() };
+        let usual = all.usual.clone();
+        health.only(&["healthz", "livez"], "loopback-serving-certificate", move || check_expiry(&usual));
         for given in &self.tls_sni_cert_key {
             all.add(given).with_context(|| format!("invalid --tls-sni-cert-key={given}"))?;
         }
         let alpn: &[&str] = if self.disable_http2_serving { &["http/1.1"] } else { &["h2", "http/1.1"] };
         Ok(tls::server_config_under(&policy, Arc::new(all), ClientAuth::Requested(clients), alpn)?)
     }
+}
+
+/// Fails only if a restart would help: the certificate in use has expired, and its replacement was not reloaded.
+fn check_expiry(cert: &ReloadingCert) -> Result<(), String> {
+    let has_expired = |der: &[u8]| pki::inspect::facts_of(der).is_ok_and(|facts| facts.expired(Timestamp::now()));
+    if cert.current().is_some_and(|der| has_expired(&der)) && cert.on_disk().is_some_and(|der| !has_expired(&der)) {
+        return Err("the serving certificate has expired, and its renewed file was not reloaded".to_owned());
+    }
+    Ok(())
 }
 
 /// The certificate is put there last and whole, so a start that was cut off leaves nothing that the next one would take.

@@ -45,7 +45,6 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("audit-log-format", &["json"], "the legacy format is not implemented"),
     ("audit-log-version", &["audit.k8s.io/v1"], "there is no other version"),
     ("audit-webhook-version", &["audit.k8s.io/v1"], "there is no other version"),
-    ("authorization-policy-file", &[], "ABAC is not implemented; use RBAC"),
     ("emulation-forward-compatible", &["false"], NO_EMULATION),
     ("enable-garbage-collector", &["true"], "deletion always honors the propagation policy"),
     ("enable-logs-handler", &["false"], "the host's /var/log is not served"),

@@ -1,7 +1,7 @@
 //! The two text formats of a metrics page, and the choice between them by `Accept`.
 //!
 //! Daemons build a page with [`CONTENT_TYPE`], from a registry, by hand, or both. [`negotiate`] then rewrites its
-//! comment lines for the client. Sample lines are the same in both formats.
+//! comment lines for the client, and sorts labels by name. Sample lines are the same in both formats.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
@@ -123,6 +123,7 @@ fn render(page: &str, format: Format) -> String {
     let families = families(page);
     let taken = HashSet::from_iter(families.iter().map(|family| family.name.as_str()));
     let mut out = String::with_capacity(page.len() + 2 * COUNTER_SUFFIX.len() * families.len());
+    let mut labels = Vec::new();
     for family in &families {
         let (name, kind) = match format {
             Format::Text => (family.name.as_str(), family.kind),
@@ -135,12 +136,50 @@ fn render(page: &str, format: Format) -> String {
             let _ = writeln!(out, "# HELP {name} {help}");
         }
         let _ = writeln!(out, "# TYPE {name} {kind}");
-        out.extend(family.samples.iter().flat_map(|sample| [*sample, "\n"]));
+        family.samples.iter().for_each(|sample| write_sample(&mut out, sample, &mut labels));
     }
     if format == Format::OpenMetrics {
         out.push_str("# EOF\n");
     }
     out
+}
+
+/// Writes a sample with its labels in the order of Prometheus's Go client: by name, then `le` or `quantile`.
+fn write_sample<'a>(out: &mut String, sample: &'a str, labels: &mut Vec<(&'a str, &'a str)>) {
+    labels.clear();
+    let name = sample_name(sample);
+    match split_labels(&sample[name.len()..], labels) {
+        Some(value) if labels.len() > 1 => {
+            labels.sort_by_key(|(name, _)| (matches!(*name, "le" | "quantile"), *name));
+            out.push_str(name);
+            for (index, (_, label)) in labels.iter().enumerate() {
+                out.push(if index == 0 { '{' } else { ',' });
+                out.push_str(label);
+            }
+            out.push_str(value);
+        }
+        _ => out.push_str(sample),
+    }
+    out.push('\n');
+}
+
+/// Collects the name and the whole text of each label in `{a="1",b="2"} 3`. Returns the text from the closing brace on.
+fn split_labels<'a>(text: &'a str, labels: &mut Vec<(&'a str, &'a str)>) -> Option<&'a str> {
+    let mut rest = text.strip_prefix('{')?;
+    while !rest.starts_with('}') {
+        let (name, value) = rest.split_once('=')?;
+        let mut is_escaped = false;
+        let is_closing = |byte| {
+            let is_closing = byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            is_closing
+        };
+        let length = value.strip_prefix('"')?.bytes().position(is_closing)?;
+        let (label, after) = rest.split_at(name.len() + "=\"\"".len() + length);
+        labels.push((name, label));
+        rest = after.strip_prefix(',').unwrap_or(after);
+    }
+    Some(rest)
 }
 
 #[cfg(test)]
@@ -210,5 +249,19 @@ mod tests {
         let page = "# HELP a \"b\" \\\n# TYPE a gauge\n";
         assert!(render(page, Format::Text).starts_with(r#"# HELP a "b" \\"#));
         assert!(render(page, Format::OpenMetrics).starts_with(r#"# HELP a \"b\" \\"#));
+    }
+
+    #[test]
+    fn labels_are_sorted_by_name() {
+        for (sample, expected) in [
+            (r#"a{z="1",b="2"} 3"#, r#"a{b="2",z="1"} 3"#),
+            (r#"a_bucket{le="1",z="",b="é"} 3 17"#, r#"a_bucket{b="é",z="",le="1"} 3 17"#),
+            (r#"a{z="\",b=} \\",c="\\\""} 3"#, r#"a{c="\\\"",z="\",b=} \\"} 3"#),
+            (r#"a{z="1",b="unclosed} 3"#, r#"a{z="1",b="unclosed} 3"#),
+            ("a{} 3", "a{} 3"),
+        ] {
+            let page = |sample| format!("# TYPE a gauge\n{sample}\n");
+            assert_eq!(render(&page(sample), Format::Text), page(expected));
+        }
     }
 }

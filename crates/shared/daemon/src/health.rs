@@ -70,6 +70,10 @@ struct Inner {
     live: RwLock<BTreeMap<String, Check>>,
     ready: RwLock<BTreeMap<String, Check>>,
     startup: RwLock<BTreeMap<String, (std::time::Instant, Duration, Check)>>,
+    /// Checks with the endpoints that they count for.
+    selective: RwLock<BTreeMap<String, (&'static [&'static str], Check)>>,
+    /// By check: another name that excludes it.
+    groups: RwLock<BTreeMap<String, &'static str>>,
     pages: RwLock<BTreeMap<String, Page>>,
     preparation: RwLock<Option<Preparation>>,
     resource: RwLock<Option<Resource>>,
@@ -120,6 +124,21 @@ impl Health {
     /// Adds a start-up check to all three endpoints. `/livez` reports it as passed until `grace` has elapsed.
     pub fn startup(&self, name: &str, grace: Duration, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.startup.write().insert(name.to_owned(), (std::time::Instant::now(), grace, Arc::new(check)));
+    }
+
+    /// Adds a check to only these of `healthz`, `livez` and `readyz`.
+    pub fn only(
+        &self,
+        endpoints: &'static [&'static str],
+        name: &str,
+        check: impl Fn() -> Result<(), String> + Send + Sync + 'static,
+    ) {
+        self.inner.selective.write().insert(name.to_owned(), (endpoints, Arc::new(check)));
+    }
+
+    /// Makes `?exclude=GROUP` leave out the check `name` too.
+    pub fn group(&self, name: &str, group: &'static str) {
+        self.inner.groups.write().insert(name.to_owned(), group);
     }
 
     /// What has to be waited for before a request can be answered.
@@ -188,6 +207,9 @@ impl Health {
     fn checks(&self, endpoint: &str) -> Vec<(String, Check)> {
         let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
         checks.extend(self.inner.live.read().clone());
+        for (name, (endpoints, check)) in self.inner.selective.read().iter() {
+            checks.extend(endpoints.contains(&endpoint).then(|| (name.clone(), check.clone())));
+        }
         for (name, (added, grace, check)) in self.inner.startup.read().iter() {
             let in_grace = endpoint == "livez" && added.elapsed() < *grace;
             let check: Check = if in_grace { Arc::new(|| Ok(())) } else { check.clone() };
@@ -218,7 +240,8 @@ impl Health {
         let excluded: Vec<String> = excluded.map(|name| name.replace("%2F", "/")).collect();
         let (mut report, mut failed) = (String::new(), false);
         for (name, check) in self.checks(endpoint) {
-            if excluded.contains(&name) {
+            let group = self.inner.groups.read().get(&name).copied();
+            if excluded.iter().any(|given| *given == name || group == Some(given)) {
                 report.push_str(&format!("[+]{name} excluded: ok\n"));
                 continue;
             }
@@ -402,6 +425,17 @@ mod tests {
         check(&health, "/metrics/slis", "", 200, r#"kubernetes_healthcheck{name="synced",type="readyz"} 0"#);
         check(&health, "/metrics/slis", "", 200, r#"healthchecks_total{name="ping",status="success",type="livez"} 2"#);
         assert!(health.respond("/other", "").is_none());
+    }
+
+    #[test]
+    fn a_check_can_count_for_one_endpoint_and_be_excluded_with_its_group() {
+        let health = Health::new();
+        health.only(&["healthz"], "etcd-override-0", || Err("down".into()));
+        health.group("etcd-override-0", "etcd");
+        check(&health, "/healthz", "", 500, "[-]etcd-override-0 failed: down");
+        for (path, query) in [("/livez", ""), ("/readyz", ""), ("/healthz", "exclude=etcd")] {
+            check(&health, path, query, 200, "ok");
+        }
     }
 
     #[test]

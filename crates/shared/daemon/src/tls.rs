@@ -122,6 +122,16 @@ impl ReloadingCert {
         Ok(this)
     }
 
+    /// Returns the certificate in use, in DER.
+    pub fn current(&self) -> Option<CertificateDer<'static>> {
+        self.current.load().cert.first().cloned()
+    }
+
+    /// Returns the certificate that a restart would load, or `None` if the files are unusable.
+    pub fn on_disk(&self) -> Option<CertificateDer<'static>> {
+        certified_key(&self.cert, &self.key).ok()?.cert.into_iter().next()
+    }
+
     fn reload(&self) {
         match certified_key(&self.cert, &self.key) {
             Ok(new) if new.cert == self.current.load().cert => {}

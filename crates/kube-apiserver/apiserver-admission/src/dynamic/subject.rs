@@ -1,5 +1,6 @@
 //! What webhooks and policies are asked about: a write as its client made it, in the client's version.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::selector::FieldSelector;
@@ -15,6 +16,7 @@ use apiserver_model::validation;
 use apiserver_request::request::Request;
 use apiserver_storage::cache::Entry;
 use apiserver_storage::conversion;
+use parking_lot::Mutex;
 use schema::cel::{Check, Decision, Variables};
 use schema::{FieldValidation, Node, Schemas};
 use serde_json::{Map, Value, json};
@@ -24,6 +26,10 @@ use super::matching::{Criteria, Gvr, RuleAttributes};
 use crate::operation::Operation;
 
 const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
+
+/// The results of CEL authorizer checks in one request, by their arguments.
+type Decisions = Arc<Mutex<HashMap<String, (Decision, Option<String>)>>>;
+const MAX_DECISIONS: usize = 256;
 
 pub struct Subject<'a> {
     pub api: &'a dyn DynamicContext,
@@ -38,6 +44,7 @@ pub struct Subject<'a> {
     pub name: String,
     pub dry_run: bool,
     pub options: Value,
+    decisions: Decisions,
 }
 
 /// Before and after, in the version of the request.
@@ -82,6 +89,7 @@ impl<'a> Subject<'a> {
             name: name.to_owned(),
             dry_run: false,
             options: Value::Null,
+            decisions: Decisions::default(),
             kinds,
         }
     }
@@ -247,7 +255,12 @@ impl<'a> Subject<'a> {
 
     fn authorize(&self, variables: &mut Variables) {
         let (decide, user) = (self.api.authorizer().decider(), self.request.user.clone());
+        let decisions = self.decisions.clone();
         let answer = move |check: &Check, label_selector: &str| {
+            let key = format!("{check:?} {label_selector:?}");
+            if let Some(known) = decisions.lock().get(&key) {
+                return known.clone();
+            }
             let account = check.service_account.as_ref().map(|(namespace, name)| {
                 let mut account = User::service_account(namespace, name);
                 // Nobody has authenticated as it.
@@ -256,7 +269,12 @@ impl<'a> Subject<'a> {
             });
             let decision = decide(account.as_ref().unwrap_or(&user), &attributes(check, label_selector));
             let error = authz::failure(&decision).map(str::to_owned);
-            (Decision { allowed: decision.allowed, reason: decision.reason }, error)
+            let answer = (Decision { allowed: decision.allowed, reason: decision.reason }, error);
+            let mut decisions = decisions.lock();
+            if decisions.len() < MAX_DECISIONS {
+                decisions.insert(key, answer.clone());
+            }
+            answer
         };
         let row = &self.kinds[0].row;
         let written = Check {

@@ -19,7 +19,7 @@ impl PodSecurityMetrics {
         let all =
             ["decision", "policy_level", "policy_version", "mode", "request_operation", "resource", "subresource"];
         let [.., operation, resource, subresource] = all;
-        Self {
+        let metrics = Self {
             evaluations: plain(r, "pod_security_evaluations", "Number of PodSecurity policy evaluations", all),
             exemptions: plain(
                 r,
@@ -27,7 +27,13 @@ impl PodSecurityMetrics {
                 "Number of requests exempt from PodSecurity admission",
                 [operation, resource, subresource],
             ),
+        };
+        for operation in ["create", "update"] {
+            for resource in ["pod", "controller"] {
+                metrics.exemptions.of([operation, resource, ""].map(Text::from));
+            }
         }
+        metrics
     }
 
     pub fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {

@@ -31,8 +31,12 @@ pub fn check(a: &Attributes<'_>, namespace: &str, account: &str, token: &Value) 
     let pod = a.listers.cached("pods").get(&format!("{namespace}/{}", text(&reference["name"])));
     let pod = pod.and_then(|pod| name_and_volumes(&pod.body)).unwrap_or_default();
     let asked = authz::Attributes::resource(VERB, "", audience, namespace, account).in_version("v1");
-    if asks_for(a.listers, &pod, audience) || a.authorizer.decide(a.writer.user, &asked).allowed {
+    let referenced = asks_for(a.listers, &pod, audience);
+    if referenced == Ok(true) || a.authorizer.decide(a.writer.user, &asked).allowed {
         return Ok(());
+    }
+    if let Err(missing) = referenced {
+        return Err(a.refuse(account, &format!("error validating audience {audience:?}: {missing}")));
     }
     let user = &a.writer.user.name;
     let why = format!(
@@ -53,29 +57,46 @@ fn name_and_volumes(pod: &[u8]) -> Option<Value> {
 }
 
 /// Returns whether a projected volume of the pod, or the CSI driver of one of its volumes, requests this audience.
-fn asks_for(listers: &dyn Listers, pod: &Value, audience: &str) -> bool {
+/// If none does, an error names the first object that is missing.
+fn asks_for(listers: &dyn Listers, pod: &Value, audience: &str) -> Result<bool, String> {
     let volumes = || items(&pod["spec"]["volumes"]);
     let matches = |request: &Value| text(&request["audience"]) == audience;
     let sources = volumes().flat_map(|volume| items(&volume["projected"]["sources"]));
-    sources.filter_map(|source| source.get("serviceAccountToken")).any(matches)
-        || volumes().any(|volume| items(&driver(listers, pod, volume)["spec"]["tokenRequests"]).any(matches))
+    let drivers = || volumes().map(|volume| driver(listers, pod, volume));
+    if sources.filter_map(|source| source.get("serviceAccountToken")).any(matches)
+        || drivers().flatten().any(|driver| items(&driver["spec"]["tokenRequests"]).any(matches))
+    {
+        return Ok(true);
+    }
+    drivers().find_map(Result::err).map_or(Ok(false), Err)
 }
 
-fn driver(listers: &dyn Listers, pod: &Value, volume: &Value) -> Value {
+/// Returns the CSIDriver of a volume, or null if the volume uses none.
+fn driver(listers: &dyn Listers, pod: &Value, volume: &Value) -> Result<Value, String> {
+    let cached = |resource: &str, singular: &str, key: &str| {
+        let name = key.rsplit('/').next().unwrap_or_default();
+        listers
+            .cached(resource)
+            .get(key)
+            .map(|entry| entry.value())
+            .ok_or_else(|| format!("{singular} {name:?} not found"))
+    };
     let claim = match volume.get("ephemeral") {
         Some(_) => format!("{}-{}", meta::name(pod), text(&volume["name"])),
         None => text(&volume["persistentVolumeClaim"]["claimName"]).to_owned(),
     };
-    let claim = cached(listers, "persistentvolumeclaims", &format!("{}/{claim}", meta::namespace(pod)));
-    let bound = cached(listers, "persistentvolumes", text(&claim["spec"]["volumeName"]));
+    let mut bound = Value::Null;
+    if !claim.is_empty() {
+        let claim =
+            cached("persistentvolumeclaims", "persistentvolumeclaim", &format!("{}/{claim}", meta::namespace(pod)))?;
+        bound = cached("persistentvolumes", "persistentvolume", text(&claim["spec"]["volumeName"]))?;
+    }
     let source = bound.get("spec").unwrap_or(volume);
     let migrated = csi_translation::Plugin::ALL.iter().find(|plugin| source[plugin.field()].is_object());
-    cached(listers, "csidrivers", migrated.map_or(text(&source["csi"]["driver"]), |plugin| plugin.driver()))
-}
-
-/// Null when there is none.
-fn cached(listers: &dyn Listers, resource: &str, key: &str) -> Value {
-    listers.cached(resource).get(key).map(|entry| entry.value()).unwrap_or_default()
+    match migrated.map_or(text(&source["csi"]["driver"]), |plugin| plugin.driver()) {
+        "" => Ok(Value::Null),
+        name => cached("csidrivers", "csidriver.storage.k8s.io", name),
+    }
 }
 
 fn text(value: &Value) -> &str {

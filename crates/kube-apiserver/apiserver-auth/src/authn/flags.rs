@@ -111,7 +111,14 @@ impl Flags {
             .map(|file| Webhook::new(file, version, life, &dialer));
         let bootstrap = self.enable_bootstrap_token_auth.then(|| caches.clone());
         let token_file = self.token_auth_file.as_deref().map(TokenFile::load).transpose()?;
-        Ok(Authenticator { tokens, token_file, bootstrap, structured, webhook: webhook.transpose()? })
+        Ok(Authenticator {
+            tokens,
+            token_file,
+            bootstrap,
+            structured,
+            webhook: webhook.transpose()?,
+            allows_all: false,
+        })
     }
 
     fn oidc(&self) -> anyhow::Result<Option<Value>> {

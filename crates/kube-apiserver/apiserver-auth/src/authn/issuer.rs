@@ -1,7 +1,8 @@
 //! An issuer of JSON web tokens, whose keys are found by OpenID Connect's discovery: when its first token comes, when one
 //! comes of a key that is not known, and when they are an hour old.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -71,6 +72,35 @@ struct Source {
     /// When the issuer was last asked.
     asked: Arc<tokio::sync::Mutex<Option<Instant>>>,
     last_fetches: Mutex<LastFetches>,
+    /// The CA and the egress selector.
+    route: (String, Option<String>),
+    /// Whether these settings were in the initial configuration, or have worked since.
+    is_accepted: AtomicBool,
+}
+
+/// The key sources of configurations that were read before.
+#[derive(Default)]
+pub struct Earlier(Mutex<Vec<Weak<Source>>>);
+
+impl Earlier {
+    /// Lets unchanged issuers keep their keys, so that an outage of one neither blocks a reload nor locks its users out.
+    pub fn hand_over(&self, issuers: &[Issuer], is_initial: bool) {
+        let mut all = self.0.lock();
+        all.retain(|source| source.strong_count() > 0);
+        for Issuer { source: new, .. } in issuers {
+            let is_same = |old: &Arc<Source>| {
+                (&old.issuer, &old.discovery, &old.route) == (&new.issuer, &new.discovery, &new.route)
+                    && old.is_accepted.load(Ordering::Relaxed)
+            };
+            let old = all.iter().rev().filter_map(Weak::upgrade).find(is_same);
+            new.is_accepted.store(is_initial || old.is_some(), Ordering::Relaxed);
+            if let Some(old) = old {
+                new.keys.store(old.keys.load_full());
+                *new.last_fetches.lock() = old.last_fetches.lock().clone();
+            }
+            all.push(Arc::downgrade(new));
+        }
+    }
 }
 
 /// When an issuer's keys were last fetched.
@@ -119,7 +149,8 @@ impl Issuer {
         );
         let taken =
             ALGORITHMS.iter().filter(|name| algorithms.is_empty() || algorithms.iter().any(|given| given == *name));
-        let dialer = dialer(&egress_selector_type.unwrap_or_default(), egress).context("issuer.egressSelectorType")?;
+        let dialer =
+            dialer(egress_selector_type.as_deref().unwrap_or_default(), egress).context("issuer.egressSelectorType")?;
         let remote =
             Remote::anybody_via(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
         let source = Source {
@@ -129,6 +160,8 @@ impl Issuer {
             keys: ArcSwap::default(),
             asked: Arc::default(),
             last_fetches: Mutex::default(),
+            route: (certificate_authority, egress_selector_type),
+            is_accepted: AtomicBool::new(false),
         };
         Ok(Self {
             url,
@@ -141,6 +174,19 @@ impl Issuer {
 
     pub fn last_fetches(&self) -> LastFetches {
         self.source.last_fetches.lock().clone()
+    }
+
+    /// Fetches the keys. Fails if the issuer is new or changed and cannot be reached.
+    pub async fn check(&self) -> Result<(), String> {
+        match self.source.fetch().await {
+            Ok(keys) => {
+                self.source.keys.store(keys.into());
+                self.source.is_accepted.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            Err(_) if self.source.is_accepted.load(Ordering::Relaxed) => Ok(()),
+            Err(error) => Err(format!("issuer {}: {error}", self.url)),
+        }
     }
 
     pub async fn user(&self, token: &str) -> Result<User, String> {
@@ -181,6 +227,7 @@ impl Issuer {
         let keys = self.source.keys.load_full();
         for (_, key) in keys.all.iter().filter(|(id, _)| header.kid.is_none() || *id == header.kid) {
             match jsonwebtoken::decode::<Value>(token, key, &validation) {
+                Ok(data) if has_expired(&data.claims, Timestamp::now()) => return Some(Err("token is expired".into())),
                 Ok(data) => return Some(Ok(data.claims)),
                 Err(error) if is_of_claims(error.kind()) => return Some(Err(error.to_string())),
                 Err(_) => {}
@@ -188,6 +235,11 @@ impl Issuer {
         }
         None
     }
+}
+
+/// `jsonwebtoken` compares whole seconds, and so accepts a token during the second in which it expires.
+fn has_expired(claims: &Value, now: Timestamp) -> bool {
+    claims["exp"].as_f64().is_none_or(|end| end <= now.as_duration().as_secs_f64())
 }
 
 fn dialer(selector: &str, egress: &Egress) -> anyhow::Result<Dialer> {
@@ -274,5 +326,33 @@ mod tests {
         assert!(futures::FutureExt::now_or_never(issuer.user(&token)).is_none());
         assert!(issuer.source.asked.try_lock().is_err(), "others can wait for it");
         listener.accept().await.expect("the issuer is asked");
+    }
+
+    #[test]
+    fn a_token_expires_at_the_start_of_its_last_second() {
+        let at = |time| has_expired(&serde_json::json!({"exp": 9}), Timestamp::from_millisecond(time).expect("a time"));
+        assert_eq!([8_999, 9_000, 9_500].map(at), [false, true, true]);
+    }
+
+    #[tokio::test]
+    async fn only_a_new_or_changed_issuer_must_be_reachable_for_a_reload() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("bound"));
+        std::thread::spawn(move || listener.incoming().for_each(drop));
+        let [ca, other] = ["a", "b"].map(|name| pki::Authority::create(name, Timestamp::now()).expect("made").cert_pem);
+        let earlier = Earlier::default();
+        let read = |ca: &str, is_initial| {
+            let given = serde_json::json!({
+                "issuer": {"url": url, "audiences": ["k8s"], "certificateAuthority": ca},
+                "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
+            });
+            let issuer = Issuer::new(serde_json::from_value(given).expect("read"), &[], &[], &Egress::default());
+            let issuer = issuer.expect("an issuer");
+            earlier.hand_over(std::slice::from_ref(&issuer), is_initial);
+            issuer
+        };
+        let [_initial, same, _waiting, changed] =
+            [read(&ca, true), read(&ca, false), read(&other, false), read(&other, false)];
+        assert!(same.check().await.is_ok() && changed.check().await.is_err());
     }
 }

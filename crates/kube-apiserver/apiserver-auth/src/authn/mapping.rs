@@ -137,7 +137,9 @@ impl Source {
 
     fn text(&self, what: &str, claims: &Value, with: &Variables) -> Result<String, String> {
         match self.value(claims, with)? {
-            (Value::String(one), prefix) if !one.is_empty() || what == "uid" => Ok(format!("{prefix}{one}")),
+            (Value::String(one), prefix) if !one.is_empty() || what == "uid" || matches!(self, Self::Claim { .. }) => {
+                Ok(format!("{prefix}{one}"))
+            }
             _ => Err(format!("the token's {what} is missing, empty or not a string")),
         }
     }
@@ -257,6 +259,8 @@ mod tests {
             &json!({"n": 3}),
             "double []",
         );
+        check(by("claims.sub"), &json!({"sub": ""}), "missing, empty");
+        check(json!({"username": {"claim": "sub", "prefix": "o:"}}), &json!({"sub": ""}), "o: []");
         check(by("1"), &json!({}), "must evaluate to string");
         check(json!({"username": {"claim": "sub"}}), &json!({}), "prefix is required");
         check(json!({"username": {"expression": "claims.email"}}), &json!({}), "email_verified must be used");

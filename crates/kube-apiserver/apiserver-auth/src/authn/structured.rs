@@ -46,6 +46,10 @@ pub struct Structured {
 
 impl Configuration for Structured {
     const SUBJECT: &str = "authentication";
+
+    async fn works(&self) -> Result<(), String> {
+        futures::future::join_all(self.issuers.iter().map(Issuer::check)).await.into_iter().collect()
+    }
 }
 
 /// What the flags say. A file may have the parts that they leave out.
@@ -62,11 +66,13 @@ pub struct FlagSettings {
 impl Structured {
     /// What anybody may ask for stays as it was first read: a file that has lost that part would open the server.
     pub fn reader(flags: FlagSettings) -> impl Fn(&Path) -> anyhow::Result<Self> {
-        let first = OnceLock::new();
+        let (first, earlier) = (OnceLock::new(), issuer::Earlier::default());
         move |path| {
             let all = Self::read(path, &flags)?;
+            let is_initial = first.get().is_none();
             let is_same = *first.get_or_init(|| all.anonymous.clone()) == all.anonymous;
             ensure!(is_same, "anonymous: Forbidden: changed from initial configuration file");
+            earlier.hand_over(&all.issuers, is_initial);
             Ok(all)
         }
     }
@@ -98,6 +104,10 @@ impl Structured {
         });
         let anonymous = Anonymous { enabled: anonymous.unwrap_or(true), conditions: Vec::new() };
         Ok(Self { issuers: Vec::from_iter(issuer.transpose()?), anonymous })
+    }
+
+    pub fn lists_anonymous_paths(&self) -> bool {
+        !self.anonymous.conditions.is_empty()
     }
 
     pub fn lets_anybody_ask(&self, path: &str) -> bool {

@@ -1,10 +1,12 @@
-//! May this user do this? Kubelets by what runs on their node, everybody by roles, evaluated from the watch cache; there is
-//! no way to switch it off. Webhooks may be asked before or after.
+//! May this user do this? By default, kubelets by what runs on their node and everybody by roles, evaluated from the
+//! watch cache. Flags can select other authorizers.
 
+mod abac;
 pub mod bootstrap;
 mod chain;
 pub mod escalation;
 pub mod index;
+mod metrics;
 pub mod node;
 pub mod rules;
 mod webhook;
@@ -25,12 +27,14 @@ use k8s_openapi::api::rbac::v1::PolicyRule;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use self::chain::{Chain, Link};
+use self::chain::{Chain, Entry, Link};
 use self::index::{Index, Sources};
 use self::node::Nodes;
 
 pub use self::chain::Flags;
 
+/// The group of nodes whose certificate has expired.
+const EXPIRED_NODES: &str = "coxswain:expired-nodes";
 const OVERLOADED: &str = "too many requests are waiting for an authorization webhook";
 
 /// Returns the error if a request was not allowed and an authorization webhook could not be consulted.
@@ -68,13 +72,14 @@ impl Authorizer {
             cluster_role_bindings: cache("clusterrolebindings")?,
         };
         let nodes = Arc::new(Nodes::new(caches).context(LACKS)?);
-        Ok(Self {
-            sources,
-            index: ArcSwap::default(),
-            rebuilding: Mutex::new(()),
-            nodes,
-            links: flags.links(metrics, dialer)?,
-        })
+        let links = flags.links(metrics, dialer)?;
+        if links.get().allows_all() {
+            tracing::warn!(
+                "the AlwaysAllow authorizer gives every authenticated user, ServiceAccount and node full access to the \
+                 cluster; anonymous authentication is disabled"
+            );
+        }
+        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links })
     }
 
     /// The index of what the caches hold now; a change of any RBAC object makes the next question rebuild it.
@@ -115,7 +120,29 @@ impl Authorizer {
     }
 
     pub fn has_webhook(&self) -> bool {
-        self.links.get().0.iter().any(|link| matches!(link, Link::Webhook(_)))
+        self.links.get().0.iter().any(|entry| matches!(entry.link, Link::Webhook(_)))
+    }
+
+    /// Returns whether the AlwaysAllow authorizer is configured.
+    pub fn allows_all(&self) -> bool {
+        self.links.get().allows_all()
+    }
+
+    /// Returns the rules of the configured authorizers. Unlike [`Self::rules_for`], it omits RBAC if that is not one.
+    pub fn effective_rules(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
+        let rules = |entry: &Entry| match &entry.link {
+            Link::Rbac => self.rules_for(user, namespace),
+            Link::Abac(policies) => policies.rules(user, namespace),
+            Link::AlwaysAllow => {
+                let (all, rule) = (|| vec!["*".to_owned()], PolicyRule::default);
+                vec![
+                    PolicyRule { verbs: all(), api_groups: Some(all()), resources: Some(all()), ..rule() },
+                    PolicyRule { verbs: all(), non_resource_urls: Some(all()), ..rule() },
+                ]
+            }
+            Link::Node | Link::Webhook(_) | Link::AlwaysDeny => Vec::new(),
+        };
+        self.links.get().0.iter().flat_map(rules).collect()
     }
 
     /// Every rule that holds for a user in a namespace (and cluster-wide).
@@ -126,7 +153,7 @@ impl Authorizer {
 
     /// Describes the roles that are bound to the user but do not exist.
     pub fn missing_roles(&self, user: &User, namespace: &str) -> Option<String> {
-        let index = self.current();
+        let index = self.links.get().has_rbac().then(|| self.current())?;
         listed(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
     }
 
@@ -136,22 +163,29 @@ impl Authorizer {
     }
 }
 
-async fn decide(links: &[Link], index: &Index, nodes: &Nodes, user: &User, asked: &Attributes) -> Decision {
+async fn decide(links: &[Entry], index: &Index, nodes: &Nodes, user: &User, asked: &Attributes) -> Decision {
     if user.in_group(MASTERS) {
         return Decision::of(true, String::new());
     }
     let mut reasons = Vec::new();
-    for link in links {
-        let decision = match (link, user.node_name()) {
+    for entry in links {
+        let decision = match (&entry.link, user.node_name()) {
             (Link::Node, Some(node)) => {
                 let refusal = nodes.decide(node, asked).err();
                 Decision::of(refusal.is_none(), refusal.unwrap_or_default())
             }
             (Link::Node, None) => continue,
             (Link::Rbac, _) => by_roles(index, user, asked),
-            (Link::Webhook(webhook), _) => Box::pin(webhook.decide(user, asked)).await,
+            (Link::Webhook(webhook), _) => Box::pin(webhook.decide(user, asked, &entry.name, &entry.metrics)).await,
+            (Link::Abac(policies), _) if policies.allows(user, asked) => Decision::of(true, String::new()),
+            (Link::Abac(_), _) => Decision::of(false, "No policy matched.".to_owned()),
+            // An expired certificate must not give more than RBAC grants for its renewal.
+            (Link::AlwaysAllow, _) => Decision::of(!user.in_group(EXPIRED_NODES), String::new()),
+            (Link::AlwaysDeny, _) => Decision::of(false, "Everything is forbidden.".to_owned()),
         };
         if decision.allowed || decision.denied {
+            let counter = if decision.allowed { &entry.allowed } else { &entry.denied };
+            counter.inc();
             return decision;
         }
         reasons.extend(Some(decision.reason).filter(|reason| !reason.is_empty()));

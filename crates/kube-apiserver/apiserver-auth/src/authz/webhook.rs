@@ -1,7 +1,7 @@
 //! An authorizer elsewhere, which is sent SubjectAccessReviews. What it has answered is forgotten with its configuration.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use api::selector::{FieldSelector, Operator, Requirement, Selector, Term};
@@ -13,6 +13,8 @@ use apiserver_model::webhook::{Remote, ResponseCache};
 use schema::cel::{Expression, Variables, Wanted};
 use serde::Deserialize;
 use serde_json::{Value, json};
+
+use super::metrics::ChainMetrics;
 
 /// The reason of a decision for which the webhook gave no answer.
 pub(super) const FAILED: &str = "an authorization webhook has failed";
@@ -61,6 +63,7 @@ struct Condition {
 
 pub struct Webhook {
     remote: Remote,
+    timeout: Duration,
     version: String,
     /// Of answers that allow, and of others.
     lives: [Duration; 2],
@@ -77,15 +80,16 @@ impl Webhook {
     fn plain(remote: Remote, version: &str, lives: [Duration; 2]) -> Self {
         let remote = remote.with_backoff(Remote::AUTH_BACKOFF);
         let (version, answers) = (version.to_owned(), ResponseCache::default());
-        Self { remote, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
+        let timeout = MAX_TIMEOUT;
+        Self { remote, timeout, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
     }
 
     pub fn new(given: WebhookConfig, dialer: &Dialer) -> anyhow::Result<Self> {
         let timeout = given.timeout.filter(|timeout| !timeout.is_zero() && *timeout <= MAX_TIMEOUT);
         let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
         let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;
-        let remote =
-            Remote::webhook_via(&file, timeout.context("timeout must be greater than 0s and at most 30s")?, dialer)?;
+        let timeout = timeout.context("timeout must be greater than 0s and at most 30s")?;
+        let remote = Remote::webhook_via(&file, timeout, dialer)?;
         let version = given.subject_access_review_version;
         ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
@@ -102,11 +106,11 @@ impl Webhook {
             life(given.cache_unauthorized_requests, given.unauthorized_ttl, UNAUTHORIZED_TTL),
         ];
         let conditions = conditions.collect::<Result<_, _>>().context("matchConditions")?;
-        Ok(Self { on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, lives) })
+        Ok(Self { timeout, on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, lives) })
     }
 
-    pub async fn decide(&self, user: &User, asked: &Attributes) -> Decision {
-        match self.status(spec(user, asked)).await {
+    pub async fn decide(&self, user: &User, asked: &Attributes, name: &str, metrics: &ChainMetrics) -> Decision {
+        match self.status(spec(user, asked), name, metrics).await {
             Ok(status) => {
                 let (denied, reason) =
                     (status["denied"] == true, status["reason"].as_str().unwrap_or_default().to_owned());
@@ -121,8 +125,9 @@ impl Webhook {
     }
 
     /// Null when it is not to be asked.
-    async fn status(&self, mut spec: Value) -> Result<Value, String> {
-        if !self.matches(&spec)? {
+    async fn status(&self, mut spec: Value, name: &str, metrics: &ChainMetrics) -> Result<Value, String> {
+        if !self.matches(&spec).inspect_err(|_| metrics.not_matched(name, true))? {
+            metrics.not_matched(name, false);
             return Ok(Value::Null);
         }
         if self.version == "v1beta1" {
@@ -130,7 +135,16 @@ impl Webhook {
         }
         let version = format!("authorization.k8s.io/{}", self.version);
         let review = json!({"apiVersion": version, "kind": "SubjectAccessReview", "spec": spec});
-        self.answers.ask(&self.remote, &review, |status| self.lives[usize::from(status["allowed"] != true)]).await
+        let begun = Instant::now();
+        // This does not run for a cached response.
+        let life = |status: &Value| {
+            metrics.called(name, "success", begun.elapsed(), false);
+            self.lives[usize::from(status["allowed"] != true)]
+        };
+        self.answers.ask(&self.remote, &review, life).await.inspect_err(|_| {
+            let result = if begun.elapsed() >= self.timeout { "timeout" } else { "error" };
+            metrics.called(name, result, begun.elapsed(), self.on_failure == FailurePolicy::NoOpinion);
+        })
     }
 
     fn matches(&self, spec: &Value) -> Result<bool, String> {
@@ -165,13 +179,20 @@ fn spec(user: &User, asked: &Attributes) -> Value {
 fn requirements(selector: &Value, parse: fn(&str) -> Vec<Value>) -> Vec<Value> {
     match selector["rawSelector"].as_str().filter(|raw| !raw.is_empty()) {
         Some(raw) => parse(raw),
-        None => selector["requirements"].as_array().cloned().unwrap_or_default(),
+        None => {
+            let is_known =
+                |one: &&Value| ["In", "NotIn", "Exists", "DoesNotExist"].iter().any(|op| one["operator"] == *op);
+            selector["requirements"].as_array().into_iter().flatten().filter(is_known).cloned().collect()
+        }
     }
 }
 
 fn of_fields(raw: &str) -> Vec<Value> {
     let one = |term: &Term| json!({"key": term.field, "operator": if term.negated { "NotIn" } else { "In" }, "values": [term.value]});
-    FieldSelector::parse(raw).unwrap_or_default().terms().iter().map(one).collect()
+    let selector = FieldSelector::parse(raw).unwrap_or_default();
+    let mut terms = Vec::from_iter(selector.terms());
+    terms.sort_by_key(|term| (&term.field, !term.negated, &term.value));
+    terms.into_iter().map(one).collect()
 }
 
 fn of_labels(raw: &str) -> Vec<Value> {

@@ -43,6 +43,10 @@ fn is_named(header: &str, rules: &Rules) -> bool {
 
 /// Puts the user in the place of whatever the client has said there.
 pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
+    // Without a name in the headers, the request would be made as the front proxy.
+    if user.name.is_empty() {
+        return Err(ApiError::unauthorized());
+    }
     // What `Connection` names ends with the next hop, and the client has no say in whether these do.
     if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));

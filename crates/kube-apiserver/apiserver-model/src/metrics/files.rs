@@ -1,9 +1,12 @@
 //! Which configuration files are in force, and which keys are used: what a rotation of keys waits for.
 
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use sha2::{Digest as _, Sha256};
 
-use super::{Counters, Gauges, plain};
+use super::{Counters, Gauges, Labelled, plain};
 use crate::identity;
 
 /// As labels have it.
@@ -14,7 +17,7 @@ pub fn sha256(bytes: &[u8]) -> String {
 pub struct Reloads {
     server: String,
     count: Counters<2>,
-    last: Gauges<2>,
+    last: Labelled<2, Gauge<f64, AtomicU64>>,
     in_force: Gauges<2>,
 }
 
@@ -56,7 +59,7 @@ impl Reloads {
 
     fn note(&self, status: &'static str) {
         let values = || [self.server.clone().into(), status.into()];
-        self.last.of(values()).set(jiff::Timestamp::now().as_second());
+        self.last.of(values()).set(jiff::Timestamp::now().as_duration().as_secs_f64());
         self.count.of(values()).inc();
     }
 }

@@ -1,6 +1,7 @@
 //! Records when token Secrets were last used, for the legacy token cleaner.
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use apiserver_auth::authn::legacy_token::{LAST_USED, Uses};
 use futures::future::BoxFuture;
@@ -60,13 +61,21 @@ async fn label_secrets(api: &dyn WriteContext, uses: &Uses) {
         new["metadata"]["labels"][LAST_USED] = today().into();
         new
     };
+    // Each Secret is written at most once per `RETRY`, even if its label does not stick.
+    let mut attempts = HashMap::<_, Instant>::new();
     loop {
-        for (namespace, name) in uses.take().await {
+        let used = uses.take().await;
+        attempts.retain(|_, at| at.elapsed() < RETRY);
+        for (namespace, name) in used {
+            let key = (namespace.clone(), name.clone());
+            if attempts.contains_key(&key) {
+                continue;
+            }
+            attempts.insert(key, Instant::now());
             if let Err(error) = loopback::change(api, secrets, &namespace, &name, Rules::Main, &label).await {
                 // A webhook's message could quote the Secret.
                 tracing::warn!(namespace, name, reason = error.reason(), "failed to set {LAST_USED} on a Secret");
             }
         }
-        tokio::time::sleep(RETRY).await;
     }
 }

@@ -47,6 +47,20 @@ async fn ensure_cluster_bindings(api: &dyn WriteContext, all: &[ClusterRoleBindi
     for binding in others.iter_mut().filter(|binding| meta::name(binding) == marked) {
         binding["metadata"]["annotations"][INITIALIZED] = "true".into();
     }
+    // A missing `system:public-info-viewer` inherits from `system:discovery`, which an administrator may have restricted.
+    let (kind, viewer) = (api.kind(GROUP, "v1", plural), "system:public-info-viewer");
+    if let Some(binding) = others.iter_mut().find(|binding| meta::name(binding) == viewer)
+        && objects::current(api, kind, "", viewer).await?.is_none()
+        && let Some(discovery) = objects::current(api, kind, "", "system:discovery").await?
+    {
+        let mut copy = binding.clone();
+        copy["subjects"] = discovery.value["subjects"].clone();
+        for field in ["labels", "annotations"] {
+            copy["metadata"][field] =
+                json!(discovery.value["metadata"][field].as_object().cloned().unwrap_or_default());
+        }
+        *binding = reconciled(&copy, binding);
+    }
     ensure_all(api, plural, &others).await
 }
 

@@ -135,7 +135,7 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
         return Err(ApiError::bad_request("no namespace on request"));
     }
     let user = &call.request.user;
-    let mut rules = call.api.authorizer().rules_for(user, &namespace);
+    let mut rules = call.api.authorizer().effective_rules(user, &namespace);
     if user.in_group(user::MASTERS) {
         rules.extend(everything());
     }

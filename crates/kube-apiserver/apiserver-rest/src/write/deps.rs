@@ -109,6 +109,11 @@ pub(crate) trait AdmissionChain: Send + Sync {
     /// Runs validating admission.
     fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a>;
 
+    /// Checks the permissions that depend on the changed fields, for an update that failed validation.
+    fn authorize_fields<'a>(&'a self, _write: Write<'a>, _new: &'a Value) -> Verdict<'a> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Charges the write to the quotas of its namespace.
     fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge>;
 
@@ -184,6 +189,10 @@ impl AdmissionChain for ConfiguredChain<'_> {
 
     fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge> {
         chain::charge(self.0, write.kind, write.writer, write.operation(), write.subresource, write.old, new)
+    }
+
+    fn authorize_fields<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a> {
+        chain::authorize_claim_status(self.attributes(write), new)
     }
 
     fn refund(&self, charge: Charge) -> BoxFuture<'_, ()> {

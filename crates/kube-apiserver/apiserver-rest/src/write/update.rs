@@ -248,7 +248,9 @@ async fn write_path(
         Rules::Status | Rules::Trusted => None,
     };
     let written = async {
-        validate(writer, target, old, &mut new, &ctx)?;
+        if let Err(invalid) = validate(writer, target, old, &mut new, &ctx) {
+            return deps.admission.authorize_fields(target.write(writer, old), &new).await.and(Err(invalid));
+        }
         deps.admission.validate(Write { is_abridged, ..target.write(writer, old) }, &new).await?;
         charge_and_store(deps, writer, target, old, abridged, new.edit(Changed::Anything)).await
     }

@@ -356,6 +356,7 @@ impl Chain {
             request.caller.note_authenticated();
         }
         request.user = user;
+        api.authenticator.warn(request);
         if !receipt.wait().await {
             return Err(ApiError::internal("failed to store audit event"));
         }

@@ -197,7 +197,7 @@ async fn each_network_is_reached_only_through_its_proxy() {
     check_admission(&h, &cluster, &control).await;
     h.assert_metrics(&[
         "apiserver_egress_dialer_dial_start_total{protocol=\"http_connect\",transport=\"tcp\"}",
-        "apiserver_egress_dialer_dial_failure_count{protocol=\"grpc\",transport=\"uds\",stage=\"proxy\"}",
+        "apiserver_egress_dialer_dial_failure_count{protocol=\"grpc\",stage=\"proxy\",transport=\"uds\"}",
         "apiserver_authentication_jwt_authenticator_jwks_fetch_last_timestamp_seconds{",
         "apiserver_authentication_jwt_authenticator_jwks_fetch_last_key_set_info{",
     ])

@@ -24,6 +24,8 @@ async fn checks_have_upstream_names_and_follow_the_startup() {
         }
     }
 
+    assert_eq!(c.get("/livez/loopback-serving-certificate").await.0, 200);
+
     // A server with another primary IP family cannot get past the ServiceCIDR.
     for (grace, livez) in [("--livez-grace-period=0s", 500), ("--livez-grace-period=1h", 200)] {
         let stuck = h.beside(&["--service-cluster-ip-range=fd00::/112", "--advertise-address=fd77::1", grace]).await;

@@ -336,3 +336,12 @@ async fn is_refused(h: &Harness, subject: &str) {
     let name = format!("apiserver_{subject}_config_controller_automatic_reloads_total");
     until("the file is refused", async || crate::metrics::sum(&h.admin(), &name, "status=failure").await > 0.0).await;
 }
+
+#[tokio::test]
+async fn always_allow_rejects_anonymous_requests_and_rbac_applies_only_if_it_is_listed() {
+    let h = Harness::with_flags(&["--authorization-mode=AlwaysAllow"]).await;
+    assert_eq!([h.user("ann", None).get(SECRETS).await.0, h.nobody().get("/version").await.0], [200, 401]);
+    let closed = h.beside(&["--authorization-mode=AlwaysDeny"]).await;
+    closed.wait_ready().await;
+    assert_eq!(closed.user("ann", None).get("/version").await.0, 403);
+}

@@ -62,6 +62,9 @@ async fn schedulers_allocate_and_drivers_report() {
     let reserved = json!({"reservedFor": [{"resource": "pods", "name": "p", "uid": "u"}]});
     check(write(&near, &reserved).await, 422, "resourceclaims/binding");
 
+    let invalid = json!({"reservedFor": [{"resource": "pods", "name": "", "uid": ""}]});
+    check(write(&near, &invalid).await, 422, "resourceclaims/binding");
+
     let report = |driver: &str| json!({"devices": [{"driver": driver, "pool": "p", "device": "d"}]});
     check(write(&far, &report("a.io")).await, 422, r#"verb="[arbitrary-node:patch]""#);
     check(write(&near, &report("b.io")).await, 422, r#"verb="[associated-node:patch arbitrary-node:patch]""#);

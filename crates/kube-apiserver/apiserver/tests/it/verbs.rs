@@ -391,7 +391,7 @@ async fn a_collection_is_deleted_page_by_page() {
     let metrics = String::from_utf8(crate::encodings::raw(&c, "/metrics", "*/*").await.2).expect("text");
     for line in [
         r#"apiserver_resource_objects{group="",resource="secrets"} 5"#,
-        r#"etcd_request_duration_seconds_count{operation="delete",group="",resource="secrets"} 40"#,
+        r#"etcd_request_duration_seconds_count{group="",operation="delete",resource="secrets"} 40"#,
     ] {
         assert!(metrics.lines().any(|found| found == line), "{line}");
     }

@@ -98,9 +98,21 @@ fn wanted(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
         return Ok(None);
     }
     if user.name.is_empty() {
-        return Err(ApiError::bad_request("requested groups, a uid or extras without impersonating a user name"));
+        return Err(ApiError::bad_request(format!("requested {} without impersonating a user name", go_syntax(&user))));
     }
     Ok(Some(user))
+}
+
+/// Formats a user as upstream's error message does.
+fn go_syntax(User { name, uid, groups, extra }: &User) -> String {
+    let braced =
+        |items: Vec<String>| if items.is_empty() { "(nil)".to_owned() } else { format!("{{{}}}", items.join(", ")) };
+    let list = |items: &[String]| format!("[]string{}", braced(items.iter().map(|item| format!("{item:?}")).collect()));
+    let extra = braced(extra.iter().map(|(key, values)| format!("{key:?}:{}", list(values))).collect());
+    format!(
+        "&user.DefaultInfo{{Name:{name:?}, UID:{uid:?}, Groups:{}, Extra:map[string][]string{extra}}}",
+        list(groups)
+    )
 }
 
 /// The namespace and the name, if it is one.

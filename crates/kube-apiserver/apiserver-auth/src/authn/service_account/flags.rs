@@ -73,6 +73,8 @@ impl Flags {
 
 fn https(text: &str) -> Result<String, &'static str> {
     let is_secure = text.parse::<http::Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
+    // Upstream checks only the scheme, so it accepts a URL without a host.
+    let is_secure = is_secure || text.starts_with("https:///");
     is_secure.then(|| text.to_owned()).ok_or("must be an https URL")
 }
 
