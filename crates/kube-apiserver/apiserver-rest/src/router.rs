@@ -49,14 +49,15 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
     }
     if kind.row.verbs == Verbs::Create {
         return match info.verb.as_str() {
-            "create" if info.name.is_empty() => Box::pin(review(&call)).await,
+            _ if !info.name.is_empty() && !is_collection(request) => nowhere(api, request),
+            "create" => Box::pin(review(&call)).await,
             _ => Err(ApiError::method_not_allowed()),
         };
     }
     if kind.row.namespaced() && info.namespace.is_empty() && !matches!(info.verb.as_str(), "list" | "watch") {
         return if info.name.is_empty() { Err(ApiError::method_not_allowed()) } else { nowhere(api, request) };
     }
-    if !kind.row.verb_names().contains(&info.verb.as_str()) {
+    if request.method == Method::HEAD || !kind.row.verb_names().contains(&info.verb.as_str()) {
         return Err(ApiError::method_not_allowed());
     }
     if kind.row.verbs == Verbs::Read {

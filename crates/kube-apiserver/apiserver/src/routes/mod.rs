@@ -14,11 +14,13 @@ use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
 use apiserver_rest::bootstrap::control_plane::ControlPlaneContext as _;
 use features::Version;
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode, header};
 use schema::discovery;
 use serde_json::{Value, json};
 
 use crate::state::Api;
+
+const CACHE_FOR_AN_HOUR: &str = "public, max-age=3600";
 
 pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     let path = request.info.path.as_str();
@@ -61,10 +63,12 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
         ["debug", "api_priority_and_fairness", what] => {
             api.flow.dump(what).map_or_else(Reply::not_found, |text| Reply::text(StatusCode::OK, text))
         }
-        [".well-known", "openid-configuration"] => Reply::ok(&openid(api)),
+        [".well-known", "openid-configuration"] => {
+            Reply::ok(&openid(api)).with(header::CACHE_CONTROL, HeaderValue::from_static(CACHE_FOR_AN_HOUR))
+        }
         ["openid", "v1", "jwks"] => Reply {
             content_type: HeaderValue::from_static("application/jwk-set+json"),
-            ..Reply::ok(&api.tokens.jwks())
+            ..Reply::ok(&api.tokens.jwks()).with(header::CACHE_CONTROL, HeaderValue::from_static(CACHE_FOR_AN_HOUR))
         },
         _ => Reply::not_found(),
     })

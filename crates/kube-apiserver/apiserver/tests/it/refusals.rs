@@ -198,6 +198,10 @@ async fn documents(c: &Client) {
     assert_eq!(code, 200);
     assert_eq!(headers["content-type"], "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
     assert_eq!(headers["content-encoding"], "gzip");
+    assert_eq!(c.exchange(Method::HEAD, "/api/v1/pods", &[], Vec::new()).await.0, 405);
+    assert_eq!(c.get("/api/v1/namespaces/default/bindings/a").await.0, 404);
+    let (_, headers, _) = c.exchange(Method::GET, "/openid/v1/jwks", &[], Vec::new()).await;
+    assert_eq!(headers["cache-control"], "public, max-age=3600");
     let (code, headers, body) = c.exchange(Method::HEAD, "/version", &[], Vec::new()).await;
     assert_eq!((code, body), (200, json!("")));
     assert_ne!(headers["content-length"], "0");
