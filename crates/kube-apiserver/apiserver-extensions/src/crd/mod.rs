@@ -153,13 +153,9 @@ impl Controller {
         if same(&defined, &self.defined) && self.api.knows_customs() {
             return Ok(());
         }
-        // As upstream, a CRD cannot add a resource to a built-in group version.
-        let is_shadowed = |kind: &Arc<Kind>| self.api.builtin().has_group_version(&kind.row.group, &kind.row.version);
-        let (shadowed, mut kinds): (Vec<_>, Vec<_>) =
-            defined.values().flat_map(|found| found.served.clone()).partition(is_shadowed);
-        let unserved = defined.values().flat_map(|found| &found.unserved).chain(&shadowed);
+        let mut kinds: Vec<Arc<Kind>> = defined.values().flat_map(|found| found.served.clone()).collect();
         kinds.sort_by(|a, b| kinds::order(&a.row).cmp(&kinds::order(&b.row)));
-        let catalog: Catalog = self.api.builtin().with(&kinds, unserved);
+        let catalog: Catalog = self.api.builtin().with(&kinds, defined.values().flat_map(|found| &found.unserved));
         let (api, stored) = (Arc::downgrade(&self.api), defined.values().map(|found| found.stored.clone()).collect());
         let exchange = move || {
             if let Some(api) = api.upgrade() {

@@ -36,8 +36,9 @@ async fn deleting_all_priority_classes_keeps_the_system_classes() {
     assert_eq!(c.get(path).await.1["items"].as_array().map(Vec::len), Some(2));
 }
 
+/// Upstream does not serve it. Releases did, so clusters can have such objects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crd_is_not_served_in_a_built_in_group_version() {
+async fn a_crd_is_served_in_a_built_in_group_version() {
     let h = Harness::start().await;
     let (c, mut crd) = (h.admin(), definition());
     let annotations = json!({"api-approved.kubernetes.io": "unapproved"});
@@ -47,5 +48,5 @@ async fn a_crd_is_not_served_in_a_built_in_group_version() {
     crd["spec"]["versions"][1]["name"] = "v9".into();
     assert_eq!(c.post(DEFINITIONS, &crd).await.0, 201);
     until(&c, "/apis/node.k8s.io/v9/crontabs", 200).await;
-    assert_eq!(c.get("/apis/node.k8s.io/v1/crontabs").await.0, 404);
+    assert_eq!(c.get("/apis/node.k8s.io/v1/crontabs").await.0, 200);
 }
