@@ -129,19 +129,16 @@ impl SeparateStores {
         &self.all
     }
 
-    /// Adds upstream's readiness check for the Lease store. A store that holds only Events fails only `/healthz`.
+    /// Adds upstream's checks for the Lease store. A store that holds only Events fails no check, so that load balancers
+    /// keep using the server.
     pub fn register(&self, health: &Health) {
-        for (index, (_, store)) in self.all.iter().enumerate() {
-            let (name, store) = (format!("etcd-override-{index}"), store.clone());
-            health.group(&name, "etcd");
-            health.only(&["healthz"], &name, move || {
-                if store.is_healthy() { Ok(()) } else { Err("the store is unavailable".to_owned()) }
-            });
-        }
         if let Some((index, store)) = self.leases.zip(self.leases()) {
-            health.ready(&format!("etcd-override-readiness-{index}"), move || {
-                if store.is_healthy() { Ok(()) } else { Err("the Lease store is unavailable".to_owned()) }
-            });
+            let check =
+                move || if store.is_healthy() { Ok(()) } else { Err("the Lease store is unavailable".to_owned()) };
+            let name = format!("etcd-override-{index}");
+            health.group(&name, "etcd");
+            health.only(&["healthz"], &name, check.clone());
+            health.ready(&format!("etcd-override-readiness-{index}"), check);
         }
     }
 

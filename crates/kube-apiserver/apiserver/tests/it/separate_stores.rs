@@ -113,6 +113,7 @@ async fn a_separate_store_is_encrypted_compacted_and_read_consistently() {
     let stored = keys(&store.url, "events/default/").await.remove(0);
     assert!(stored.lease() != 0 && stored.value().starts_with(b"k8s:enc:aescbc:"));
     assert_eq!(writer.get("/readyz/etcd-override-readiness-0").await.0, 200);
+    assert_eq!(writer.get("/healthz/etcd-override-0").await.0, 200);
     first.assert_metrics(&[r#"apiserver_storage_size_bytes{storage_cluster_id="etcd-1"}"#]).await;
 
     let _compactor = first.beside(&[&events, &leases, &encryption, "--etcd-compaction-interval=100ms"]).await;
@@ -128,7 +129,7 @@ async fn the_events_store_may_be_down_or_lose_its_data() {
     until("the outage is noticed", async || c.get(EVENTS).await.0 == 503).await;
     assert_eq!(c.post(EVENTS, &event("a")).await.0, 503);
     assert_eq!(c.delete(EVENTS, &json!({})).await.0, 503, "the namespace controller must retry");
-    assert_eq!([c.get("/livez").await.0, c.get("/readyz").await.0], [200; 2]);
+    assert_eq!([c.get("/livez").await.0, c.get("/readyz").await.0, c.get("/healthz").await.0], [200; 3]);
     assert_eq!([c.post(MAPS, &config_map("a", json!({}))).await.0, c.post(LEASES, &named("a")).await.0], [201; 2]);
     h.assert_metrics(&[r#"apiserver_storage_override_up{storage_cluster_id="etcd-1"} 0"#]).await;
 
