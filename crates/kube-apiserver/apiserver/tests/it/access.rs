@@ -91,6 +91,11 @@ async fn a_token_in_a_secret_lives_as_long_as_the_secret() {
     let tracking = "/api/v1/namespaces/kube-system/configmaps/kube-apiserver-legacy-service-account-token-tracking";
     crate::harness::until("tracking has begun", async || has_date(tracking, "/data/since").await).await;
     assert_eq!(me["status"]["userInfo"]["username"], "system:serviceaccount:default:default", "{me}");
+    let is_warned =
+        async || bearer.exchange(http::Method::GET, "/api", &[], Vec::new()).await.1.contains_key("warning");
+    assert!(!is_warned().await);
+    assert_eq!(c.patch(ACCOUNT, "merge", &json!({"secrets": [{"name": "t"}]})).await.0, 200);
+    crate::harness::until("the token counts as auto-generated", is_warned).await;
     c.delete(&format!("{SECRETS}/t"), &json!({})).await;
     assert_eq!(bearer.post(reviews, &json!({})).await.0, 401);
 }
@@ -370,6 +375,21 @@ async fn a_start_gives_built_in_subjects_no_other_role() {
     next.wait_ready().await;
     assert_eq!(next.admin().get(&format!("{all}/{NAME}")).await.1["roleRef"]["name"], NAME);
     assert_eq!(next.admin().get(&format!("{all}/{ADMINS}")).await.1, lessened);
+}
+
+#[tokio::test]
+async fn a_missing_public_info_binding_inherits_the_restrictions_of_discovery() {
+    let h = Harness::start().await;
+    let [discovery, viewer] =
+        ["discovery", "public-info-viewer"].map(|name| format!("{RBAC}/clusterrolebindings/system:{name}"));
+    let subjects = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "ann"}]);
+    let annotations = json!({"rbac.authorization.kubernetes.io/autoupdate": "false"});
+    let patch = json!({"metadata": {"annotations": annotations}, "subjects": subjects});
+    assert_eq!(h.admin().patch(&discovery, "merge", &patch).await.0, 200);
+    assert_eq!(h.admin().delete(&viewer, &json!({})).await.0, 200);
+    let next = h.beside(&[]).await;
+    next.wait_ready().await;
+    assert_eq!(next.admin().get(&viewer).await.1["subjects"], subjects);
 }
 
 #[tokio::test]

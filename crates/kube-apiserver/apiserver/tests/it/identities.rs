@@ -345,3 +345,14 @@ async fn always_allow_rejects_anonymous_requests_and_rbac_applies_only_if_it_is_
     closed.wait_ready().await;
     assert_eq!(closed.user("ann", None).get("/version").await.0, 403);
 }
+
+#[tokio::test]
+async fn abac_allows_only_what_its_file_lists() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let policy = json!({"user": "ann", "namespace": "default", "resource": "configmaps", "readonly": true});
+    let path = file(&dir, "policy.jsonl", &format!("\u{feff}# comment\r\n{policy}\r\n"));
+    let h = Harness::with_flags(&["--authorization-mode=ABAC", "--authorization-policy-file", &path]).await;
+    let (ann, bob) = (h.user("ann", None), h.user("bob", None));
+    assert_eq!([ann.get(MAPS).await.0, ann.get(SECRETS).await.0, bob.get(MAPS).await.0], [200, 403, 403]);
+    assert_eq!(ann.post(MAPS, &config_map("a", json!({}))).await.0, 403);
+}
