@@ -1,6 +1,7 @@
 //! Keeps what is served in step with the CustomResourceDefinitions: their names are accepted, their kinds come into the
 //! catalog, and when one is deleted its objects go first.
 
+mod conditions;
 mod finalizer;
 mod kinds;
 mod names;
@@ -87,8 +88,7 @@ impl Controller {
         for (at, entry) in entries.iter().enumerate() {
             if let Some(status) = names::plan(&definitions[at], &definitions, now) {
                 // Those that follow find its names taken.
-                definitions[at].status = Some(status);
-                changed.push(at);
+                changed.push((at, definitions[at].status.replace(status)));
             }
             let definition = &definitions[at];
             let established = names::is_true(definition.status.as_ref(), names::ESTABLISHED);
@@ -99,9 +99,9 @@ impl Controller {
         // Who is told that a kind is established finds it served.
         self.publish(defined).await?;
         let mut outcome = Ok(());
-        for definition in changed.into_iter().map(|at| &definitions[at]) {
+        for (definition, seen) in changed.into_iter().map(|(at, seen)| (&definitions[at], seen)) {
             if let Some(status) = &definition.status {
-                outcome = outcome.and(note(&*self.api, definition, status).await);
+                outcome = outcome.and(note(&*self.api, definition, seen, status).await);
             }
         }
         self.remove(&definitions);
@@ -189,18 +189,18 @@ fn identity(definition: &CustomResourceDefinition) -> Identity {
     (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default(), accepted)
 }
 
-/// Writes a status.
+/// Writes the accepted names, and the conditions that differ from the `seen` status.
 async fn note(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
+    seen: Option<names::Status>,
     status: &names::Status,
 ) -> Result<(), ApiError> {
-    let status = json!({"conditions": status.conditions, "acceptedNames": status.accepted_names});
+    let (seen, planned) = (json!(seen.and_then(|seen| seen.conditions)), json!(status.conditions));
     change(api, definition, "status", Rules::Status, &|old| {
         let mut new = old.clone();
-        for (field, value) in status.as_object().into_iter().flatten() {
-            new["status"][field] = value.clone();
-        }
+        new["status"]["acceptedNames"] = json!(status.accepted_names);
+        new["status"]["conditions"] = conditions::merge(&seen, &planned, &old["status"]["conditions"]);
         new
     })
     .await
