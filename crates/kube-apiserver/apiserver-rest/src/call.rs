@@ -22,6 +22,11 @@ pub trait RestContext: WriteContext {
     /// Returns the options of the handlers.
     fn rest_options(&self) -> RestOptions<'_>;
 
+    /// Returns whether `limit` applies to lists with `resourceVersion=0`. Upstream's watch cache ignores it.
+    fn paginates_version_zero(&self) -> bool {
+        false
+    }
+
     /// Returns the authenticator that answers TokenReviews.
     fn authenticator(&self) -> &Authenticator;
 

@@ -11,6 +11,7 @@ use apiserver_request::request::Request;
 use bytes::Bytes;
 use schema::{FieldValidation, Gvk, Schemas};
 use serde_json::Value;
+use skim::Skim;
 
 /// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
 pub async fn object(request: &Request, form: Form<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
@@ -114,17 +115,50 @@ fn yaml_to_json(bytes: &[u8]) -> Result<(String, Option<String>), ApiError> {
 fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
     let (json, repeated) = yaml_to_json(bytes)?;
     match (repeated, validation) {
-        (Some(why), FieldValidation::Strict) => return Err(misfit(form.row, &format!("strict decoding error: {why}"))),
-        (Some(why), FieldValidation::Warn) => request.warn(yaml::warning(&why)),
+        (Some(why), FieldValidation::Strict) => {
+            let (_, unknown) = form.decode_json(json.as_bytes(), FieldValidation::Warn)?;
+            return Err(misfit(
+                form.row,
+                &format!("strict decoding error: {}", [vec![why], unknown].concat().join(", ")),
+            ));
+        }
+        (Some(why), FieldValidation::Warn) => yaml::warnings(&why).for_each(|warning| request.warn(warning)),
         _ => {}
     }
     from_json(request, form, json.as_bytes(), validation)
 }
 
 fn from_json(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
-    let (object, warnings) = form.decode_json(bytes, validation)?;
+    let (mut object, warnings) = form.decode_json(bytes, validation)?;
     warnings.into_iter().for_each(|w| request.warn(w));
+    // Decoding drops empty lists, but this one clears the field managers. Upstream drops it from custom resources too.
+    let is_update = request.info.verb == "update" && request.info.subresource.is_empty();
+    if is_update
+        && form.typed().is_some()
+        && object["metadata"].get("managedFields").is_none()
+        && has_empty_managed_fields(bytes)
+    {
+        meta::metadata_mut(&mut object).insert("managedFields".to_owned(), Value::Array(Vec::new()));
+    }
     Ok(object)
+}
+
+/// Returns whether valid JSON has `metadata.managedFields: []`.
+fn has_empty_managed_fields(object: &[u8]) -> bool {
+    let list = member(object, "metadata").and_then(|metadata| member(metadata, "managedFields"));
+    list.and_then(|list| list.strip_prefix(b"[")).is_some_and(|rest| rest.trim_ascii() == b"]")
+}
+
+fn member<'a>(object: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+    let mut found = None;
+    let scanned = <Skim>::new(object).members(|json, name| {
+        let value = json.skip()?;
+        if name == wanted.as_bytes() {
+            found = Some(value);
+        }
+        Ok(())
+    });
+    scanned.ok().and(found)
 }
 
 fn unrecognized(row: &Resource, bytes: &[u8], error: &str) -> ApiError {

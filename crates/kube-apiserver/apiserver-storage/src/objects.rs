@@ -211,7 +211,8 @@ impl<'a> Objects<'a> {
         if !fits(object, MAX_DEPTH) {
             return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
         }
-        Ok(Encoded { key: self.key(meta::namespace(object), meta::name(object)), bytes: encoded(object)? })
+        let (bytes, dropped_managed_fields) = encoded(object)?;
+        Ok(Encoded { key: self.key(meta::namespace(object), meta::name(object)), bytes, dropped_managed_fields })
     }
 
     /// Writes an object if the precondition holds, and returns it as it is served.
@@ -222,7 +223,7 @@ impl<'a> Objects<'a> {
         over: Precondition<'_>,
         dry_run: bool,
     ) -> Result<Swapped, ApiError> {
-        let Encoded { key, bytes } = encoded;
+        let Encoded { key, bytes, .. } = encoded;
         if dry_run {
             // A new object has no resourceVersion.
             return Ok(Swapped::Done(if over.at == 0 {
@@ -299,6 +300,7 @@ impl<'a> Objects<'a> {
 pub struct Encoded {
     key: String,
     bytes: Vec<u8>,
+    dropped_managed_fields: bool,
 }
 
 impl Encoded {
@@ -314,7 +316,12 @@ impl Encoded {
 
     /// Replaces the JSON with another encoding for the same key. Returns `None` if that is too large to store.
     pub fn with_json(self, bytes: Vec<u8>) -> Option<Self> {
-        (bytes.len() <= MAX_OBJECT).then_some(Self { key: self.key, bytes })
+        (bytes.len() <= MAX_OBJECT).then_some(Self { bytes, ..self })
+    }
+
+    /// Fails if the object fits the size limit only without its `managedFields`.
+    pub fn require_managed_fields(self) -> Result<Self, ApiError> {
+        if self.dropped_managed_fields { Err(too_large()) } else { Ok(self) }
     }
 
     /// See [`Objects::write`].
@@ -332,17 +339,24 @@ impl Encoded {
 /// etcd's own bound on a request, less what surrounds the value.
 pub const MAX_OBJECT: usize = (3 << 20) / 2 - 1024;
 
-/// For the store. An object that is too large with the owners of its fields goes without, unless an applier counts on them.
-fn encoded(object: &Value) -> Result<Vec<u8>, ApiError> {
+/// Encodes an object for the store, and returns whether its `managedFields` were dropped to make it fit.
+/// They are never dropped if a manager has used server-side apply.
+fn encoded(object: &Value) -> Result<(Vec<u8>, bool), ApiError> {
     let whole = object::encode(object);
     if whole.len() <= MAX_OBJECT {
-        return Ok(whole);
+        return Ok((whole, false));
     }
     let mut bare = object.clone();
     match meta::metadata_mut(&mut bare).remove("managedFields") {
-        Some(Value::Array(owners)) if owners.iter().all(|owner| owner["operation"] != "Apply") => encoded(&bare),
-        _ => Err(ApiError::too_large("etcdserver: request is too large")),
+        Some(Value::Array(owners)) if owners.iter().all(|owner| owner["operation"] != "Apply") => {
+            Ok((encoded(&bare)?.0, true))
+        }
+        _ => Err(too_large()),
     }
+}
+
+fn too_large() -> ApiError {
+    ApiError::too_large("etcdserver: request is too large")
 }
 
 /// See [`Objects::key`].

@@ -151,6 +151,9 @@ pub struct Flags {
     /// above it. Defaults to 90% of the cgroup memory limit, if there is one
     #[arg(long, value_name = "MIB")]
     pub memory_ceiling_mib: Option<u64>,
+    /// If false, lists with resourceVersion=0 honor their limit, as upstream's do. The watch cache is always used
+    #[arg(long, default_value_t = true, boolean())]
+    watch_cache: bool,
     /// Memory in MiB for watch cache copies of objects in protobuf and in other API versions. Objects that do not fit
     /// are encoded for each request
     #[arg(long, value_name = "MIB", default_value_t = encodings::DEFAULT_BUDGET_MIB)]
@@ -200,7 +203,8 @@ impl CommandLine {
     /// # Errors
     /// Fails if a flag is invalid or conflicts with another, or if the admission configuration cannot be loaded.
     pub fn validate(self) -> anyhow::Result<Settings> {
-        let Self { flags, options } = self;
+        let Self { flags, mut options } = self;
+        options.paginates_version_zero = !flags.watch_cache;
         options.check_gates(&flags.feature_gates)?;
         let endpoint_reconciler = flags.endpoint_reconciler.selected();
         let features = flags.features();
@@ -277,6 +281,9 @@ pub struct Options {
     /// Keep listening while in-flight requests drain at shutdown, and reject new ones with HTTP 429 and Retry-After
     #[arg(long, default_value_t = false, boolean())]
     pub(crate) shutdown_send_retry_after: bool,
+    /// Set by `--watch-cache=false`.
+    #[arg(skip)]
+    pub(crate) paginates_version_zero: bool,
     #[command(flatten)]
     pub(crate) browser_headers: browser_headers::Flags,
     #[command(flatten)]

@@ -251,6 +251,10 @@ impl RestContext for Api {
         }
     }
 
+    fn paginates_version_zero(&self) -> bool {
+        self.options.paginates_version_zero
+    }
+
     fn authenticator(&self) -> &Authenticator {
         &self.authenticator
     }

@@ -32,7 +32,6 @@ const IGNORED: &[(&str, &[&str])] = &[
     ("shutdown-watch-termination-grace-period", ANY),
     ("storage-initialization-timeout", ANY),
     ("storage-media-type", ANY),
-    ("watch-cache", BOOLEAN),
     ("watch-cache-sizes", ANY),
 ];
 

@@ -1,21 +1,26 @@
 //! YAML in requests and answers.
 
+mod duplicate_keys;
+
 use serde_json::Value;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::body::MAX_BODY;
 
-/// What a text says, and what is to be said of a key that it has twice; of those the last one counts.
+const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
+
+/// Parses the first document. Also returns an error message that lists its duplicate keys, of which the last counts.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
     daemon::indentation::check(text)?;
     let text = &with_texts_quoted(text);
     let words = |error: Error| daemon::config::yaml_fault(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
-        Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => {
-            (parse(text, DuplicateKeyPolicy::LastWins).map_err(words)?, Some(words(error)))
-        }
+        Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => (
+            parse(text, DuplicateKeyPolicy::LastWins).map_err(words)?,
+            duplicate_keys(text).or_else(|| Some(words(error))),
+        ),
         parsed => (parsed.map_err(words)?, None),
     };
     api::meta::whole_numbers(&mut value);
@@ -24,7 +29,18 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
 
 /// What is said of a repeated key, without the heading that it has in a refusal.
 pub fn warning(repeated: &str) -> &str {
-    repeated.trim_start_matches("yaml: unmarshal errors:").trim_start()
+    repeated.trim_start_matches(ERRORS_HEADING).trim_start()
+}
+
+/// Splits the error message about duplicate keys into one warning for each key.
+pub fn warnings(repeated: &str) -> impl Iterator<Item = &str> {
+    warning(repeated).lines().map(str::trim)
+}
+
+/// Returns an error message that lists the duplicate keys of a document, if it has any.
+pub fn duplicate_keys(yaml: &str) -> Option<String> {
+    let found = duplicate_keys::find(yaml);
+    (!found.is_empty()).then(|| format!("{ERRORS_HEADING}\n  {}", found.join("\n  ")))
 }
 
 /// Upstream reads no further. YAML allows a line that begins with the marker nowhere else.

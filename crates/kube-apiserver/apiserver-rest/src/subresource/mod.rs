@@ -32,6 +32,9 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if !(sub.verbs().contains(&info.verb.as_str()) || is_proxied || sub == Sub::Status && info.verb == "get") {
         return Err(ApiError::method_not_allowed());
     }
+    if sub == Sub::Scale && info.verb == "get" {
+        crate::verbs::read::refuse_export(&call.request.query)?;
+    }
     match sub {
         Sub::Status | Sub::Approval => Box::pin(status::handle(call)).await,
         Sub::Scale => Box::pin(scale::handle(call)).await,

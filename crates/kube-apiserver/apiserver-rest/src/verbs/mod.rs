@@ -8,6 +8,7 @@ mod list_options;
 pub mod mutating;
 pub mod patch;
 mod patch_errors;
+mod patch_fields;
 mod protobuf_list;
 pub mod read;
 #[cfg(test)]

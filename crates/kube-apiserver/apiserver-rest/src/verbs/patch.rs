@@ -20,18 +20,18 @@ use registry::{Changed, Draft};
 use schema::{DecodeError, FieldValidation};
 use serde_json::Value;
 
-use super::patch_errors;
+use super::{patch_errors, patch_fields};
 use crate::call::Call;
 use crate::response;
 use crate::write::abridged::Abridged;
 use crate::write::deps::WriteDeps;
+use crate::write::managed_fields::APPLY;
 use crate::write::update::{self, DraftMutation, Owns, Rules, Target};
 use crate::write::{create, defaulted, managed_fields};
 
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
-const APPLY: &str = "application/apply-patch+yaml";
 /// A configuration that nobody has applied yet makes the object, unless somebody else just did.
 const MAX_TURNS: usize = 5;
 /// Upstream's bound on the operations of one JSON patch.
@@ -47,13 +47,13 @@ enum Content {
 
 pub struct Patch {
     content: Content,
-    /// Fields that the text has twice.
+    /// Unknown and duplicate fields in the patch itself.
     repeats: Vec<String>,
 }
 
 impl Patch {
     pub fn parse(media_type: &str, bytes: &Bytes) -> Result<Self, ApiError> {
-        let mut repeats = schema::repeats(bytes);
+        let mut repeats = Vec::new();
         let mut content = match media_type {
             JSON_PATCH => Content::Json(operations(bytes)?),
             MERGE_PATCH => {
@@ -68,6 +68,11 @@ impl Patch {
                 return Err(ApiError::new(415, "UnsupportedMediaType", "415: Unsupported Media Type").without_details());
             }
         };
+        match content {
+            Content::Json(_) => repeats = patch_fields::of_json_patch(bytes),
+            Content::Merge(_) | Content::Strategic(_) => repeats = schema::repeats(bytes),
+            Content::Apply(_) => {}
+        }
         // Upstream reads these without a type, and 2.0 is 2 then.
         if let Content::Strategic(value) | Content::Apply(value) = &mut content {
             meta::whole_numbers(value);
@@ -129,9 +134,12 @@ impl Patch {
             metadata.remove("managedFields");
         }
         let is_strategic = matches!(self.content, Content::Strategic(_));
-        match form.decode_value(&new, validation) {
-            Ok((_, _)) if validation == FieldValidation::Strict && !self.repeats.is_empty() => {
-                Err(self.refused(&new, &format!("strict decoding error: {}", self.repeats.join(", "))))
+        // The error lists the unknown fields of the result after the problems of the patch.
+        let is_refused = validation == FieldValidation::Strict && !self.repeats.is_empty();
+        match form.decode_value(&new, if is_refused { FieldValidation::Warn } else { validation }) {
+            Ok((_, unknown)) if is_refused => {
+                let problems = [&self.repeats[..], &unknown].concat().join(", ");
+                Err(self.refused(&new, &format!("strict decoding error: {problems}")))
             }
             Ok((mut object, warnings)) => {
                 // Decoding drops empty lists; this one says that nobody is to own anything.
@@ -191,7 +199,10 @@ impl Patch {
 /// YAML, of which JSON is a part.
 fn configuration(bytes: &[u8], repeats: &mut Vec<String>) -> Result<Value, ApiError> {
     let value = match serde_json::from_slice(bytes) {
-        Ok(value) => value,
+        Ok(value) => {
+            repeats.extend(patch_fields::of_json_configuration(bytes));
+            value
+        }
         Err(_) => {
             let (value, repeated) =
                 yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error decoding YAML: {why}")))?;
@@ -368,7 +379,9 @@ async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
         let words = format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.repeats.join(", "));
         match WriteOptions::of_apply(&request.query)?.field_validation {
             FieldValidation::Strict => return Err(ApiError::bad_request(words)),
-            FieldValidation::Warn => patch.repeats.iter().for_each(|repeat| request.warn(yaml::warning(repeat))),
+            FieldValidation::Warn => {
+                patch.repeats.iter().flat_map(|keys| yaml::warnings(keys)).for_each(|key| request.warn(key))
+            }
             FieldValidation::Ignore => {}
         }
     }

@@ -37,12 +37,21 @@ pub(super) struct Read<'a> {
 
 pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
+    refuse_export(&request.query)?;
     let entry = find(&Read { resource: &api.caches().resource(kind), kind, request }).await?;
     let entry = entry.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
     if let Some(node) = response::wanted_message(call) {
         return Ok(response::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
     }
     response::object(call, StatusCode::OK, conversion::bytes(api, kind, &entry.body).await?)
+}
+
+/// Rejects the removed `export` parameter, whose users expect an object without cluster-specific fields.
+pub(crate) fn refuse_export(query: &Query) -> Result<(), ApiError> {
+    if query.truthy("export") {
+        return Err(ApiError::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
+    }
+    Ok(())
 }
 
 /// Reads one object, from the store if its cache lags or is still loading.
@@ -180,11 +189,15 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
 
 async fn snapshot(call: &Call<'_>) -> Result<Snapshot, ApiError> {
     let Call { api, kind, request } = *call;
-    select(&Read { resource: &api.caches().resource(kind), kind, request }, api).await
+    select(&Read { resource: &api.caches().resource(kind), kind, request }, api, api.paginates_version_zero()).await
 }
 
 /// Implements [`page`]. `webhooks` converts custom resources.
-pub(super) async fn select(read: &Read<'_>, webhooks: &dyn WebhookTransport) -> Result<Snapshot, ApiError> {
+pub(super) async fn select(
+    read: &Read<'_>,
+    webhooks: &dyn WebhookTransport,
+    paginates_version_zero: bool,
+) -> Result<Snapshot, ApiError> {
     let Read { resource, kind, request } = *read;
     let query = &request.query;
     list_options::check(query, false)?;
@@ -199,10 +212,10 @@ pub(super) async fn select(read: &Read<'_>, webhooks: &dyn WebhookTransport) -> 
     let cache = || resource.cache().ok_or_else(ApiError::no_such_path);
     let mut page = match query.filled("continue") {
         Some(token) => {
-            if revision(query)?.is_some_and(|r| r != 0) {
+            let token = Continue::decode(token)?;
+            if query.filled("resourceVersion").is_some_and(|version| version != "0") {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
-            let token = Continue::decode(token)?;
             let at = if token.rv < 0 { resource.feed().fresh().await? } else { token.rv.unsigned_abs() };
             // The first page may be from a server that is further on; then the store has the next.
             if resource.feed().revision() < at && resource.feed().latest().await? < at {
@@ -220,8 +233,7 @@ pub(super) async fn select(read: &Read<'_>, webhooks: &dyn WebhookTransport) -> 
                 resource.feed().wait_for(revision).await?;
                 cached(read, &*cache()?, &selection, limit)?
             }
-            // Upstream's cache has no pages for who takes whatever there is.
-            Wanted::Any => cached(read, &*cache()?, &selection, 0)?,
+            Wanted::Any => cached(read, &*cache()?, &selection, if paginates_version_zero { limit } else { 0 })?,
         },
     };
     if kind.turns() || kind.converter.is_some() {

@@ -8,6 +8,7 @@ use api::{ApiError, ErrorList, meta};
 use apiserver_admission::dynamic::{self, TransientRequest};
 use apiserver_model::catalog::Kind;
 use apiserver_model::form::Form;
+use apiserver_model::http::body;
 use apiserver_model::options::{MAX_MANAGER, check_manager};
 use apiserver_model::scale;
 use apiserver_model::webhook::WebhookTransport;
@@ -16,6 +17,8 @@ use schema::apply::{self, FieldSet, Managed};
 use schema::{Gvk, Node};
 use serde_json::{Map, Value, json};
 
+/// The media type of server-side apply.
+pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 /// For who does not say who it is.
 const UNKNOWN: &str = "unknown";
 /// Whose all is that was there when somebody applied to an object without owners.
@@ -33,6 +36,11 @@ pub fn manager(request: &Request) -> Cow<'_, str> {
         return given.into();
     }
     agent(request.header("user-agent")).into()
+}
+
+/// Returns whether the write is made for a server-side apply.
+pub(super) fn is_apply(writer: &Writer<'_>) -> bool {
+    writer.request.is_some_and(|request| request.info.verb == "patch" && body::media_type(&request.headers) == APPLY)
 }
 
 fn agent(header: &str) -> String {

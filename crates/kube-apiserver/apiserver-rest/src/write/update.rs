@@ -401,6 +401,7 @@ async fn finish(
         return deps.objects.leave(kind, old).await;
     }
     let encoded = deps.objects.encode(kind, new).await?;
+    let encoded = if managed_fields::is_apply(writer) { encoded.require_managed_fields()? } else { encoded };
     keep_identity(new);
     old.value.take();
     deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await

@@ -3,8 +3,8 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, until};
-use crate::harness::{Client, Harness, config_map, deployment};
+use crate::customs::{DEFINITIONS, TABS, definition, until};
+use crate::harness::{Client, Harness, config_map, deployment, pod};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -15,7 +15,7 @@ async fn apply(c: &Client, path: &str, query: &str, config: &Value) -> (u16, Val
 }
 
 /// What a manager owns through a subresource.
-fn owned(object: &Value, manager: &str, subresource: &str) -> Value {
+pub fn owned(object: &Value, manager: &str, subresource: &str) -> Value {
     let entries = object["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
     let found = entries.into_iter().find(|e| {
         e["manager"] == manager && e.get("subresource").and_then(Value::as_str).unwrap_or_default() == subresource
@@ -256,4 +256,55 @@ async fn a_map_where_anything_goes_has_members_with_owners() {
     assert_eq!(apply_gadget(&c, "v2", "fieldManager=b", json!({"any": {"x": 2}})).await.0, 409);
     let (code, kept) = apply_gadget(&c, "v2", "fieldManager=b", json!({"any": null})).await;
     assert_eq!((code, &kept["spec"]), (200, &json!({"any": {"x": 1}})));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_apply_to_a_subresource_does_not_own_what_it_cannot_change() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    assert_eq!(c.post(DEFINITIONS, &definition()).await.0, 201);
+    until(&c, TABS, 200).await;
+    let mut tab = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "spec": {"cron": "a"},
+        "metadata": {"name": "a", "labels": {"a": "1"}}, "status": {"replicas": 1}});
+    assert_eq!(apply(&c, &format!("{TABS}/a"), "fieldManager=user", &tab).await.0, 201);
+    tab["metadata"]["labels"] = json!({"a": "2", "b": "2"});
+    let (code, stored) = apply(&c, &format!("{TABS}/a/status"), "fieldManager=operator", &tab).await;
+    assert_eq!((code, &stored["metadata"]["labels"]), (200, &json!({"a": "1"})), "{stored}");
+    assert_eq!(owned(&stored, "operator", "status"), json!({"f:status": {"f:replicas": {}}}));
+
+    let path = "/api/v1/namespaces/default/pods/a";
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
+    c.post("/api/v1/namespaces/default/serviceaccounts", &account).await;
+    assert_eq!(apply(&c, path, "fieldManager=user", &pod("a")).await.0, 201);
+    let ignored = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "labels": {"b": "2"}},
+        "spec": {"hostname": "b"}, "status": {"message": "b"}});
+    for subresource in ["resize", "ephemeralcontainers"] {
+        let (code, stored) = apply(&c, &format!("{path}/{subresource}"), "fieldManager=other", &ignored).await;
+        assert_eq!((code, owned(&stored, "other", subresource)), (200, Value::Null), "{stored}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_with_an_empty_list_clears_the_managers() {
+    let h = Harness::start().await;
+    let (c, path, mut object) = (h.admin(), format!("{MAPS}/a"), config_map("a", json!({"k": "1"})));
+    assert_eq!(apply(&c, &path, "fieldManager=one", &object).await.0, 201);
+    for (sent, is_kept) in [(Value::Null, true), (json!([]), false)] {
+        object["metadata"]["managedFields"] = sent;
+        let (code, stored) = c.put(&path, &object).await;
+        assert_eq!((code, stored["metadata"].get("managedFields").is_some()), (200, is_kept), "{stored}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_apply_fails_if_managed_fields_exceed_the_size_limit() {
+    let h = Harness::start().await;
+    let (c, path) = (h.admin(), format!("{MAPS}/a"));
+    let data = (0..4000).map(|n| (format!("{n:0200}"), "a")).collect();
+    let (code, stored) = c.post(MAPS, &config_map("a", data)).await;
+    assert_eq!((code, stored["metadata"].get("managedFields")), (201, None));
+    let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}});
+    assert_eq!(apply(&c, &path, "fieldManager=one", &config).await.0, 413);
+    assert_eq!(c.patch(&path, "merge", &json!({"data": {"k": "1"}})).await.0, 200);
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
 }

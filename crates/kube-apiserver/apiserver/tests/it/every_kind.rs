@@ -94,6 +94,23 @@ impl<'a> Walk<'a> {
             let status = format!("{}/status", self.one);
             self.expect("get of the status", self.c.get(&status), 200).await;
             self.expect("patch of the status", self.c.patch(&status, "merge", &json!({"status": {}})), 200).await;
+            self.apply_metadata_to_status(&status).await;
+        }
+    }
+
+    /// A manager owns a label or annotation exactly if the status endpoint lets it set one.
+    async fn apply_metadata_to_status(&self, path: &str) {
+        let metadata = json!({"labels": {"status": "yes"}, "annotations": {"status": "yes"}});
+        let config =
+            json!({"apiVersion": self.sample["apiVersion"], "kind": self.sample["kind"], "metadata": metadata});
+        let (path, body) = (format!("{path}?fieldManager=status"), config.to_string().into_bytes());
+        let applied = self.c.send(http::Method::PATCH, &path, "application/apply-patch+yaml", body);
+        let applied = self.expect("apply to the status", applied, 200).await;
+        let owned = crate::apply::owned(&applied, "status", "status");
+        for field in ["labels", "annotations"] {
+            let is_set = applied["metadata"][field]["status"] == "yes";
+            assert_eq!(owned["f:metadata"][format!("f:{field}")]["f:status"].is_object(), is_set, "{applied}");
+            assert!(!is_set || self.row.kind != "CustomResourceDefinition", "{applied}");
         }
     }
 

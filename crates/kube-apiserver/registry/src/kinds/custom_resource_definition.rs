@@ -53,6 +53,7 @@ impl Strategy for Rules {
     fn prepare_update(&self, new: &mut CustomResourceDefinition, old: &CustomResourceDefinition, ctx: &Context) {
         if ctx.status {
             new.spec.clone_from(&old.spec);
+            super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
             if new.status.as_ref().and_then(|status| status.stored_versions.as_ref()).is_none_or(Vec::is_empty) {
                 note_storage(new);
             }

@@ -13,6 +13,8 @@ const MAX_TOLD: usize = 100;
 pub(super) struct Taken {
     /// A warning for each field.
     pub unknown: Vec<String>,
+    /// The warnings about embedded metadata, which upstream lists last.
+    embedded: Vec<String>,
     /// An embedded resource's metadata that could not be read, and was left as it is.
     pub malformed: Option<Error>,
 }
@@ -20,6 +22,8 @@ pub(super) struct Taken {
 pub(super) fn prune(object: &mut Value, root: &Place) -> Taken {
     let mut taken = Taken::default();
     walk(object, Some(root), false, "", &mut taken);
+    taken.unknown.sort();
+    taken.unknown.append(&mut taken.embedded);
     taken
 }
 
@@ -59,7 +63,7 @@ fn keep(name: &str, member: &mut Value, place: Option<&Place>, preserves: bool, 
         // That of the whole object has been read already.
         if name == "metadata" && path != name {
             match embedded::decode(member, path) {
-                Ok(unknown) => taken.unknown.extend(unknown),
+                Ok(unknown) => taken.embedded.extend(unknown),
                 Err(error) => taken.malformed = Some(error),
             }
         }
@@ -74,4 +78,20 @@ fn keep(name: &str, member: &mut Value, place: Option<&Place>, preserves: bool, 
         return true;
     }
     preserves
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn unknown_fields_of_embedded_metadata_are_listed_last() {
+        let embedded = json!({"type": "object", "x-kubernetes-embedded-resource": true});
+        let schema = serde_json::from_value(json!({"type": "object", "properties": {"a": embedded}}));
+        let root = Place::root(&schema.expect("a schema")).expect("a valid schema");
+        let taken = prune(&mut json!({"a": {"metadata": {"x": 1}}, "b": 1}), &root);
+        assert_eq!(taken.unknown, [r#"unknown field "b""#, r#"unknown field "a.metadata.x""#]);
+    }
 }

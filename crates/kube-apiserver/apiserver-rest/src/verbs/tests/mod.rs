@@ -203,7 +203,7 @@ async fn get_and_list_need_only_the_resource_store() -> Result<(), ApiError> {
     }
     for (query, names, continues) in [("", "ab", false), ("limit=1", "a", true), ("labelSelector=!app", "b", false)] {
         let request = &request("GET", &format!("{PODS}?{query}"), "application/json", b"").await;
-        let page = read::select(&Read { resource, kind, request }, &cluster).await?;
+        let page = read::select(&Read { resource, kind, request }, &cluster, false).await?;
         let found: String = page.items.map(|entry| entry.name().to_owned()).collect();
         assert_eq!((&*found, page.next_after.is_some()), (names, continues), "{query}");
     }
