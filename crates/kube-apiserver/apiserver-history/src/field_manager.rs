@@ -14,6 +14,17 @@ pub fn latest(object: &Value) -> Option<&Value> {
     entries(object).filter(|entry| entry["subresource"] != "status").max_by_key(|entry| entry["time"].as_str())
 }
 
+/// Returns the manager of the [`latest`] entry, unless another manager wrote in the same second.
+///
+/// Such entries are sorted by name, so their order does not show which write was last.
+pub fn last_writer(object: &Value) -> Option<&str> {
+    let last = latest(object)?;
+    let is_tied = |entry: &Value| {
+        entry["subresource"] != "status" && entry["time"] == last["time"] && entry["manager"] != last["manager"]
+    };
+    last["manager"].as_str().filter(|_| !entries(object).any(is_tied))
+}
+
 /// Returns the manager that made an update. An update that only removes fields usually leaves no trace of it.
 pub fn of_update<'a>(before: &Value, after: &'a Value) -> Option<&'a str> {
     let is_new = |entry: &&Value| {
@@ -55,6 +66,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_last_writer_is_unknown_after_two_wrote_in_one_second() {
+        for (time, subresource, expected) in [("1", "", Some("bob")), ("2", "", None), ("2", "status", Some("bob"))] {
+            let other = json!({"manager": "creator", "time": time, "subresource": subresource});
+            let object = json!({"metadata": {"managedFields": [{"manager": "bob", "time": "2"}, other]}});
+            assert_eq!(last_writer(&object), expected);
+        }
+    }
 
     #[test]
     fn updates_within_one_second_are_attributed_by_ownership() {

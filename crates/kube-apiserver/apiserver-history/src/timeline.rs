@@ -62,7 +62,7 @@ impl Timeline<'_> {
         }
         let entry = field_manager::latest(&object).unwrap_or(&Value::Null);
         let time = entry.get("time").unwrap_or(&object["metadata"]["creationTimestamp"]).clone();
-        let manager = entry["manager"].clone();
+        let manager = field_manager::last_writer(&object).into();
         self.add("Earliest", object, time, manager);
     }
 

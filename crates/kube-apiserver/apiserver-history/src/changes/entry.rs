@@ -99,7 +99,7 @@ impl<'a> StoredChange<'a> {
 /// Clients choose their field manager, so it counts only if the user is unknown.
 fn is_controller_write(user: Option<&str>, manager: Option<&str>, object: &Value) -> bool {
     let is_owned = meta::controller(object).is_some();
-    let last_manager = || field_manager::latest(object).and_then(|entry| entry["manager"].as_str());
+    let last_manager = || field_manager::last_writer(object);
     match (user, manager) {
         (Some(user), _) => author::is_component(user) || (is_owned && user.starts_with("system:serviceaccount:")),
         (None, Some(manager)) => COMPONENT_MANAGERS.contains(&manager),

@@ -244,6 +244,9 @@ async fn the_flags_bound_the_history() {
         patch(&c, &noisy, "noise", json!({"data": {"k": random}})).await;
     }
     assert_eq!(summary(&c, &noisy, "/kind").await.last().expect("a version"), "Unrecorded null ConfigMap");
+    // After the changes expire, only the times in managedFields show the last writer, and they are in seconds.
+    let second = jiff::Timestamp::now().as_second();
+    until("the next second", async || jiff::Timestamp::now().as_second() > second).await;
     patch(&c, &quiet, "bob", json!({"data": {"k": "3"}})).await;
     assert_eq!(summary(&c, &quiet, "/data/k").await, ["Earliest creator 1", "Updated ann 2", "Updated bob 3"]);
     let stored = segments(&h, "").await;
