@@ -86,7 +86,8 @@ async fn a_collection_delete_has_no_name() {
     assert_eq!(request["options"], options);
 
     // Built-in plugins still protect what they protected.
-    assert_eq!(c.delete("/apis/scheduling.k8s.io/v1/priorityclasses", &none).await.0, 403);
+    assert_eq!(c.delete("/apis/scheduling.k8s.io/v1/priorityclasses", &none).await.0, 200);
+    assert_eq!(c.get("/apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical").await.0, 200);
     assert_eq!(c.delete("/api/v1/namespaces", &none).await.0, 405);
     grant(&h, "system:node:a", vec![json!({"verbs": ["*"], "apiGroups": [""], "resources": ["nodes"]})]).await;
     create(&c, "/api/v1/nodes", &json!({"metadata": {"name": "a"}})).await;
