@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use apiserver_admission::dynamic::DynamicConfig;
+use apiserver_admission::dynamic::{DynamicConfig, Manifests};
 use apiserver_admission::resource_quota::evaluator::QuotaEvaluator;
 use apiserver_auth::authn::request_header::FrontProxies;
 use apiserver_auth::authn::service_account::Tokens;
@@ -102,6 +102,7 @@ impl Server {
         let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features).without(|row| {
             disabled_resources.iter().any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
         }));
+        let manifests = Manifests::load(&config.admission, &catalog).await?;
         let egress = options.egress(health.metrics())?;
         let control_plane = egress.dialer(Network::ControlPlane);
         let store = Store::connect_via(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
@@ -115,7 +116,8 @@ impl Server {
         let authorizer = Authorizer::new_via(&caches, &config.authorization, health.metrics(), control_plane.clone())
             .context("failed to set up authorization")?;
         let authenticator = config.authentication.build_via(tokens.clone(), &caches, health.metrics(), egress.clone());
-        let registered = DynamicConfig::new(&caches).context("internal error: admission kinds are not registered")?;
+        let registered = DynamicConfig::with_manifests(&caches, manifests.clone())
+            .context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
         if endpoint_reconciler != control_plane::EndpointReconciler::Lease {
             // Without leases the servers cannot be counted, so node ports are always allocated under the lock.
@@ -125,6 +127,7 @@ impl Server {
         let history = Recorder::new(options.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
+        tasks.spawn(manifests.watch(health.metrics()));
         let config_maps = caches.get("configmaps").context("internal error: ConfigMaps are not registered")?;
         let revocations = Revocations::new(config_maps.clone());
         tasks.spawn(revocations.clone().run());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use apiserver_admission::dynamic::Manifests;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
 use apiserver_model::catalog::Catalog;
@@ -15,8 +16,8 @@ use daemon::trust::ClientTrust;
 use crate::config::Settings;
 use crate::etcd_overrides::SeparateStores;
 
-/// Loads the client CA, the ServiceAccount keys, and the egress, encryption, authentication, authorization and audit
-/// configuration. Serving certificates are left out, because loading can generate them.
+/// Loads the client CA, the ServiceAccount keys, the admission manifests, and the egress, encryption, authentication,
+/// authorization and audit configuration. Serving certificates are left out, because loading can generate them.
 ///
 /// # Errors
 /// Returns the error with which the server would fail to start.
@@ -25,6 +26,7 @@ pub async fn load_files(settings: Settings) -> anyhow::Result<()> {
     apiserver_auth::authn::jwt_provider::install();
     let (catalog, metrics) = (Catalog::of(features), Metrics::default());
     ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
+    Manifests::load(&config.admission, &catalog).await?;
     let egress = options.egress(&metrics)?;
     let dialer = egress.dialer(Network::ControlPlane);
     // The client connects at its first request, and nothing here makes one.

@@ -32,6 +32,8 @@ pub struct Settings {
     pub node_selectors: NodeSelectors,
     pub tolerations: Tolerations,
     pub limited_resources: LimitedResources,
+    /// The `staticManifestsDir` of each webhook or policy plugin that has one.
+    pub(crate) manifest_dirs: Vec<(PluginName, PathBuf)>,
 }
 
 #[derive(Debug, Default)]
@@ -90,7 +92,14 @@ struct QuotaFile {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct WebhooksFile {
-    kube_config_file: PathBuf,
+    kube_config_file: Option<PathBuf>,
+    static_manifests_dir: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PoliciesFile {
+    static_manifests_dir: Option<PathBuf>,
 }
 
 /// Returns whether the plugin's settings are ignored while it is disabled, because the files they name need not exist.
@@ -128,8 +137,14 @@ impl Settings {
         match entry.name.as_str() {
             "PodSecurity" => self.pod_security = PodSecurity::new(entry.read(from, "PodSecurityConfiguration")?)?,
             "EventRateLimit" => self.event_limits = entry.read::<LimitsFile>(from, "Configuration")?.limits,
-            "MutatingAdmissionWebhook" => self.for_mutating = entry.users(from)?,
-            "ValidatingAdmissionWebhook" => self.for_validating = entry.users(from)?,
+            "MutatingAdmissionWebhook" => {
+                self.for_mutating = self.take_webhooks(PluginName::MutatingAdmissionWebhook, entry, from)?
+            }
+            "ValidatingAdmissionWebhook" => {
+                self.for_validating = self.take_webhooks(PluginName::ValidatingAdmissionWebhook, entry, from)?
+            }
+            "MutatingAdmissionPolicy" => self.take_policies(PluginName::MutatingAdmissionPolicy, entry, from)?,
+            "ValidatingAdmissionPolicy" => self.take_policies(PluginName::ValidatingAdmissionPolicy, entry, from)?,
             "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::new(entry.section(from)?)?),
             "ResourceQuota" => self.limited_resources = entry.limited_resources(from)?,
             "PodNodeSelector" => self.node_selectors = NodeSelectors::new(entry.section(from)?)?,
@@ -138,11 +153,37 @@ impl Settings {
             }
             _ => bail!(
                 "only EventRateLimit, ImagePolicyWebhook, PodNodeSelector, PodSecurity, PodTolerationRestriction, \
-                 ResourceQuota, MutatingAdmissionWebhook and ValidatingAdmissionWebhook can be configured"
+                 ResourceQuota, MutatingAdmissionPolicy, ValidatingAdmissionPolicy, MutatingAdmissionWebhook and \
+                 ValidatingAdmissionWebhook can be configured"
             ),
         }
         Ok(())
     }
+
+    /// Records the manifest directory of a webhook plugin, and returns its credentials.
+    fn take_webhooks(&mut self, plugin: PluginName, entry: Entry, from: &Path) -> anyhow::Result<Users> {
+        let file: WebhooksFile = entry.read(from, "WebhookAdmissionConfiguration")?;
+        self.add_manifest_dir(plugin, file.static_manifests_dir)?;
+        let Some(path) = non_empty(file.kube_config_file) else { return Ok(Users::default()) };
+        ensure!(path.is_absolute(), "kubeConfigFile must be an absolute path");
+        Users::read(&path)
+    }
+
+    fn take_policies(&mut self, plugin: PluginName, entry: Entry, from: &Path) -> anyhow::Result<()> {
+        let file: PoliciesFile = entry.read(from, &format!("{plugin:?}Configuration"))?;
+        self.add_manifest_dir(plugin, file.static_manifests_dir)
+    }
+
+    fn add_manifest_dir(&mut self, plugin: PluginName, dir: Option<PathBuf>) -> anyhow::Result<()> {
+        let Some(dir) = non_empty(dir) else { return Ok(()) };
+        ensure!(self.manifest_dirs.iter().all(|(other, _)| *other != plugin), "staticManifestsDir is set twice");
+        self.manifest_dirs.push((plugin, dir));
+        Ok(())
+    }
+}
+
+fn non_empty(path: Option<PathBuf>) -> Option<PathBuf> {
+    path.filter(|path| !path.as_os_str().is_empty())
 }
 
 fn read_yaml(path: &Path) -> anyhow::Result<Value> {
@@ -186,12 +227,6 @@ impl Entry {
         let limited = file.limited_resources.unwrap_or_default();
         ensure!(limited.is_valid(), "limitedResources: resource is required");
         Ok(limited)
-    }
-
-    fn users(self, from: &Path) -> anyhow::Result<Users> {
-        let path = self.read::<WebhooksFile>(from, "WebhookAdmissionConfiguration")?.kube_config_file;
-        ensure!(path.is_absolute(), "kubeConfigFile must be an absolute path");
-        Users::read(&path)
     }
 
     fn read<T: DeserializeOwned>(self, from: &Path, kind: &str) -> anyhow::Result<T> {

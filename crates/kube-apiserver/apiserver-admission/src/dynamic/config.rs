@@ -12,9 +12,12 @@ use k8s_openapi::api::admissionregistration::v1::{
 use registry::validation::admission::webhook::as_mutating;
 use tokio::sync::Mutex;
 
+use super::manifests::Manifests;
 use super::matching::{Criteria, RuleAttributes};
 use super::policy::{self, Bound, Known, Mutation, Validation};
+use super::registration::log_ineffective_rules;
 use super::webhook::Webhook;
+use crate::config::PluginName;
 use crate::metrics::Step;
 
 /// Where configurations are kept.
@@ -29,14 +32,22 @@ const SOURCES: [&str; 6] = [
 
 pub struct DynamicConfig {
     sources: [Arc<Cache>; SOURCES.len()],
+    manifests: Arc<Manifests>,
     prepared: ArcSwap<Prepared>,
     preparing: Mutex<()>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Revisions {
+    caches: [u64; SOURCES.len()],
+    manifests: u64,
 }
 
 /// All of one moment, in the order in which they are asked.
 #[derive(Default)]
 pub struct Prepared {
-    revisions: [u64; SOURCES.len()],
+    /// `None` before the first preparation.
+    revisions: Option<Revisions>,
     pub mutating: Vec<Webhook>,
     pub validating: Vec<Webhook>,
     pub mutating_policies: Vec<Bound<Mutation>>,
@@ -48,9 +59,14 @@ pub struct Prepared {
 impl DynamicConfig {
     /// `None` when the table has no such kinds.
     pub fn new(caches: &Caches) -> Option<Self> {
+        Self::with_manifests(caches, Arc::default())
+    }
+
+    /// Like [`Self::new`], and adds the webhooks and policies of `manifests`.
+    pub fn with_manifests(caches: &Caches, manifests: Arc<Manifests>) -> Option<Self> {
         let found: Vec<Arc<Cache>> = SOURCES.iter().filter_map(|path| caches.get(path).cloned()).collect();
         let sources = found.try_into().ok()?;
-        Some(Self { sources, prepared: ArcSwap::default(), preparing: Mutex::new(()) })
+        Some(Self { sources, manifests, prepared: ArcSwap::default(), preparing: Mutex::new(()) })
     }
 
     /// What the caches hold now, and at least what this server itself has written.
@@ -59,23 +75,24 @@ impl DynamicConfig {
             caches.own_writes(source).await?;
         }
         let prepared = self.prepared.load_full();
-        if prepared.revisions == self.revisions() {
+        if prepared.revisions == Some(self.revisions()) {
             return Ok(prepared);
         }
         let _one = self.preparing.lock().await;
         let revisions = self.revisions();
-        if self.prepared.load().revisions != revisions {
+        if self.prepared.load().revisions != Some(revisions) {
             let prepared = blocking::apart(|| self.prepare(revisions, &self.prepared.load_full()));
             self.prepared.store(Arc::new(prepared));
         }
         Ok(self.prepared.load_full())
     }
 
-    fn revisions(&self) -> [u64; SOURCES.len()] {
-        self.sources.each_ref().map(|source| source.revision())
+    fn revisions(&self) -> Revisions {
+        let caches = self.sources.each_ref().map(|source| source.revision());
+        Revisions { caches, manifests: self.manifests.generation() }
     }
 
-    fn prepare(&self, revisions: [u64; SOURCES.len()], last: &Prepared) -> Prepared {
+    fn prepare(&self, revisions: Revisions, last: &Prepared) -> Prepared {
         let [mutating, validating, changing, changing_bindings, judging, judging_bindings] = &self.sources;
         let of_mutating = |entry: &Entry| {
             let configuration = entry.typed::<MutatingWebhookConfiguration>()?;
@@ -87,12 +104,24 @@ impl DynamicConfig {
         };
         let (mutating_policies, known_mutating) = policy::ready(changing, changing_bindings, &last.known.0);
         let (validating_policies, known_validating) = policy::ready(judging, judging_bindings, &last.known.1);
+        for (cache, seen) in [mutating, validating].into_iter().zip(last.revisions.unwrap_or_default().caches) {
+            for entry in cache.all().iter().filter(|entry| entry.revision > seen) {
+                log_ineffective_rules(&cache.kind, &entry.value());
+            }
+        }
+        let loaded = |plugin| self.manifests.contents(plugin);
+        let webhooks = |plugin, from_api: Vec<Webhook>| {
+            let contents = loaded(plugin);
+            contents.webhooks.iter().map(|(name, hook)| Webhook::from_manifest(name, hook)).chain(from_api).collect()
+        };
+        let static_mutating = loaded(PluginName::MutatingAdmissionPolicy).mutating_policies.clone();
+        let static_validating = loaded(PluginName::ValidatingAdmissionPolicy).validating_policies.clone();
         Prepared {
-            revisions,
-            mutating: ready(mutating, of_mutating),
-            validating: ready(validating, of_validating),
-            mutating_policies,
-            validating_policies,
+            revisions: Some(revisions),
+            mutating: webhooks(PluginName::MutatingAdmissionWebhook, ready(mutating, of_mutating)),
+            validating: webhooks(PluginName::ValidatingAdmissionWebhook, ready(validating, of_validating)),
+            mutating_policies: static_mutating.into_iter().chain(mutating_policies).collect(),
+            validating_policies: static_validating.into_iter().chain(validating_policies).collect(),
             known: (known_mutating, known_validating),
         }
     }

@@ -32,7 +32,7 @@ impl RuleAttributes<'_> {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Criteria {
     /// `None`: everything.
     rules: Option<Vec<NamedRuleWithOperations>>,

@@ -1,14 +1,18 @@
 //! Admission that is configured while the server runs: webhooks and policies.
 //!
-//! Who writes an object is let through by all that are asked, or not at all. The server's own writes are nobody's
-//! business. Webhooks hear of no configuration of admission, and policies of no policy: a mistake must stay possible to mend.
+//! A write must pass every webhook and policy that matches it. The server's own writes skip them all.
+//!
+//! So that a mistake can be fixed, webhooks from the API do not see admission configuration, and policies from the API
+//! do not see policies and bindings. Those from manifests see both, and come first within each plugin.
 
 mod annotations;
 mod config;
+mod manifests;
 mod matching;
 mod params;
 mod policies;
 mod policy;
+pub mod registration;
 mod reinvocation;
 mod review;
 mod subject;
@@ -42,6 +46,7 @@ use crate::operation::Operation;
 use crate::plugin::{Attributes, PluginRuntime, run};
 
 pub use self::config::DynamicConfig;
+pub use self::manifests::Manifests;
 
 const GROUP: &str = "admissionregistration.k8s.io";
 

@@ -95,7 +95,7 @@ async fn uses<'a, R>(
     let row = &subject.kinds[0].row;
     let is_policy = row.group == super::GROUP && !row.plural.ends_with("webhookconfigurations");
     // No policy can keep anybody from being authenticated or authorized.
-    if is_policy || matches!(&*row.group, "authentication.k8s.io" | "authorization.k8s.io") {
+    if (is_policy && !bound.is_static) || matches!(&*row.group, "authentication.k8s.io" | "authorization.k8s.io") {
         return Vec::new();
     }
     let unusable =
@@ -117,7 +117,7 @@ async fn uses<'a, R>(
     for binding in &bound.bindings {
         match params_of(binding, param_kind.as_deref(), subject, objects).await {
             Ok(params) => found.extend(params.into_iter().enumerate().map(|(n, param)| {
-                let id = format!("{}/{}/{n}", bound.policy.name, binding.name);
+                let id = format!("{}/{}/{n}/{}", bound.policy.name, binding.name, bound.is_static);
                 Ok(Use { body, binding, param, version, id })
             })),
             Err(why) => {

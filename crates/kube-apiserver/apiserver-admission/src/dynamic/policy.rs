@@ -45,6 +45,7 @@ pub enum Mutation {
     Configuration(Expression),
 }
 
+#[derive(Clone)]
 pub struct Binding {
     pub name: String,
     /// `None`: everything that the policy is about.
@@ -60,6 +61,14 @@ pub struct Binding {
 pub struct Bound<R> {
     pub policy: Arc<Policy<R>>,
     pub bindings: Vec<Binding>,
+    /// Whether it is from a manifest.
+    pub(super) is_static: bool,
+}
+
+impl<R> Clone for Bound<R> {
+    fn clone(&self) -> Self {
+        Self { policy: self.policy.clone(), bindings: self.bindings.clone(), is_static: self.is_static }
+    }
 }
 
 /// The policies that are known already, by their uid and generation.
@@ -104,7 +113,7 @@ pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (
         let policy = known.get(&key).cloned().unwrap_or_else(|| Arc::new(R::policy(typed)));
         now_known.insert(key, policy.clone());
         if let Some(bindings) = bound.remove(entry.name()) {
-            found.push(Bound { policy, bindings });
+            found.push(Bound { policy, bindings, is_static: false });
         }
     }
     (found, now_known)

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::annotations;
 use super::matching::Criteria;
+use super::registration::is_excluded_from_webhooks;
 use super::review::{self, Answer};
 use super::subject::{Objects, Subject};
 use crate::metrics::{Step, WebhookOutcome};
@@ -33,6 +34,8 @@ pub struct Webhook {
     timeout: Duration,
     ignores_failure: bool,
     bears_dry_run: bool,
+    /// Whether it is from a manifest.
+    is_static: bool,
 }
 
 /// One call of a webhook.
@@ -77,12 +80,20 @@ impl Webhook {
             timeout: Duration::from_secs(u64::try_from(seconds).unwrap_or_default()),
             ignores_failure: hook.failure_policy.as_deref() == Some("Ignore"),
             bears_dry_run: matches!(hook.side_effects.as_str(), "None" | "NoneOnDryRun"),
+            is_static: false,
         }
+    }
+
+    /// Like [`Self::new`], for a manifest. A configuration in the API may have the same name.
+    pub(super) fn from_manifest(configuration: &str, hook: &MutatingWebhook) -> Self {
+        let webhook = Self::new(configuration, hook);
+        Self { id: format!("{}/manifest", webhook.id), is_static: true, ..webhook }
     }
 
     /// In which version it wants to be asked, if it does.
     pub async fn wants(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Option<usize>, ApiError> {
-        if subject.kinds[0].row.group == super::GROUP {
+        let kind = &subject.kinds[0];
+        if (kind.row.group == super::GROUP && !self.is_static) || is_excluded_from_webhooks(kind) {
             return Ok(None);
         }
         let Some(version) = subject.fits(&self.criteria, objects)? else { return Ok(None) };

@@ -19,6 +19,7 @@ use api::field::Path;
 use api::table::Sub;
 use api::{ApiError, ErrorList, meta};
 use apiserver_admission::chain::AdmissionContext;
+use apiserver_admission::dynamic::registration;
 use apiserver_model::blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::metrics::validation::PanicGuard;
@@ -105,7 +106,7 @@ const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io",
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
     let _panics = PanicGuard;
     let checked = check_strategy(kind, || kind.strategy.check(new, old, ctx));
-    finish_validation(kind, new, old, checked, [None, None])
+    finish_validation(kind, new, old, ctx, checked, [None, None])
 }
 
 /// Like [`validate`], reusing the typed objects of earlier steps.
@@ -113,7 +114,7 @@ fn validate_draft(kind: &Kind, new: &mut Draft, old: Option<&Value>, ctx: &Conte
     let _panics = PanicGuard;
     let checked = check_strategy(kind, || new.check(&*kind.strategy, old, ctx));
     let decoded = new.take_metadata();
-    finish_validation(kind, new, old, checked, decoded)
+    finish_validation(kind, new, old, ctx, checked, decoded)
 }
 
 /// Applies the kind's defaults.
@@ -140,6 +141,7 @@ fn finish_validation(
     kind: &Kind,
     new: &Value,
     old: Option<&Value>,
+    ctx: &Context,
     checked: Findings,
     [own, stored]: [Option<ObjectMeta>; 2],
 ) -> Result<Vec<String>, ApiError> {
@@ -150,8 +152,13 @@ fn finish_validation(
     };
     errors.extend(managed_fields::validate(new, old));
     errors.extend(known_finalizers(kind, &own));
-    let (faults, warnings) = checked.map_err(|e| validation::misfit(row, &e))?;
+    let (faults, mut warnings) = checked.map_err(|e| validation::misfit(row, &e))?;
     errors.extend(faults);
+    if !ctx.status {
+        let (faults, more) = registration::check(kind, new, old.is_none());
+        errors.extend(faults);
+        warnings.extend(more);
+    }
     refuse(kind, new, &errors).map(|()| warnings)
 }
 

@@ -344,7 +344,9 @@ fn validate(
         // Who only labels an object is not told again what is amiss in its spec.
         let same_spec =
             !ctx.status && kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
-        warnings.into_iter().filter(|_| !same_spec).for_each(|warning| writer.warn(warning));
+        // Upstream warns about admission configuration at every update.
+        let is_warned = !same_spec || kind.row.group == "admissionregistration.k8s.io";
+        warnings.into_iter().filter(|_| is_warned).for_each(|warning| writer.warn(warning));
     }
     Ok(())
 }

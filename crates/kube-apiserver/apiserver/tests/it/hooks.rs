@@ -155,7 +155,7 @@ impl Hooks {
         format!("https://127.0.0.1:{}{path}", self.port)
     }
 
-    fn hook(&self, name: &str, path: &str, resources: Value) -> Value {
+    pub fn hook(&self, name: &str, path: &str, resources: Value) -> Value {
         let url = self.url(path);
         json!({
             "name": format!("{name}.example.com"), "sideEffects": "None", "admissionReviewVersions": ["v1", "v1beta1"],

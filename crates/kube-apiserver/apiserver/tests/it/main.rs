@@ -32,6 +32,7 @@ mod lease_move;
 mod lenience;
 mod lifecycle;
 mod limits;
+mod manifests;
 mod matrix;
 mod metrics;
 mod migration;
