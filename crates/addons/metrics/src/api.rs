@@ -1,4 +1,4 @@
-//! `metrics.k8s.io/v1beta1`: its documents, and lists that are made when they are asked for.
+//! `metrics.k8s.io`: discovery documents, and node and pod metrics that are collected on request.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -14,7 +14,8 @@ use crate::collector::{Collector, Window};
 use crate::sample::{Usage, usage};
 
 const GROUP: &str = "metrics.k8s.io";
-const VERSION: &str = "metrics.k8s.io/v1beta1";
+/// They have the same fields. The APIServices decide which of them a cluster serves.
+const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 const JSON: &str = "application/json";
 /// Kubelets that are asked at once.
 const AT_ONCE: usize = 32;
@@ -87,8 +88,8 @@ fn asked(path: &str) -> Option<Asked<'_>> {
             return Some(Asked::Document(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group()]})));
         }
         ["apis", GROUP] => return Some(Asked::Document(group())),
-        ["apis", GROUP, "v1beta1"] => return Some(Asked::Document(resources())),
-        ["apis", GROUP, "v1beta1", rest @ ..] => rest,
+        ["apis", GROUP, version] if VERSIONS.contains(version) => return Some(Asked::Document(resources(version))),
+        ["apis", GROUP, version, rest @ ..] if VERSIONS.contains(version) => rest,
         _ => return None,
     };
     match *rest {
@@ -102,23 +103,25 @@ fn asked(path: &str) -> Option<Asked<'_>> {
 }
 
 fn group() -> Value {
-    let version = json!({"groupVersion": VERSION, "version": "v1beta1"});
-    json!({"kind": "APIGroup", "apiVersion": "v1", "name": GROUP, "versions": [version], "preferredVersion": version})
+    let all = VERSIONS.map(|version| json!({"groupVersion": format!("{GROUP}/{version}"), "version": version}));
+    json!({"kind": "APIGroup", "apiVersion": "v1", "name": GROUP, "versions": all, "preferredVersion": all[0]})
 }
 
-fn resources() -> Value {
+fn resources(version: &str) -> Value {
     let resource = |name: &str, kind: &str, namespaced: bool| json!({"name": name, "singularName": "", "namespaced": namespaced, "kind": kind, "verbs": ["get", "list"]});
     let all = [resource("nodes", "NodeMetrics", false), resource("pods", "PodMetrics", true)];
-    json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": VERSION, "resources": all})
+    json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": format!("{GROUP}/{version}"), "resources": all})
 }
 
 impl Metrics {
     /// `None`: there is nothing at that path.
     pub async fn answer(&self, path: &str, query: &str) -> Option<Answer> {
+        let version = path.trim_matches('/').split('/').nth(2).unwrap_or_default();
+        let versioned = |found: Option<Value>| found.map(|found| in_version(found, version));
         let made = match asked(path)? {
             Asked::Document(document) => Ok(Some(document)),
-            Asked::Nodes(name) => self.nodes(name, query).await,
-            Asked::Pods(namespace, name) => self.pods(namespace, name, query).await,
+            Asked::Nodes(name) => self.nodes(name, query).await.map(versioned),
+            Asked::Pods(namespace, name) => self.pods(namespace, name, query).await.map(versioned),
         };
         Some(match made {
             Ok(Some(made)) => (StatusCode::OK, JSON, made.to_string()),
@@ -231,14 +234,24 @@ fn metrics(kind: &str, of: &Object, field: &str, used: &Usage) -> Value {
         metadata["labels"] = json!(of.metadata.labels);
     }
     let window = format!("{:.3}s", used.seconds);
-    json!({"kind": kind, "apiVersion": VERSION, "metadata": metadata, "timestamp": used.at.to_string(), "window": window,
+    json!({"kind": kind, "metadata": metadata, "timestamp": used.at.to_string(), "window": window,
         field: used.shown})
+}
+
+/// Sets the `apiVersion` of an object, or of a list and its items.
+fn in_version(mut found: Value, version: &str) -> Value {
+    let api_version = Value::from(format!("{GROUP}/{version}"));
+    for item in found.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+        item["apiVersion"] = api_version.clone();
+    }
+    found["apiVersion"] = api_version;
+    found
 }
 
 fn one_or_all(kind: &str, items: Vec<Value>, name: Option<&str>) -> Option<Value> {
     match name {
         Some(_) => items.into_iter().next(),
-        None => Some(json!({"kind": kind, "apiVersion": VERSION, "metadata": {}, "items": items})),
+        None => Some(json!({"kind": kind, "metadata": {}, "items": items})),
     }
 }
 
@@ -259,6 +272,24 @@ mod tests {
         assert!(matches!(asked("/apis/metrics.k8s.io/v1beta1"), Some(Asked::Document(_))));
         assert_eq!(asked("/apis/metrics.k8s.io/v1beta1/other"), None);
         assert_eq!(asked("/healthz"), None);
+    }
+
+    #[tokio::test]
+    async fn each_version_answers_in_that_version() {
+        let service = tower::service_fn(|_: Request<Body>| {
+            std::future::ready(http::Response::builder().body(Body::from(br#"{"items": []}"#.to_vec())))
+        });
+        let client = Client::new(service, "default");
+        let served = Metrics { collector: Collector::new(client.clone()), client };
+        for version in VERSIONS {
+            for (path, field) in [("", "groupVersion"), ("/nodes", "apiVersion"), ("/namespaces/n/pods", "apiVersion")]
+            {
+                let (.., body) = served.answer(&format!("/apis/{GROUP}/{version}{path}"), "").await.expect("a route");
+                assert_eq!(body.parse::<Value>().expect("JSON")[field], format!("{GROUP}/{version}"));
+            }
+        }
+        assert_eq!(in_version(json!({"items": [{}]}), "v1")["items"][0]["apiVersion"], "metrics.k8s.io/v1");
+        assert_eq!(asked("/apis/metrics.k8s.io/v2/nodes"), None);
     }
 
     #[test]
