@@ -96,6 +96,44 @@ impl Strategy for Rules {
     }
 }
 
+/// [`Rules`] with the VolumeLimitScaling gate.
+pub(super) struct WithLimitScaling;
+
+impl Strategy for WithLimitScaling {
+    type Object = CSIDriver;
+
+    const PREPARE_KEEPS_SPEC: bool = true;
+
+    fn default(&self, object: &mut CSIDriver) {
+        Strategy::default(&Rules, object);
+        fill(&mut object.spec.prevent_pod_scheduling_if_missing, false);
+    }
+
+    fn prepare_create(&self, object: &mut CSIDriver, ctx: &Context) {
+        Strategy::prepare_create(&Rules, object, ctx);
+    }
+
+    fn validate_create(&self, object: &CSIDriver, ctx: &Context) -> ErrorList {
+        Strategy::validate_create(&Rules, object, ctx)
+    }
+
+    fn validate_update(&self, new: &CSIDriver, old: &CSIDriver, ctx: &Context) -> ErrorList {
+        Strategy::validate_update(&Rules, new, old, ctx)
+    }
+
+    fn warnings(&self, object: &CSIDriver) -> Vec<String> {
+        Strategy::warnings(&Rules, object)
+    }
+
+    fn has_generation(&self) -> bool {
+        Strategy::has_generation(&Rules)
+    }
+
+    fn allow_unconditional_update(&self) -> bool {
+        Strategy::allow_unconditional_update(&Rules)
+    }
+}
+
 fn asks_for_tokens(driver: &CSIDriver) -> bool {
     driver.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty())
 }

@@ -1,5 +1,6 @@
 //! HorizontalPodAutoscaler, in its second version.
 
+use features::{Features, Gate};
 use k8s_openapi::api::autoscaling::v2::{
     CrossVersionObjectReference, HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler,
     HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSpec, MetricTarget, ResourceMetricSource,
@@ -7,7 +8,8 @@ use k8s_openapi::api::autoscaling::v2::{
 
 use super::keep_other_half;
 use crate::defaults::fill;
-use crate::strategy::{Context, Strategy};
+use crate::ratchet::Ratchet;
+use crate::strategy::{Context, Erased, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, items, maybe_non_negative, metric, non_negative, reference, resources, spec, status,
     supported, text,
@@ -48,7 +50,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &HorizontalPodAutoscaler, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        validate(&object.spec, &mut errs);
+        validate(&object.spec, 1, &mut errs);
         errs
     }
 
@@ -65,6 +67,63 @@ impl Strategy for Rules {
         maybe_non_negative(s.current_replicas, &status().child("currentReplicas"), &mut errs);
         non_negative(s.desired_replicas, &status().child("desiredReplicas"), &mut errs);
         errs
+    }
+}
+
+/// [`Rules`] with the HPAScaleToZero and HPAGeneration gates.
+struct WithGates {
+    /// The lower bound of `minReplicas`.
+    fewest_replicas: i32,
+    has_generation: bool,
+}
+
+pub(super) fn variant(features: Features) -> &'static dyn Erased {
+    match (features.is_on(Gate::HPAScaleToZero), features.is_on(Gate::HPAGeneration)) {
+        (false, false) => &Ratchet(Rules),
+        (false, true) => &Ratchet(WithGates { fewest_replicas: 1, has_generation: true }),
+        (true, false) => &Ratchet(WithGates { fewest_replicas: 0, has_generation: false }),
+        (true, true) => &Ratchet(WithGates { fewest_replicas: 0, has_generation: true }),
+    }
+}
+
+impl Strategy for WithGates {
+    type Object = HorizontalPodAutoscaler;
+
+    const PREPARE_KEEPS_SPEC: bool = true;
+
+    fn default(&self, object: &mut HorizontalPodAutoscaler) {
+        Strategy::default(&Rules, object);
+    }
+
+    fn prepare_create(&self, object: &mut HorizontalPodAutoscaler, ctx: &Context) {
+        Strategy::prepare_create(&Rules, object, ctx);
+    }
+
+    fn prepare_update(&self, new: &mut HorizontalPodAutoscaler, old: &HorizontalPodAutoscaler, ctx: &Context) {
+        Strategy::prepare_update(&Rules, new, old, ctx);
+    }
+
+    fn validate_create(&self, object: &HorizontalPodAutoscaler, _ctx: &Context) -> ErrorList {
+        let mut errs = ErrorList::new();
+        validate(&object.spec, self.fewest_replicas, &mut errs);
+        errs
+    }
+
+    fn validate_update(
+        &self,
+        new: &HorizontalPodAutoscaler,
+        old: &HorizontalPodAutoscaler,
+        ctx: &Context,
+    ) -> ErrorList {
+        if ctx.status {
+            Strategy::validate_update(&Rules, new, old, ctx)
+        } else {
+            Strategy::validate_create(self, new, ctx)
+        }
+    }
+
+    fn has_generation(&self) -> bool {
+        self.has_generation
     }
 }
 
@@ -93,12 +152,12 @@ fn scaling(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
     }
 }
 
-fn validate(s: &HorizontalPodAutoscalerSpec, errs: &mut ErrorList) {
+fn validate(s: &HorizontalPodAutoscalerSpec, fewest_replicas: i32, errs: &mut ErrorList) {
     let (min, max) = (s.min_replicas.unwrap_or(1), s.max_replicas);
     let scales_to_zero = s.metrics.iter().flatten().any(|m| matches!(m.type_.as_str(), "Object" | "External"));
-    // The feature gate that lets any scale to zero is off in 1.36.
-    if min < 1 {
-        errs.push(Error::invalid(&spec().child("minReplicas"), min, "must be greater than or equal to 1"));
+    if min < fewest_replicas {
+        let detail = format!("must be greater than or equal to {fewest_replicas}");
+        errs.push(Error::invalid(&spec().child("minReplicas"), min, &detail));
     }
     if min == 0 && !scales_to_zero {
         let detail = "must specify at least one Object or External metric to support scaling to zero replicas";

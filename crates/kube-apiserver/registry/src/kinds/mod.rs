@@ -142,8 +142,12 @@ pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str)
 }
 
 /// Returns the rules of a kind whose defaults or validation depend on the version or a gate.
-fn variant(_features: Features, row: &Row) -> &'static dyn Erased {
-    row.strategy
+fn variant(features: Features, row: &Row) -> &'static dyn Erased {
+    match row.kind {
+        "CSIDriver" if features.is_on(features::Gate::VolumeLimitScaling) => &Ratchet(csi_driver::WithLimitScaling),
+        "HorizontalPodAutoscaler" => horizontal_pod_autoscaler::variant(features),
+        _ => row.strategy,
+    }
 }
 
 /// A write to the main resource keeps the status, one to `/status` keeps the spec.

@@ -14,6 +14,7 @@ mod device;
 mod draft;
 mod endpoints;
 mod event;
+mod gated_controllers;
 mod namespace;
 mod networking;
 mod node;
