@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use features::Features;
 use scheduling::Profile;
 use scheduling::profile::{PluginSet, Point, ProfileConfig};
 use serde::Deserialize;
@@ -146,18 +147,23 @@ pub struct Config {
 
 impl Config {
     pub fn load(path: Option<&Path>) -> anyhow::Result<Self> {
+        Self::load_with(path, Features::DEFAULT)
+    }
+
+    /// Like [`Self::load`], with the given feature gates.
+    pub fn load_with(path: Option<&Path>, features: Features) -> anyhow::Result<Self> {
         match path {
-            None => File::default().check(),
+            None => File::default().check(features),
             Some(path) => {
                 let file: File = daemon::config::load(path, API_VERSION, KIND)?;
-                file.check().with_context(|| format!("invalid configuration file {}", path.display()))
+                file.check(features).with_context(|| format!("invalid configuration file {}", path.display()))
             }
         }
     }
 }
 
 impl File {
-    fn check(mut self) -> anyhow::Result<Config> {
+    fn check(mut self, features: Features) -> anyhow::Result<Config> {
         self.leader_election.fill_in();
         extender::check(&self.extenders)?;
         let ignored: Vec<&str> = self.extenders.iter().flat_map(ExtenderConfig::ignored_resources).collect();
@@ -175,7 +181,7 @@ impl File {
         Ok(Config {
             kubeconfig: self.client_connection.kubeconfig.filter(|path| !path.as_os_str().is_empty()),
             leader_election: self.leader_election,
-            profiles: profiles(&self.profiles, percentage, &ignored)?,
+            profiles: profiles(&self.profiles, percentage, &ignored, features)?,
             extenders: self.extenders.clone(),
             backoff: Backoff { initial: Duration::from_secs(initial), max: Duration::from_secs(max) },
             rate,
@@ -255,17 +261,22 @@ fn percentage(given: Option<i64>) -> anyhow::Result<Option<u8>> {
         .transpose()
 }
 
-fn profiles(given: &[FileProfile], common: Option<u8>, ignored: &[&str]) -> anyhow::Result<Vec<Profile>> {
+fn profiles(
+    given: &[FileProfile],
+    common: Option<u8>,
+    ignored: &[&str],
+    features: Features,
+) -> anyhow::Result<Vec<Profile>> {
     if given.is_empty() {
         let mut config = ProfileConfig { percentage_of_nodes_to_score: common, ..ProfileConfig::default() };
         ignore(&mut config, ignored);
-        return Ok(vec![Profile::new(&config)?]);
+        return Ok(vec![Profile::with_features(&config, features)?]);
     }
     let mut profiles: Vec<Profile> = Vec::new();
     for (i, file) in given.iter().enumerate() {
         let mut config = file.read(common).with_context(|| format!("profiles[{i}]"))?;
         ignore(&mut config, ignored);
-        let profile = Profile::new(&config)?;
+        let profile = Profile::with_features(&config, features)?;
         let is_named = file.scheduler_name.as_ref().map_or(given.len() == 1, |name| !name.is_empty());
         ensure!(is_named, "profiles[{i}].schedulerName: Required value");
         let twice = profiles.iter().any(|p| p.scheduler_name == profile.scheduler_name);
@@ -348,7 +359,7 @@ mod tests {
 
     fn load(text: &str) -> anyhow::Result<Config> {
         let text = format!("apiVersion: {API_VERSION}\nkind: {KIND}\n{text}");
-        daemon::config::yaml::<File>(&text)?.check()
+        daemon::config::yaml::<File>(&text)?.check(Features::DEFAULT)
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use daemon::CancellationToken;
 use daemon::metrics::Metrics as Registry;
+use features::{Features, Gate};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use kube::Api;
@@ -38,15 +39,22 @@ pub async fn explain(
     name: &str,
 ) -> anyhow::Result<Explained> {
     let client = client::connect(kubeconfig, "kubeadm")?;
-    let (file, config) = (config, Config::load(config)?);
+    // The scheduler's own flags are not known here, so the defaults of the API server's version stand for them.
+    let version = client.apiserver_version().await.ok().and_then(|info| info.git_version.parse().ok());
+    let features = Features::of(version.unwrap_or_default());
+    let (file, config) = (config, Config::load_with(config, features)?);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let unread = |error| anyhow!("failed to get pod {namespace}/{name}: {}", error_message(&error));
     let pod = PodInfo::new(&pods.get(name).await.map_err(unread)?);
-    let shared =
-        Shared::new(Core::new(Config::load(file)?.profiles, config.backoff, 0, Metrics::new(&Registry::default())));
+    let shared = Shared::new(Core::new(
+        Config::load_with(file, features)?.profiles,
+        config.backoff,
+        0,
+        Metrics::new(&Registry::default()),
+    ));
     let token = CancellationToken::new();
     let _stops = token.clone().drop_guard();
-    let informers = informers::start(&client, &shared, &token);
+    let informers = informers::start_with(&client, &shared, features, &token);
     ensure!(
         tokio::time::timeout(PATIENCE, informers.synced()).await.is_ok(),
         "timed out after {PATIENCE:?} listing cluster state from the API server"
@@ -99,7 +107,8 @@ pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Exp
     let json = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let record = Record::read(&json)
         .with_context(|| format!("{} is not a scheduling decision recorded by this release", file.display()))?;
-    let config = Config::load(config)?;
+    let features = Features::DEFAULT.with(Gate::StorageCapacityScoring, record.snapshot.csi.scores_capacity);
+    let config = Config::load_with(config, features)?;
     let profile = profile(&config, &record.pod)?;
     let (pod, then, now) = (record.pod.key(), &record.outcome, record.replay(profile));
     ensure!(

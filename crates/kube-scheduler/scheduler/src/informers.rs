@@ -1,19 +1,22 @@
 //! What is watched, and how each change reaches the core. Handlers only lock and apply; they never wait.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Change, Informer};
 use daemon::CancellationToken;
+use features::{Features, Gate};
 use k8s_openapi::api::storage::v1::CSINodeDriver;
+use kube::api::ListParams;
 use kube::runtime::watcher;
 use kube::{Api, Resource};
 use scheduling::pod::Owner;
 use scheduling::storage::{Capacity, Storage};
 
 use crate::objects::{
-    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DisruptionBudget, Namespace, Node, PersistentVolume,
-    PersistentVolumeClaim, Pod, PodGroup, Reduced, ReplicaSet, ReplicationController, ResourceClaim, ResourceSlice,
-    Service, StatefulSet, StorageClass, VolumeAttachment, Watched, Workload,
+    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DeviceTaintRule, DisruptionBudget, Namespace, Node,
+    PersistentVolume, PersistentVolumeClaim, Pod, PodGroup, Reduced, ReplicaSet, ReplicationController, ResourceClaim,
+    ResourceSlice, Service, StatefulSet, StorageClass, VolumeAttachment, Watched, Workload,
 };
 use crate::scheduler::{Shared, now};
 
@@ -69,6 +72,18 @@ impl Starter<'_> {
         })
     }
 
+    /// Watches DeviceTaintRules. Scheduling does not wait for them while the API server's gate is off.
+    fn taint_rules(&self) -> CatchUp {
+        let catch_up = self.start::<DeviceTaintRule>(watcher::Config::default(), taint_rule);
+        let api = Api::<Watched<DeviceTaintRule>>::all_with(self.client.clone(), &());
+        Box::new(move |revision| {
+            let (caught_up, api) = (catch_up(revision), api.clone());
+            Box::pin(async move {
+                tokio::select! { biased; () = caught_up => {}, () = not_served(&api) => {} }
+            })
+        })
+    }
+
     fn workloads<T: Workload>(&self) -> CatchUp {
         self.start::<T>(watcher::Config::default(), |shared, change| {
             let (namespace, name) = key(change);
@@ -84,13 +99,41 @@ impl Starter<'_> {
     }
 }
 
+/// Returns once a list is refused. With its gate off, an API server neither serves the kind nor grants access to it.
+async fn not_served(api: &Api<Watched<DeviceTaintRule>>) {
+    const PERIOD: Duration = Duration::from_millis(500);
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        if let Err(kube::Error::Api(status)) = api.list(&ListParams::default().limit(1)).await
+            && matches!(status.code, 403 | 404)
+        {
+            return tracing::warn!(
+                code = status.code,
+                "cannot list DeviceTaintRules; scheduling without waiting for them"
+            );
+        }
+    }
+}
+
 /// Starts watching everything a decision depends on.
 pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationToken) -> Informers {
+    start_with(client, shared, Features::DEFAULT, token)
+}
+
+/// Like [`start`], with the given feature gates.
+pub fn start_with(
+    client: &kube::Client,
+    shared: &Arc<Shared>,
+    features: Features,
+    token: &CancellationToken,
+) -> Informers {
+    let requires_drivers = features.is_on(Gate::VolumeLimitScaling);
+    shared.core.lock().snapshot.csi.scores_capacity = features.is_on(Gate::StorageCapacityScoring);
     let starter = Starter { client, shared, token };
     let plain = watcher::Config::default;
     let mut all = vec![
         starter.start::<DisruptionBudget>(plain(), budget),
-        starter.start::<CSINode>(plain(), volume_limits),
+        starter.start::<CSINode>(plain(), move |shared, change| volume_limits(shared, change, requires_drivers)),
         starter.start::<VolumeAttachment>(plain(), attachment),
         starter.start::<Node>(plain(), node),
         starter.start::<Pod>(plain().fields(UNFINISHED), pod),
@@ -102,7 +145,7 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
         starter.start::<PersistentVolumeClaim>(plain(), claim),
         starter.start::<PersistentVolume>(plain(), volume),
         starter.start::<StorageClass>(plain(), class),
-        starter.start::<CSIDriver>(plain(), driver),
+        starter.start::<CSIDriver>(plain(), move |shared, change| driver(shared, change, requires_drivers)),
         starter.start::<CSIStorageCapacity>(plain(), capacity),
         starter.start::<ResourceClaim>(plain(), device_claim),
         starter.start::<ResourceSlice>(plain(), slice),
@@ -110,6 +153,9 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
     ];
     if shared.core.lock().has_pod_groups() {
         all.push(starter.start::<PodGroup>(plain(), group));
+    }
+    if features.is_on(Gate::DRADeviceTaintRules) {
+        all.push(starter.taint_rules());
     }
     Informers(all)
 }
@@ -189,8 +235,14 @@ fn volume(shared: &Shared, change: &Change<Watched<PersistentVolume>>) {
     shared.core.lock().volumes_changed(apply, now());
 }
 
-fn volume_limits(shared: &Shared, change: &Change<Watched<CSINode>>) {
+fn volume_limits(shared: &Shared, change: &Change<Watched<CSINode>>, requires_drivers: bool) {
     let (_, node) = key(change);
+    if requires_drivers {
+        let installed = &mut shared.core.lock().snapshot.csi.installed;
+        let names = |new: &CSINode| new.0.spec.drivers.iter().map(|driver| driver.name.as_str().into()).collect();
+        installed.remove(&node);
+        installed.extend(states(change).1.map(|new| (node.clone(), names(new))));
+    }
     let apply = |storage: &mut Storage| match change {
         Change::Deleted(_) => drop(storage.limits.remove(&node)),
         Change::Added(new) | Change::Updated { new, .. } => {
@@ -250,13 +302,27 @@ fn slice(shared: &Shared, change: &Change<Watched<ResourceSlice>>) {
     shared.core.lock().devices_changed(|devices| devices.set_slice(old, new), now());
 }
 
+fn taint_rule(shared: &Shared, change: &Change<Watched<DeviceTaintRule>>) {
+    let (old, new) = states(change);
+    if old.map(|old| &old.0.spec) != new.map(|new| &new.0.spec) {
+        let rule = new.map(|new| &*new.0);
+        shared.core.lock().devices_changed(|devices| devices.set_taint_rule(&key(change).1, rule), now());
+    }
+}
+
 fn device_class(shared: &Shared, change: &Change<Watched<DeviceClass>>) {
     let class = states(change).1.map(|new| &*new.0);
     shared.core.lock().device_class_changed(&key(change).1, class, now());
 }
 
-fn driver(shared: &Shared, change: &Change<Watched<CSIDriver>>) {
+fn driver(shared: &Shared, change: &Change<Watched<CSIDriver>>, requires_drivers: bool) {
     let (_, name) = key(change);
+    if requires_drivers {
+        let required = &mut shared.core.lock().snapshot.csi.required;
+        let prevents = states(change).1.is_some_and(|new| new.0.spec.prevent_pod_scheduling_if_missing == Some(true));
+        required.remove(&name);
+        required.extend(prevents.then(|| name.clone()));
+    }
     let measures = states(change).1.is_some_and(|new| new.0.spec.storage_capacity == Some(true));
     let apply = |storage: &mut Storage| {
         storage.measured.remove(&name);
@@ -270,7 +336,11 @@ fn capacity(shared: &Shared, change: &Change<Watched<CSIStorageCapacity>>) {
         Some(new) => drop(storage.capacities.insert(key(change), Capacity::new(&new.0))),
         None => drop(storage.capacities.remove(&key(change))),
     };
-    shared.core.lock().volumes_changed(apply, now());
+    let mut core = shared.core.lock();
+    if core.snapshot.csi.scores_capacity {
+        core.snapshot.csi.set_capacity(key(change), states(change).1.map(|new| &*new.0));
+    }
+    core.volumes_changed(apply, now());
 }
 
 fn group(shared: &Shared, change: &Change<Watched<PodGroup>>) {

@@ -63,7 +63,10 @@ const NAME: &str = "kube-scheduler";
 /// # Errors
 /// Returns the error with which the scheduler would refuse them.
 pub fn validate(CommandLine { flags, options }: &CommandLine) -> anyhow::Result<()> {
-    flags.elect_with(options, &mut Config::load(flags.config.as_deref())?.leader_election)?;
+    flags.elect_with(
+        options,
+        &mut Config::load_with(flags.config.as_deref(), options.features(flags))?.leader_election,
+    )?;
     flags.groups().map(drop)
 }
 
@@ -80,6 +83,7 @@ pub async fn run_with(
     token: CancellationToken,
 ) -> anyhow::Result<()> {
     flags.elect_with(&options, &mut config.leader_election)?;
+    let features = options.features(&flags);
     let kubeconfig = flags.kubeconfig.clone().or(config.kubeconfig).unwrap_or_default();
     flags.serving.inherit_in_cluster(&kubeconfig);
     let client = client::connect::connect_at(&kubeconfig, &options.master, NAME)?;
@@ -108,7 +112,8 @@ pub async fn run_with(
 
     let rate = move || flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
     let writers = writers(client.clone(), names, extenders, rate);
-    let worker = Arc::new(Worker { client, shared, writers, token: token.clone(), informers: OnceLock::new() });
+    let worker =
+        Arc::new(Worker { client, shared, features, writers, token: token.clone(), informers: OnceLock::new() });
     if watches_at_once {
         worker.watch();
     }
@@ -174,6 +179,7 @@ async fn contend<F: Future<Output = ()> + Send>(
 struct Worker {
     client: kube::Client,
     shared: Arc<Shared>,
+    features: features::Features,
     writers: Writers,
     token: CancellationToken,
     informers: OnceLock<Arc<Informers>>,
@@ -194,7 +200,7 @@ impl Worker {
     /// Starts the informers; once.
     fn watch(&self) -> &Informers {
         self.informers.get_or_init(|| {
-            let informers = Arc::new(informers::start(&self.client, &self.shared, &self.token));
+            let informers = Arc::new(informers::start_with(&self.client, &self.shared, self.features, &self.token));
             let (shared, started) = (self.shared.clone(), informers.clone());
             tokio::spawn(async move {
                 started.synced().await;

@@ -28,7 +28,7 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn start(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {
     daemon::emulation::report(options.features(&flags).version());
-    let config = Config::load(flags.config.as_deref())?;
+    let config = Config::load_with(flags.config.as_deref(), options.features(&flags))?;
     // Selectors of devices are evaluated on these threads; the stack of the main one is not ours to choose.
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
     let running =

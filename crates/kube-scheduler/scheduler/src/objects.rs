@@ -310,6 +310,7 @@ whole!(
 whole!(StorageClass, ClusterResourceScope, storage::StorageClass, "storage.k8s.io", "storageclasses");
 whole!(ResourceClaim, NamespaceResourceScope, resource::ResourceClaim, "resource.k8s.io", "resourceclaims");
 whole!(ResourceSlice, ClusterResourceScope, resource::ResourceSlice, "resource.k8s.io", "resourceslices");
+whole!(DeviceTaintRule, ClusterResourceScope, api::promoted::DeviceTaintRule, "resource.k8s.io", "devicetaintrules");
 whole!(DeviceClass, ClusterResourceScope, resource::DeviceClass, "resource.k8s.io", "deviceclasses");
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use features::{Features, Gate, Version};
 use serde_json::Value;
 
 use crate::event::Event;
@@ -63,6 +64,7 @@ pub struct Profile {
     pub bind_timeout: Duration,
     /// How long a pod waits for the binding conditions of its devices.
     pub device_timeout: Duration,
+    pub(crate) version: Version,
     plugins: Vec<Arc<dyn Plugin>>,
     /// For each [`Point`]: its plugins' places among those, and their weights.
     points: [Vec<(usize, i64)>; Point::ALL.len()],
@@ -73,8 +75,21 @@ impl Profile {
         Self::from_table(config, TABLE)
     }
 
+    /// Like [`Self::new`], with the given feature gates.
+    pub fn with_features(config: &ProfileConfig, features: Features) -> Result<Self, ProfileError> {
+        let scores_capacity = features.is_on(Gate::StorageCapacityScoring);
+        let row = |row: &Row| {
+            if scores_capacity && row.name == volume_binding::NAME { volume_binding::scoring::ROW } else { *row }
+        };
+        Self::assemble(config, &Vec::from_iter(TABLE.iter().map(row)), features)
+    }
+
     /// With other plugins than those of [`TABLE`]. Each is on unless `config` switches it off.
     pub fn from_table(config: &ProfileConfig, table: &[Row]) -> Result<Self, ProfileError> {
+        Self::assemble(config, table, Features::DEFAULT)
+    }
+
+    fn assemble(config: &ProfileConfig, table: &[Row], features: Features) -> Result<Self, ProfileError> {
         let name = config.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER_NAME);
         let enabled = config.points.values().chain([&config.multi_point]).flat_map(|set| &set.enabled);
         let mut named = config.args.keys().chain(enabled.map(|(plugin, _)| plugin));
@@ -83,13 +98,14 @@ impl Profile {
         }
         let args = |plugin: &str| config.args.get(plugin).unwrap_or(&Value::Null);
         let failed = |plugin: &str, source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source };
-        let bind_timeout = volume_binding::bind_timeout(args(volume_binding::NAME));
+        let bind_timeout = volume_binding::bind_timeout_with(features, args(volume_binding::NAME));
         let device_timeout = dynamic_resources::binding_timeout(args(dynamic_resources::NAME));
         let mut profile = Profile {
             scheduler_name: name.into(),
             percentage_of_nodes_to_score: config.percentage_of_nodes_to_score,
             bind_timeout: bind_timeout.map_err(|source| failed(volume_binding::NAME, source))?,
             device_timeout: device_timeout.map_err(|source| failed(dynamic_resources::NAME, source))?,
+            version: features.version(),
             plugins: Vec::new(),
             points: Default::default(),
         };

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use features::Version;
+
 use crate::diagnosis::Diagnosis;
 pub use crate::framework::attempt::Attempt;
 use crate::framework::{Cycle, PreFilter, Rejection};
@@ -51,6 +53,22 @@ impl Outcome {
             Outcome::NoNodes => Some("no nodes available to schedule pods".into()),
             Outcome::Unfit(diagnosis, post_filter) if post_filter.message.is_empty() => Some(diagnosis.message()),
             Outcome::Unfit(diagnosis, post_filter) => Some(format!("{} {}", diagnosis.message(), post_filter.message)),
+        }
+    }
+
+    /// Like [`Self::message`], in the profile's emulated version. From 1.37, it also reports a successful preemption.
+    pub fn message_for(&self, profile: &Profile) -> Option<String> {
+        let message = self.message()?;
+        match self {
+            Outcome::Unfit(_, PostFilter { nomination: Nomination::Set(node), victims, .. })
+                if profile.version >= Version::V1_37 && !victims.is_empty() =>
+            {
+                let count = victims.len();
+                Some(format!(
+                    "{message} preemption: found a potential placement for pod on node {node}, preempting {count} victims"
+                ))
+            }
+            _ => Some(message),
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::labels::Labels;
 use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo};
 use crate::selector::Selector;
-use crate::storage::Storage;
+use crate::storage::{Csi, Storage};
 
 /// Moves that are remembered: more than happen between two decisions about pods that are alike.
 const MOVES: usize = 4096;
@@ -73,6 +73,8 @@ pub struct Snapshot {
     budgets: BTreeMap<Key, Budget>,
     budgets_version: u64,
     pub storage: Storage,
+    #[serde(default)]
+    pub csi: Csi,
     pub devices: Devices,
 }
 

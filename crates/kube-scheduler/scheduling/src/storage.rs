@@ -30,6 +30,36 @@ pub struct Storage {
     pub capacities: HashMap<Key, Capacity>,
 }
 
+/// The CSI state that only the VolumeLimitScaling and StorageCapacityScoring gates need. It is empty without them.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Csi {
+    /// The drivers with `preventPodSchedulingIfMissing`.
+    pub required: HashSet<Box<str>>,
+    /// The drivers in each CSINode.
+    pub installed: HashMap<Box<str>, Vec<Box<str>>>,
+    /// Whether StorageCapacityScoring is on. A recorded decision is replayed with the same setting.
+    pub scores_capacity: bool,
+    /// The `capacity` of each CSIStorageCapacity, in bytes.
+    #[serde(with = "crate::serde_pairs")]
+    pub available: HashMap<Key, i64>,
+}
+
+impl Csi {
+    /// Stores the `capacity` of a CSIStorageCapacity, or deletes it for `None`.
+    pub fn set_capacity(&mut self, key: Key, object: Option<&CSIStorageCapacity>) {
+        match object.and_then(|object| object.capacity.as_ref()) {
+            Some(capacity) => drop(self.available.insert(key, quantity::value(capacity))),
+            None => drop(self.available.remove(&key)),
+        }
+    }
+
+    /// Returns whether a node lacks a driver that must be installed before its volumes' pods are scheduled.
+    pub(crate) fn is_missing(&self, driver: &str, node: &str) -> bool {
+        self.required.contains(driver) && !self.installed.get(node).into_iter().flatten().any(|it| **it == *driver)
+    }
+}
+
 /// What a CSIStorageCapacity says: https://kubernetes.io/docs/concepts/storage/storage-capacity/
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Capacity {

@@ -106,7 +106,7 @@ impl Core {
 
     /// Applies the nomination that `postFilter` returned, and returns the pod to the queue.
     pub(super) fn handle_scheduling_failure(&mut self, pod: Arc<PodInfo>, outcome: Outcome, now: Instant) -> Report {
-        let message = outcome.message().expect("the outcome is a failure");
+        let message = outcome.message_for(self.profiles.of_queued(&pod)).expect("the outcome is a failure");
         let (diagnosis, post) = match outcome {
             Outcome::Unfit(diagnosis, post) => (diagnosis, post),
             // There are no nodes, so the nominated node is gone too.

@@ -168,6 +168,11 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
+    fn tolerates(&self, of: Try<'_>, Candidate { id, offer, .. }: Candidate<'_>) -> bool {
+        let device = offer.device();
+        of.ask.tolerates(device.taints.iter().flatten().chain(self.devices.rule_taints(id, &device.name)))
+    }
+
     /// Takes `left` of these, each set of them once and not in every order, and goes on to the next request.
     fn pick(&mut self, request: usize, of: Try<'a>, from: &[&Choice<'a>], left: usize) -> Result<bool, String> {
         if left == 0 {
@@ -176,11 +181,11 @@ impl<'a> Search<'a> {
         self.spend(from.len())?;
         // What cannot be had beside the picks so far is left out first: sets are not tried in which too few can follow.
         let is_open = |(device, amounts): &&&Choice<'a>| {
-            of.ask.tolerates(device.offer) && self.is_free(of, *device, amounts) && self.agrees(of, device.offer)
+            self.tolerates(of, *device) && self.is_free(of, *device, amounts) && self.agrees(of, device.offer)
         };
         if of.ask.count.is_none()
             && let Some((device, amounts)) = from.iter().find(|choice| !is_open(choice))
-            && of.ask.tolerates(device.offer)
+            && self.tolerates(of, *device)
             && self.is_free(of, *device, amounts)
         {
             let device = format!("{}/{}/{}", device.id.driver, device.id.name, device.offer.device().name);

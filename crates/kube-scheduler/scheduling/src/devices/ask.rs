@@ -2,8 +2,8 @@
 
 use api::devices::tolerates;
 use k8s_openapi::api::resource::v1::{
-    DeviceClass, DeviceClassConfiguration, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceToleration,
-    ResourceClaim,
+    DeviceClass, DeviceClassConfiguration, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceTaint,
+    DeviceToleration, ResourceClaim,
 };
 use schema::cel::{Expression, device};
 
@@ -132,8 +132,7 @@ impl Ask {
         Ok(true)
     }
 
-    pub fn tolerates(&self, offer: &Offer) -> bool {
-        let mut taints = offer.device().taints.iter().flatten();
+    pub fn tolerates<'a>(&self, mut taints: impl Iterator<Item = &'a DeviceTaint>) -> bool {
         taints.all(|taint| {
             !matches!(&*taint.effect, "NoSchedule" | "NoExecute")
                 || self.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint))

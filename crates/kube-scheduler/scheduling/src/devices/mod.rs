@@ -11,6 +11,7 @@ mod extended;
 mod pool;
 mod recorded;
 mod steps;
+mod taint_rules;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -44,6 +45,7 @@ pub struct Devices {
     /// By node: its pools, and how many of their slices name it.
     near: HashMap<Box<str>, BTreeMap<PoolId, usize>>,
     taken: HashMap<PoolId, HashMap<Box<str>, Vec<Share>>>,
+    taint_rules: BTreeMap<Box<str>, taint_rules::TaintRule>,
 }
 
 #[derive(Clone, Debug)]

@@ -1,10 +1,12 @@
 //! Devices in a record: the objects from which all else follows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 use serde::{Deserialize, Serialize};
 
+use super::taint_rules::TaintRule;
 use super::{Claim, Devices, Pool};
 use crate::key::Key;
 
@@ -14,6 +16,8 @@ pub(super) struct Objects {
     claims: Vec<(Key, Arc<ResourceClaim>, Option<Arc<AllocationResult>>)>,
     classes: Vec<(Box<str>, DeviceClass)>,
     slices: Vec<Arc<ResourceSlice>>,
+    #[serde(default)]
+    taint_rules: BTreeMap<Box<str>, TaintRule>,
 }
 
 impl From<Devices> for Objects {
@@ -22,13 +26,14 @@ impl From<Devices> for Objects {
             claims: devices.claims.into_iter().map(|(key, claim)| (key, claim.object, claim.assumed)).collect(),
             classes: devices.classes.into_iter().map(|(name, class)| (name, class.object.clone())).collect(),
             slices: devices.pools.values().flat_map(Pool::slices).cloned().collect(),
+            taint_rules: devices.taint_rules,
         }
     }
 }
 
 impl From<Objects> for Devices {
     fn from(objects: Objects) -> Self {
-        let mut devices = Self::default();
+        let mut devices = Self { taint_rules: objects.taint_rules, ..Self::default() };
         objects.classes.iter().for_each(|(name, class)| devices.set_class(name, Some(class)));
         objects.slices.iter().for_each(|slice| devices.set_slice(None, Some(slice)));
         for (key, object, assumed) in objects.claims {

@@ -171,11 +171,12 @@ fn terms(devices: &Devices, pod: &PodInfo, claim: &Claim, allocation: &Allocatio
 }
 
 fn drives_out(devices: &Devices, result: &DeviceRequestAllocationResult) -> bool {
-    let pool = devices.pools.get(&PoolId::new(&result.driver, &result.pool));
+    let id = PoolId::new(&result.driver, &result.pool);
+    let pool = devices.pools.get(&id);
     let device =
         pool.into_iter().flat_map(|pool| &pool.current().offers).find(|offer| offer.device().name == result.device);
     let taints = device.into_iter().flat_map(|offer| offer.device().taints.iter().flatten());
-    let mut taints = taints.filter(|taint| taint.effect == "NoExecute");
+    let mut taints = taints.chain(devices.rule_taints(&id, &result.device)).filter(|taint| taint.effect == "NoExecute");
     taints.any(|taint| !result.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
 }
 

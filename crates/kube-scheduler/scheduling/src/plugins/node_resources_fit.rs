@@ -53,12 +53,12 @@ struct Shape {
 /// Utilization in percent, score from 0 to 10.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ShapePoint {
-    utilization: i64,
-    score: i64,
+pub(super) struct ShapePoint {
+    pub utilization: i64,
+    pub score: i64,
 }
 
-const MAX_SHAPE_SCORE: i64 = 10;
+pub(super) const MAX_SHAPE_SCORE: i64 = 10;
 
 struct NodeResourcesFit {
     args: Args,
@@ -74,13 +74,13 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let given = args.scoring_strategy.requested_to_capacity_ratio.as_ref();
     let shape = given.map(|s| s.shape.clone()).unwrap_or_default();
     if args.scoring_strategy.kind == Strategy::RequestedToCapacityRatio {
-        validate_shape(&shape)?;
+        validate_shape("requestedToCapacityRatio.shape", &shape)?;
     }
     Ok(Box::new(NodeResourcesFit { args, shape }))
 }
 
-fn validate_shape(shape: &[ShapePoint]) -> Result<(), ArgsError> {
-    let invalid = |text: &str| Err(ArgsError::Invalid(format!("requestedToCapacityRatio.shape: {text}")));
+pub(super) fn validate_shape(field: &str, shape: &[ShapePoint]) -> Result<(), ArgsError> {
+    let invalid = |text: &str| Err(ArgsError::Invalid(format!("{field}: {text}")));
     if shape.is_empty() {
         return invalid("at least one point must be specified");
     }
@@ -219,7 +219,7 @@ impl NodeResourcesFit {
 }
 
 /// The score on the broken line through the points, scaled from 0..10 to 0..100.
-fn interpolate(shape: &[ShapePoint], utilization: i64) -> i64 {
+pub(super) fn interpolate(shape: &[ShapePoint], utilization: i64) -> i64 {
     let scale = |score: i64| score * MAX_NODE_SCORE / MAX_SHAPE_SCORE;
     let after = shape.iter().position(|p| utilization <= p.utilization);
     match after {

@@ -1,4 +1,6 @@
 //! NodeVolumeLimits: a CSI driver attaches no more volumes to a node than the node's CSINode says.
+//!
+//! A driver with `preventPodSchedulingIfMissing` must also be listed in the CSINode.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +11,7 @@ use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
 use crate::migration;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::storage::Storage;
+use crate::storage::{Csi, Storage};
 
 pub struct NodeVolumeLimits;
 
@@ -18,6 +20,7 @@ type Attached<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 
 struct Limits<'a> {
     storage: &'a Storage,
+    csi: &'a Csi,
     wanted: Attached<'a>,
 }
 
@@ -48,11 +51,11 @@ impl Plugin for NodeVolumeLimits {
     }
 
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        let storage = &cycle.snapshot.storage;
-        if storage.limits.is_empty() {
+        let (storage, csi) = (&cycle.snapshot.storage, &cycle.snapshot.csi);
+        if storage.limits.is_empty() && csi.required.is_empty() {
             return PreFilter::Skip;
         }
-        let mut limits = Limits { storage, wanted: Attached::new() };
+        let mut limits = Limits { storage, csi, wanted: Attached::new() };
         collect(storage, cycle.pod, &mut limits.wanted);
         if limits.wanted.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(limits)) }
     }
@@ -65,6 +68,9 @@ impl Plugin for NodeVolumeLimits {
 
 impl Filter for Limits<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
+        if let Some(driver) = self.wanted.keys().find(|driver| self.csi.is_missing(driver, &node.name)) {
+            return Err(Rejection::unschedulable(format!("{driver} CSI driver is not installed on the node")));
+        }
         let Some(limits) = self.storage.limits.get(&*node.name) else { return Ok(()) };
         let mut attached = Attached::new();
         node.pods.iter().for_each(|pod| collect(self.storage, pod, &mut attached));
@@ -121,6 +127,20 @@ mod tests {
         check(2, &["x"], true);
         check(2, &[], true);
         check(0, &["x"], true);
+    }
+
+    #[test]
+    fn a_driver_can_require_to_be_installed() {
+        let user =
+            pod("p", json!({"spec": {"volumes": [{"name": "v", "awsElasticBlockStore": {"volumeID": "vol-1"}}]}}));
+        let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), []);
+        snapshot.csi.installed =
+            [("a".into(), vec!["ebs.csi.aws.com".into()]), ("b".into(), vec!["other".into()])].into();
+        snapshot.csi.required.insert("other".into());
+        assert_eq!(verdicts("NodeVolumeLimits", Value::Null, &snapshot, &user), [None, None, None]);
+        snapshot.csi.required.insert("ebs.csi.aws.com".into());
+        let missing = Some("ebs.csi.aws.com CSI driver is not installed on the node".to_owned());
+        assert_eq!(verdicts("NodeVolumeLimits", Value::Null, &snapshot, &user), [None, missing.clone(), missing]);
     }
 
     #[test]

@@ -1,15 +1,19 @@
 //! VolumeBinding: a pod runs where its volumes can be had. Claims that wait for their first pod do not tell where that is:
 //! they follow it.
 
+pub(crate) mod scoring;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::volumes::{LOCAL, NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
+use features::{Features, Gate};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::node_resources_fit::ShapePoint;
 use super::{ArgsError, parse};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
@@ -27,14 +31,18 @@ pub struct VolumeBinding;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Args {
     bind_timeout_seconds: Option<u32>,
-    shape: Option<Vec<Value>>,
+    shape: Option<Vec<ShapePoint>>,
 }
 
 /// How long a node is kept for a pod whose claims are being bound.
 pub fn bind_timeout(args: &Value) -> Result<Duration, ArgsError> {
+    bind_timeout_with(Features::DEFAULT, args)
+}
+
+pub(crate) fn bind_timeout_with(features: Features, args: &Value) -> Result<Duration, ArgsError> {
     let args: Args = parse(args)?;
-    if args.shape.is_some_and(|points| !points.is_empty()) {
-        return Err(ArgsError::Invalid("shape: the StorageCapacityScoring feature is not implemented".into()));
+    if !features.is_on(Gate::StorageCapacityScoring) && args.shape.is_some_and(|points| !points.is_empty()) {
+        return Err(ArgsError::Invalid("shape: remove it or turn on the feature gate StorageCapacityScoring".into()));
     }
     Ok(Duration::from_secs(args.bind_timeout_seconds.unwrap_or(600).into()))
 }

@@ -175,6 +175,24 @@ fn taints_must_be_tolerated() {
 }
 
 #[test]
+fn rules_taint_the_devices_that_they_select() {
+    let rule = |selector: Value| {
+        typed(json!({"spec": {"deviceSelector": selector, "taint": {"key": "k", "effect": "NoSchedule"}}}))
+    };
+    let mut rig = Rig::new(json!([gpu("x", 0), gpu("y", 0), gpu("z", 0)]));
+    rig.0.devices.set_taint_rule("none", Some(&rule(Value::Null)));
+    rig.0.devices.set_taint_rule("other", Some(&rule(json!({"pool": "b"}))));
+    rig.0.devices.set_taint_rule("r", Some(&rule(json!({"driver": "d.io", "pool": "a", "device": "x"}))));
+    rig.check(only(json!({})), "r=y");
+    rig.0.devices.set_taint_rule("r", Some(&rule(json!({}))));
+    rig.0.devices = typed(json!(rig.0.devices));
+    rig.check(only(json!({})), NONE);
+    rig.check(only(json!({"tolerations": [{"key": "k", "operator": "Exists"}]})), "r=x");
+    rig.0.devices.set_taint_rule("r", None);
+    rig.check(only(json!({})), "r=z");
+}
+
+#[test]
 fn partitions_share_the_counters_of_their_pool() {
     let part = |name: &str, memory: &str| json!({"name": name, "consumesCounters": [{"counterSet": "card", "counters": {"memory": {"value": memory}}}]});
     let pool = json!({"name": "p", "generation": 2, "resourceSliceCount": 2});

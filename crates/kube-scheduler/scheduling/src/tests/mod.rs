@@ -1,5 +1,6 @@
 //! Tests that run whole scheduling cycles, and so depend on every other module.
 
+mod capacity_scoring;
 mod devices;
 mod memory;
 mod preemption;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use features::{Features, Version};
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -9,7 +10,7 @@ use crate::node::NodeInfo;
 use crate::plugins::testing::cluster;
 use crate::pod::PodInfo;
 use crate::post_filter::Nomination;
-use crate::profile::Profile;
+use crate::profile::{Profile, ProfileConfig};
 use crate::schedule::{Outcome, schedule};
 use crate::snapshot::{Budget, Snapshot};
 use crate::testing::{node, pod, sized};
@@ -49,6 +50,18 @@ fn messages() {
     check(&snapshot, &sized("p", 2000, 9), Err(&format!("{short} {unhelpful}")));
     let never = PodInfo { never_preempts: true, ..sized("p", 500, 9) };
     check(&snapshot, &never, Err(&format!("{short} preemption: not eligible due to preemptionPolicy=Never.")));
+}
+
+#[test]
+fn the_message_names_the_nominated_node_from_1_37() {
+    let snapshot = cluster([one_core("a")], [("a", sized("x", 900, 5))]);
+    let message = |version| {
+        let profile = Profile::with_features(&ProfileConfig::default(), Features::of(version)).expect("the defaults");
+        schedule(&profile, &snapshot, &sized("p", 500, 9), 0).outcome.message_for(&profile).expect("a failure")
+    };
+    let short = "0/1 nodes are available: 1 Insufficient cpu.";
+    let found = "preemption: found a potential placement for pod on node a, preempting 1 victims";
+    assert_eq!([Version::V1_36, Version::V1_37].map(message), [short.to_owned(), format!("{short} {found}")]);
 }
 
 #[test]

@@ -1,0 +1,106 @@
+//! VolumeBinding with the StorageCapacityScoring gate (KEP-4049): scores nodes by how much of their storage a pod would use.
+//!
+//! If existing PVs match on a node, only those count. Otherwise the CSIStorageCapacity objects for new volumes do.
+
+use std::collections::BTreeMap;
+
+use api::volumes::class_of;
+use serde_json::Value;
+
+use super::{Args, NAME, Needs, VolumeBinding, Waiting, bytes};
+use crate::event::Event;
+use crate::extension_point::Point;
+use crate::framework::{Cycle, Plugin, PreFilter, Score};
+use crate::node::NodeInfo;
+use crate::plugins::node_resources_fit::{MAX_SHAPE_SCORE, ShapePoint, interpolate, validate_shape};
+use crate::plugins::{ArgsError, Row, parse};
+use crate::pod::PodInfo;
+use crate::quantity;
+use crate::selector::Selector;
+use crate::snapshot::Snapshot;
+
+/// Replaces the plugin's row in the table.
+pub(crate) const ROW: Row =
+    Row { name: NAME, points: &[Point::Filter, Point::Score, Point::Reserve, Point::PreBind], weight: 1, build };
+
+/// Prefers the node with the most free storage.
+const DEFAULT_SHAPE: [ShapePoint; 2] =
+    [ShapePoint { utilization: 0, score: MAX_SHAPE_SCORE }, ShapePoint { utilization: 100, score: 0 }];
+
+struct ScoringVolumeBinding {
+    shape: Vec<ShapePoint>,
+}
+
+fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
+    let shape = parse::<Args>(args)?.shape.filter(|shape| !shape.is_empty()).unwrap_or_else(|| DEFAULT_SHAPE.into());
+    validate_shape("shape", &shape)?;
+    Ok(Box::new(ScoringVolumeBinding { shape }))
+}
+
+impl Plugin for ScoringVolumeBinding {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
+        VolumeBinding.pre_filter(cycle)
+    }
+
+    fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
+        let needs = Needs::new(&cycle.snapshot.storage, cycle.pod).ok().filter(|needs| !needs.waiting.is_empty())?;
+        let pools = needs.waiting.iter().map(|waiting| pools(cycle.snapshot, waiting)).collect();
+        Some(Box::new(Utilization { shape: &self.shape, needs, pools }))
+    }
+
+    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+        VolumeBinding.hint(pod, event)
+    }
+}
+
+/// The nodes that a CSIStorageCapacity applies to, and its available bytes.
+type Pool<'a> = (&'a Selector, i64);
+
+/// Returns the pools in which a PVC can be provisioned.
+fn pools<'a>(snapshot: &'a Snapshot, waiting: &Waiting<'_>) -> Vec<Pool<'a>> {
+    let requested = bytes(waiting.claim);
+    let reported = snapshot.storage.capacities.iter().filter(|_| waiting.room.is_some());
+    let fitting = reported.filter(|(_, it)| *it.class == *class_of(waiting.claim) && it.largest >= requested);
+    fitting
+        .filter_map(|(key, it)| Some((&it.nodes, snapshot.csi.available.get(key).copied().or(it.largest)?)))
+        .collect()
+}
+
+struct Utilization<'a> {
+    shape: &'a [ShapePoint],
+    needs: Needs<'a>,
+    /// One list for each PVC in `needs.waiting`.
+    pools: Vec<Vec<Pool<'a>>>,
+}
+
+impl Score for Utilization<'_> {
+    fn score(&self, node: &NodeInfo) -> i64 {
+        let matches = self.needs.matches(node).unwrap_or_default();
+        // The requested and the available bytes of each StorageClass.
+        let mut classes = BTreeMap::<&str, (i128, i128)>::new();
+        for (claim, volume) in &matches {
+            let size = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
+            let (requested, available) = classes.entry(class_of(claim)).or_default();
+            *requested += i128::from(bytes(claim).unwrap_or(0));
+            *available += i128::from(size.map_or(0, quantity::value));
+        }
+        for (waiting, pools) in self.needs.waiting.iter().zip(&self.pools).filter(|_| matches.is_empty()) {
+            let near = pools.iter().filter(|(nodes, _)| nodes.matches(&node.labels));
+            let Some(largest) = near.map(|(_, bytes)| *bytes).max() else { continue };
+            let (requested, available) = classes.entry(class_of(waiting.claim)).or_default();
+            *requested += i128::from(bytes(waiting.claim).unwrap_or(0));
+            *available = i128::from(largest).max(*available);
+        }
+        let percent = |&(requested, available): &(i128, i128)| {
+            (requested * 100).checked_div(available).and_then(|it| i64::try_from(it).ok()).unwrap_or(100)
+        };
+        let (sum, count) =
+            classes.values().fold((0, 0), |(sum, n), it| (sum + interpolate(self.shape, percent(it)), n + 1));
+        // The mean, rounded to the nearest integer.
+        (sum + count / 2) / i64::max(count, 1)
+    }
+}
