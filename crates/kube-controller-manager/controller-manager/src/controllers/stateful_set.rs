@@ -10,6 +10,7 @@ use controllers::metrics::{Metric, STATEFUL_SET_SKIPS};
 use controllers::plan::{Kind, Op, Target};
 use controllers::stateful_set::{self, Observed};
 use controllers::{Failure, Plan, selector};
+use features::Features;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
@@ -25,6 +26,7 @@ use crate::work::Controller;
 struct Shell {
     caches: Caches,
     indexes: Indexes,
+    features: Features,
     honors_max_unavailable: bool,
     /// The StatefulSets, as they were cached, whose last plan updates a PVC.
     unconfirmed: Mutex<HashMap<Key, Arc<StatefulSet>>>,
@@ -59,6 +61,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let shell = Shell {
         caches: setup.caches.clone(),
         indexes: setup.indexes.clone(),
+        features: setup.flags.features(),
         honors_max_unavailable,
         unconfirmed: Mutex::default(),
     };
@@ -91,7 +94,7 @@ impl Controller for Shell {
             let class = self.caches.storage_classes.get(&Key::new("", name));
             class.is_some_and(|class| class.allow_volume_expansion == Some(true))
         };
-        let plan = stateful_set::plan_with_classes(&observed, &can_expand, now);
+        let plan = stateful_set::plan_with(self.features, &observed, &can_expand, now);
         let updates_claim = |op: &Op| op.target.kind == Kind::of::<PersistentVolumeClaim>() && !op.is_create();
         if plan.ops.iter().any(updates_claim) {
             self.unconfirmed.lock().insert(key.clone(), set.clone());

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use features::{Features, Version};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetStatus};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
@@ -58,6 +59,16 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
 
 /// Plans the next step of a StatefulSet. `can_expand` reports whether a StorageClass allows volume expansion.
 pub fn plan_with_classes(observed: &Observed, can_expand: &dyn Fn(&str) -> bool, now: jiff::Timestamp) -> Plan {
+    plan_with(Features::DEFAULT, observed, can_expand, now)
+}
+
+/// Like [`plan_with_classes`], for an emulated version.
+pub fn plan_with(
+    features: Features,
+    observed: &Observed,
+    can_expand: &dyn Fn(&str) -> bool,
+    now: jiff::Timestamp,
+) -> Plan {
     let mut plan = Plan::default();
     let (set, Some(spec)) = (observed.set, &observed.set.spec) else { return plan };
     if selector::is_empty(&spec.selector) {
@@ -73,7 +84,7 @@ pub fn plan_with_classes(observed: &Observed, can_expand: &dyn Fn(&str) -> bool,
     let update = ensured.revision;
     let claimed = claim_members(set, spec, observed.pods, &mut plan);
     let view = View::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
-    view.write_status(&claimed, &mut plan);
+    view.write_status(features.version(), &claimed, &mut plan);
     pods::await_availability(&claimed, view.min_ready_seconds(), now, &mut plan);
     let live = |revision: &ControllerRevision| view.is_live(revision, &claimed);
     let limit = spec.revision_history_limit.unwrap_or(10);
@@ -288,7 +299,7 @@ impl<'a> View<'a> {
             || pods.iter().any(|pod| pod.label(HASH_LABEL) == Some(name))
     }
 
-    fn write_status(&self, pods: &[Arc<Pod>], plan: &mut Plan) {
+    fn write_status(&self, version: Version, pods: &[Arc<Pod>], plan: &mut Plan) {
         let count = |test: &dyn Fn(&Pod) -> bool| {
             i32::try_from(pods.iter().filter(|pod| test(pod)).count()).unwrap_or(i32::MAX)
         };
@@ -299,7 +310,9 @@ impl<'a> View<'a> {
         let updated = count(&|pod| of(self.update.name(), pod));
         // With pods missing, those that are left say nothing of what the others are to come back as.
         let is_whole = replicas == self.spec.replicas.unwrap_or(1);
-        let settled = is_whole && updated == replicas && ready == replicas && self.rolls() && !self.set.deleting();
+        // Before 1.37, `currentRevision` never advances with the OnDelete strategy.
+        let advances = self.rolls() || version >= Version::V1_37;
+        let settled = is_whole && updated == replicas && ready == replicas && advances && !self.set.deleting();
         let current_name = if settled { self.update.name() } else { self.current.name() };
         let available = count(&|pod| running(pod) && pods::is_available(pod, self.min_ready_seconds(), self.now));
         let status = StatefulSetStatus {

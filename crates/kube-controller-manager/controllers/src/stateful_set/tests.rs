@@ -312,6 +312,26 @@ fn unready_pods_of_the_current_and_update_revisions_stay() {
     }
 }
 
+#[test]
+fn on_delete_completes_an_update_from_1_37() {
+    let template = |version: &str| json!({"metadata": {"labels": {"app": "db", "version": version}}});
+    let spec = json!({"selector": {"matchLabels": {"app": "db"}}, "template": template("2"),
+        "updateStrategy": {"type": "OnDelete"}});
+    let mut set: StatefulSet = object(json!({"metadata": {"name": "db", "uid": "u"}, "spec": spec}));
+    let ensure = |version| revision::ensure(&set, &object(template(version)), &[], None, &|_| false);
+    let revisions = ["1", "2"].map(|version| Arc::new(ensure(version).expect("no collision").revision));
+    let [old, new] = revisions.each_ref().map(|revision| revision.name());
+    set.status.get_or_insert_default().current_revision = Some(old.to_owned());
+    for (version, running, expected) in
+        [(Version::V1_36, new, old), (Version::V1_37, old, old), (Version::V1_37, new, new)]
+    {
+        let pods = [crate::testing::pod("db-0", "u", json!({"app": "db", HASH_LABEL: running}), "Running", true)];
+        let observed = Observed { set: &set, pods: &pods, revisions: &revisions, name_taken: &|_| false, claims: &[] };
+        let plan = plan_with(Features::of(version), &observed, &|_| false, at(1000));
+        assert_eq!(crate::testing::status(&plan).expect("a status")["currentRevision"], expected, "{version}");
+    }
+}
+
 fn claim_update(plan: &Plan) -> Option<&Value> {
     plan.ops.iter().find_map(|op| match &op.verb {
         crate::plan::Verb::Update { object, .. } if op.target.name == "d-db-0" => Some(object),
