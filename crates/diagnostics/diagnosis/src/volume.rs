@@ -93,7 +93,7 @@ pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
             claim.text(wanted)
         );
         cx.suspect(Certainty::Latent, Cause::VolumeFailed, &summary)
-            .facts(claim.items("/status/conditions").map(text::condition))
+            .facts(claim.items("/status/conditions").filter(|it| it["type"] != "Unused").map(text::condition))
             .facts(event);
     }
     if check_binding(cx, claim) != Binding::WaitsForPod {

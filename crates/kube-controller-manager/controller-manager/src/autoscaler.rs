@@ -12,10 +12,11 @@ use client::queue::Outcome;
 use client::{Change, Key};
 use controllers::Kind;
 use controllers::autoscaler::replicas::{Reading, WarmUp};
-use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost, plan};
+use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost_with, plan_with};
 use controllers::meta::Meta;
 use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS, COMPUTATION_DURATION, Sample};
 use controllers::plan::{EventType, Plan, Target, Verb};
+use features::{Features, Gate};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler, MetricIdentifier};
 use k8s_openapi::api::core::v1::Pod;
@@ -44,6 +45,7 @@ pub struct Autoscalers {
     pub down_window: Duration,
     pub samples: Samples,
     pub clock: Clock,
+    pub features: Features,
     pub known: Mutex<HashMap<Key, Known>>,
 }
 
@@ -75,7 +77,7 @@ impl Autoscalers {
                 Some(decided) => decided,
                 None => return Outcome::Retry,
             },
-            Err(why) => (lost(&hpa, &why, (self.clock)()), "none"),
+            Err(why) => (lost_with(self.features, &hpa, &why, (self.clock)()), "none"),
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
         let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
@@ -88,7 +90,8 @@ impl Autoscalers {
         for sample in [AUTOSCALINGS.of(1), AUTOSCALING_DURATION.of(started.elapsed().as_secs_f64())] {
             self.samples.take(&sample.with("action", action).with("error", error));
         }
-        Outcome::After(self.period)
+        // An autoscaler whose status cannot be written is not synced more often than usual.
+        Outcome::After(plan.requeue_after.filter(|_| !failed).map_or(self.period, |after| after.min(self.period)))
     }
 
     /// Scales. Returns what is left to tell, and what was done; `None` if the scale has changed since it was read.
@@ -108,15 +111,19 @@ impl Autoscalers {
         let observed =
             Observed { scale: &read, pods, usage, custom, tolerance, warm_up, selector, claimants, refusal: None };
         let (mut memory, now) = (before.clone(), (self.clock)());
-        let mut decision = plan(hpa, &observed, &mut memory, now);
+        let mut decision = plan_with(self.features, hpa, &observed, &mut memory, now);
         if let Some(replicas) = decision.replicas {
+            if replicas == 0 && self.features.is_on(Gate::HPAScaleToZero) && !self.is_current(hpa).await {
+                return None;
+            }
             scale["spec"]["replicas"] = replicas.into();
             match self.write(target, scale).await {
                 Ok(()) => {}
                 Err(kube::Error::Api(status)) if status.code == 409 => return None,
                 Err(error) => {
                     memory = before;
-                    decision = plan(hpa, &Observed { refusal: Some(&words(&error)), ..observed }, &mut memory, now);
+                    let refused = Observed { refusal: Some(&words(&error)), ..observed };
+                    decision = plan_with(self.features, hpa, &refused, &mut memory, now);
                 }
             }
         }
@@ -127,6 +134,14 @@ impl Autoscalers {
                 .take(&Sample { labels: counted.labels.clone(), ..COMPUTATION_DURATION.of(took.as_secs_f64()) });
         }
         Some((decision.plan, action(read.wanted, decision.replicas.unwrap_or(read.wanted))))
+    }
+
+    /// Returns whether the cached autoscaler, and so its ScaledToZero condition, is what the API server has stored.
+    async fn is_current(&self, hpa: &HorizontalPodAutoscaler) -> bool {
+        let stored = self.get(&request::path(&Target::of(hpa), None)).await;
+        stored.is_ok_and(|stored| {
+            stored["metadata"]["resourceVersion"].as_str() == hpa.metadata.resource_version.as_deref()
+        })
     }
 
     /// Its pods, the autoscalers that select any of them, and what it remembers.
@@ -321,6 +336,7 @@ mod tests {
             down_window: Duration::ZERO,
             samples: Samples::register(daemon::health::Health::new().metrics()),
             clock: Timestamp::now,
+            features: Features::DEFAULT,
             known: Mutex::default(),
         };
         let other = CrossVersionObjectReference { api_version: None, kind: "Namespace".into(), name: "other".into() };

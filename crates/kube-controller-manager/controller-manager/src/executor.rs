@@ -191,6 +191,14 @@ impl Executor {
         &self.lister
     }
 
+    /// Waits for the rate limit, and returns whether this instance still leads. For writes that are not part of a plan.
+    pub async fn may_write(&self) -> bool {
+        if let Some(rate) = &self.rate {
+            self.term.run_until_cancelled(rate.turn()).await;
+        }
+        !self.term.is_cancelled() && !self.tenure.has_lapsed()
+    }
+
     pub async fn execute(&self, plan: &Plan) -> Done {
         plan.events.iter().for_each(|event| self.tell(event, "", ""));
         let mut done = Done { samples: plan.samples.clone(), ..Done::default() };

@@ -16,7 +16,7 @@ use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
 use crate::authorities::{self, Authorities};
-use crate::controllers::{ABSENT, ONLY_BY_NAME};
+use crate::controllers::{ABSENT, GATED, ONLY_BY_NAME};
 use crate::signer::Signer;
 
 /// No cloud is told the cluster's name, there are no FlexVolumes, and nothing is polled or synced again by the clock.
@@ -228,6 +228,9 @@ pub struct Args {
     /// Number of concurrent workers that evict pods using tainted devices
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
     pub concurrent_device_taint_eviction_syncs: u16,
+    /// Number of PodDisruptionBudgets synced concurrently
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) concurrent_disruption_syncs: u16,
     /// Number of DaemonSets synced concurrently
     #[arg(long, default_value_t = 2)]
     pub concurrent_daemonset_syncs: usize,
@@ -313,15 +316,20 @@ impl Args {
     pub fn features(&self) -> features::Features {
         self.feature_gates.features(self.emulation.version())
     }
+
+    /// Returns whether a controller needs a feature gate that is off.
+    pub(crate) fn is_gated_off(&self, name: &str) -> bool {
+        GATED.iter().any(|(names, gate)| names.contains(&name) && !self.features().is_on(*gate))
+    }
 }
 
 impl Flags {
     pub fn check(args: Args, known: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let named =
-            args.controllers.iter().filter(|name| name.strip_prefix('-').is_none_or(|off| !ABSENT.contains(&off)));
+        let is_absent = |name: &str| ABSENT.contains(&name) || args.is_gated_off(name);
+        let named = args.controllers.iter().filter(|name| name.strip_prefix('-').is_none_or(|off| !is_absent(off)));
         for name in named.map(|name| name.trim_start_matches('-')).filter(|name| *name != "*") {
             ensure!(!UNIMPLEMENTED.contains(&name), "--controllers: the controller \"{name}\" is not implemented");
-            if ABSENT.contains(&name) {
+            if is_absent(name) {
                 daemon::telemetry::warn_once(format!("--controllers: \"{name}\" has no effect"));
                 continue;
             }
@@ -427,6 +435,17 @@ mod tests {
         assert!(flags(&["--controllers", "nonsense"]).is_err());
         let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(ONLY_BY_NAME[0], "");
         assert!(!named("*") && named("*,bootstrap-signer-controller"));
+    }
+
+    #[test]
+    fn a_gated_controller_is_off_without_its_gate() {
+        let is_off = |args: &[&str], name| flags(args).expect("valid").is_gated_off(name);
+        let names = crate::manager::names();
+        for name in GATED.iter().flat_map(|(names, _)| *names) {
+            assert!(names.iter().any(|known| [known.0, known.1].contains(name)), "{name}");
+            assert!(is_off(&["--controllers", name], name) && !is_off(&["--emulated-version=1.37"], name));
+        }
+        assert!(!is_off(&[], "job"));
     }
 
     #[test]

@@ -36,7 +36,9 @@ impl Gauges {
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let Some(caches) = self.caches.lock().upgrade() else { return Ok(()) };
-        let running = crate::manager::names().into_iter().filter(|(name, alias)| self.flags.enables(name, alias));
+        let running = crate::manager::names()
+            .into_iter()
+            .filter(|(name, alias)| self.flags.enables(name, alias) && !self.flags.is_gated_off(name));
         let observed = Observed {
             nodes: caches.nodes.list(),
             volumes: caches.volumes.list(),

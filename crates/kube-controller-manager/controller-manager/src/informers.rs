@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::promoted::{ClusterTrustBundle, PodCertificateRequest};
+use api::promoted::{ClusterTrustBundle, DeviceTaintRule, PodCertificateRequest, StorageVersionMigration};
 use client::informer::{Cached, Fields, Handler};
 use client::kube::api::{Api, ListParams};
 use client::kube::runtime::watcher;
@@ -45,8 +45,12 @@ pub const NODE_LEASES: &str = "kube-node-lease";
 
 /// Kinds that are watched only while their gate is on. No controller waits for them, because the API server may stop
 /// serving them, so their caches can be behind after a failover.
-const GATED: &[(&str, Gate)] =
-    &[("ClusterTrustBundle", Gate::ClusterTrustBundle), ("PodCertificateRequest", Gate::PodCertificateRequest)];
+const GATED: &[(&str, Gate)] = &[
+    ("ClusterTrustBundle", Gate::ClusterTrustBundle),
+    ("DeviceTaintRule", Gate::DRADeviceTaintRules),
+    ("PodCertificateRequest", Gate::PodCertificateRequest),
+    ("StorageVersionMigration", Gate::StorageVersionMigrator),
+];
 
 const METADATA: (&str, Fields) = ("metadata", Fields::Except(&[("managedFields", Fields::None)]));
 
@@ -361,6 +365,8 @@ informers! {
     device_classes: DeviceClass = Feed::new(),
     claim_templates: ResourceClaimTemplate = Feed::new(),
     resource_slices: ResourceSlice = Feed::new(),
+    taint_rules: DeviceTaintRule = Feed::new(),
+    migrations: StorageVersionMigration = Feed::new(),
     volumes: PersistentVolume = Feed::new(),
     attachments: VolumeAttachment = Feed::new(),
     drivers: CSIDriver = Feed::new(),
@@ -421,6 +427,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_gated_kind_is_watched_only_with_its_gate() {
+        let has_rules = |features| {
+            Informers::default().into_pending().enabled_by(features).kinds().contains(&"devicetaintrules".to_owned())
+        };
+        assert!(!has_rules(Features::DEFAULT) && has_rules(Features::DEFAULT.with(Gate::DRADeviceTaintRules, true)));
+    }
 
     #[tokio::test]
     async fn pruning_a_pod_removes_only_what_trimming_does() {

@@ -25,6 +25,7 @@ mod request;
 mod samples;
 mod scale;
 pub mod signer;
+mod storage_migration;
 #[cfg(test)]
 mod testing;
 mod work;

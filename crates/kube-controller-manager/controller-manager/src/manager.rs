@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::autoscaler::{self, Autoscalers};
-use crate::controllers::{AUTOSCALER, Built, GARBAGE_COLLECTOR, NAMESPACE, Row, Setup, TABLE};
+use crate::controllers::{AUTOSCALER, Built, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE, Row, Setup, TABLE};
 use crate::counted::Counted;
 use crate::executor::Executor;
 use crate::expectations::Expectations;
@@ -32,6 +32,7 @@ use crate::informers::{Caches, Informers};
 use crate::kinds::Kinds;
 use crate::namespace::{self, Namespaces};
 use crate::samples::Samples;
+use crate::storage_migration::{self, Migrator};
 use crate::work::{Clock, Metrics, Runner, Work};
 
 /// Keys of deleted objects accumulate in a standby's queues. It rebuilds its state once the queues hold this many keys
@@ -74,7 +75,7 @@ type Crew = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// All controllers by name and alias.
 pub fn names() -> Vec<(&'static str, &'static str)> {
-    TABLE.iter().map(|row| (row.name, row.alias)).chain([NAMESPACE, GARBAGE_COLLECTOR, AUTOSCALER]).collect()
+    TABLE.iter().map(|row| (row.name, row.alias)).chain([NAMESPACE, GARBAGE_COLLECTOR, AUTOSCALER, MIGRATOR]).collect()
 }
 
 impl Manager {
@@ -136,6 +137,7 @@ impl Manager {
         let indexes = Indexes::follow(&mut informers);
         standby.add_table(&mut informers, &indexes, &counted);
         standby.add_autoscalers(&mut informers, &indexes);
+        standby.add_migrator(&mut informers);
         let emptied = standby.add_namespaces(&mut informers);
         let collector = standby.add_collector(&rediscover, emptied);
         if let Some(collector) = &collector {
@@ -269,10 +271,22 @@ impl Standby<'_> {
             down_window: flags.horizontal_pod_autoscaler_downscale_stabilization,
             samples: samples.clone(),
             clock: *clock,
+            features: flags.features(),
             known: Default::default(),
         };
         let workers = flags.concurrent_horizontal_pod_autoscaler_syncs;
         self.crews.push(self.crew(work, workers, Arc::new(autoscalers), Autoscalers::sync));
+    }
+
+    fn add_migrator(&mut self, informers: &mut Informers) {
+        let Manager { flags, metrics, clock, .. } = self.manager;
+        if flags.is_gated_off(MIGRATOR.0) || !flags.enables(MIGRATOR.0, MIGRATOR.1) {
+            return;
+        }
+        let work = Work::new(MIGRATOR.0, metrics);
+        storage_migration::watch(informers, &work);
+        let migrator = Arc::new(Migrator::new(self.executor(MIGRATOR.0, MIGRATOR.0), *clock));
+        self.crews.push(self.crew(work, storage_migration::WORKERS, migrator, Migrator::sync));
     }
 
     fn add_collector(&mut self, rediscover: &Arc<Notify>, emptied: Option<namespace::Wake>) -> Option<Arc<Collector>> {

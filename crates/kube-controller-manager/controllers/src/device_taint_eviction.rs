@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use api::devices::{allocation, consumers, is_pod, results, tolerates};
+use api::promoted::DeviceTaintRule;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice};
 
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::{DEVICE_TAINT_DELAY, DEVICE_TAINT_DELETIONS};
-use crate::plan::{Op, Plan, normal, reference};
+use crate::plan::{Guard, Op, Plan, normal, reference};
 use crate::pods;
 
 pub struct Observed<'a> {
@@ -20,16 +21,31 @@ pub struct Observed<'a> {
 }
 
 pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan {
+    plan_with_rules(claim, observed, &[], now)
+}
+
+/// Like [`plan`], with the taints of DeviceTaintRules.
+pub fn plan_with_rules(
+    claim: &ResourceClaim,
+    observed: &Observed,
+    rules: &[Arc<DeviceTaintRule>],
+    now: Timestamp,
+) -> Plan {
     let mut plan = Plan::default();
     let devices = allocation(claim).map(results).unwrap_or_default();
-    let Some(due) = devices.iter().filter_map(|device| due(device, observed, now)).min() else { return plan };
+    let by_slices = devices.iter().filter_map(|device| due(device, observed, now)).min();
+    let by_rule = evicting_rules(claim, rules, now).min_by_key(|(_, due)| *due);
+    // A cached rule may have been deleted or changed, so it is read again if it is the only cause.
+    let (due, guard) = match (by_slices, by_rule) {
+        (Some(due), _) if due <= now || by_rule.is_none_or(|(_, other)| due <= other) => (due, None),
+        (_, Some((rule, due))) => (due, Some(Guard::unchanged(rule))),
+        (_, None) => return plan,
+    };
     if due > now {
         plan.requeue_at(due, now);
         return plan;
     }
-    let users = consumers(claim).iter().filter(|consumer| is_pod(consumer));
-    let users = users.filter_map(|consumer| (observed.pod)(&consumer.name).filter(|pod| pod.uid() == consumer.uid));
-    for pod in users.filter(|pod| pods::is_active(pod) && !pods::node_name(pod).is_empty()) {
+    for pod in users(claim, observed.pod) {
         let message = "Device Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(&pod, "DeletionByDeviceTaintManager", message, now));
         let event = normal(&reference(&*pod), "DeviceTaintManagerEviction", "Marking for deletion");
@@ -39,7 +55,43 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan 
                 .counted([DEVICE_TAINT_DELETIONS.of(1), DEVICE_TAINT_DELAY.lapse(due, now)]),
         );
     }
+    plan.ops.iter_mut().for_each(|op| op.guard.clone_from(&guard));
     plan.each_aside()
+}
+
+/// Returns the scheduled pods that use a claim and are not yet terminating.
+pub(crate) fn users(claim: &ResourceClaim, pod: &dyn Fn(&str) -> Option<Arc<Pod>>) -> Vec<Arc<Pod>> {
+    let users = consumers(claim).iter().filter(|consumer| is_pod(consumer));
+    let users = users.filter_map(|consumer| pod(&consumer.name).filter(|pod| pod.uid() == consumer.uid));
+    users.filter(|pod| pods::is_active(pod) && !pods::node_name(pod).is_empty()).collect()
+}
+
+/// Returns the rules that evict a claim's pods, each with the time at which it does.
+pub fn evicting_rules<'a>(
+    claim: &ResourceClaim,
+    rules: &'a [Arc<DeviceTaintRule>],
+    now: Timestamp,
+) -> impl Iterator<Item = (&'a DeviceTaintRule, Timestamp)> {
+    let evicting = rules.iter().filter(|rule| rule.spec.taint.effect == "NoExecute");
+    evicting.filter_map(move |rule| Some((&**rule, due_by_rule(claim, rule, now)?)))
+}
+
+/// Returns when a rule evicts a claim's pods, supposing that its effect is `NoExecute`.
+pub(crate) fn due_by_rule(claim: &ResourceClaim, rule: &DeviceTaintRule, now: Timestamp) -> Option<Timestamp> {
+    let due = |device| {
+        let of = rule.spec.taint.clone();
+        let taint = DeviceTaint { effect: "NoExecute".into(), key: of.key, time_added: of.time_added, value: of.value };
+        tolerated_until(device, &taint, now)
+    };
+    let devices = results(allocation(claim)?).iter();
+    devices.filter(|it| selects(rule, [&it.driver, &it.pool, &it.device])).filter_map(due).min()
+}
+
+/// Returns whether a rule selects the device with this driver, pool and name. Without a selector, it selects none.
+pub(crate) fn selects(rule: &DeviceTaintRule, device: [&String; 3]) -> bool {
+    let Some(selector) = &rule.spec.device_selector else { return false };
+    let mut pairs = [&selector.driver, &selector.pool, &selector.device].into_iter().zip(device);
+    pairs.all(|(wanted, actual)| wanted.as_ref().is_none_or(|wanted| wanted == actual))
 }
 
 pub fn drives_out(slice: &ResourceSlice) -> bool {
@@ -54,13 +106,16 @@ fn due(of: &DeviceRequestAllocationResult, observed: &Observed, now: Timestamp) 
     let current = slices.iter().filter(|slice| slice.spec.pool.generation == newest);
     let device =
         current.flat_map(|slice| slice.spec.devices.iter().flatten()).find(|device| device.name == of.device)?;
-    let until = |taint: &DeviceTaint| {
-        let tolerations = of.tolerations.iter().flatten().filter(|toleration| tolerates(toleration, taint));
-        let seconds: Vec<i64> = tolerations.map(|toleration| toleration.toleration_seconds).collect::<Option<_>>()?;
-        let since = taint.time_added.as_ref().map_or(now, |time| time.0);
-        Some(after_seconds(since, seconds.into_iter().min().unwrap_or(0).max(0)))
-    };
+    let until = |taint| tolerated_until(of, taint, now);
     device.taints.iter().flatten().filter(|taint| taint.effect == "NoExecute").filter_map(until).min()
+}
+
+/// Returns `None` if the taint is tolerated forever.
+fn tolerated_until(of: &DeviceRequestAllocationResult, taint: &DeviceTaint, now: Timestamp) -> Option<Timestamp> {
+    let tolerations = of.tolerations.iter().flatten().filter(|toleration| tolerates(toleration, taint));
+    let seconds: Vec<i64> = tolerations.map(|toleration| toleration.toleration_seconds).collect::<Option<_>>()?;
+    let since = taint.time_added.as_ref().map_or(now, |time| time.0);
+    Some(after_seconds(since, seconds.into_iter().min().unwrap_or(0).max(0)))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub mod cron_job;
 pub mod daemon_set;
 pub mod deployment;
 pub mod device_taint_eviction;
+pub mod device_taint_rule;
 pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoint_slice_mirroring;
@@ -53,6 +54,7 @@ pub mod service_cidr;
 pub mod service_pods;
 pub mod stale_disruption;
 pub mod stateful_set;
+pub mod storage_migration;
 pub mod taint_eviction;
 pub mod template;
 #[cfg(test)]

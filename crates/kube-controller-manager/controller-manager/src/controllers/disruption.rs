@@ -67,7 +67,7 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     built(
         work,
-        2,
+        setup.flags.concurrent_disruption_syncs.into(),
         Shell { caches: setup.caches.clone(), labels: setup.indexes.labels.clone(), looked_up: Mutex::default() },
     )
 }

@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use client::Key;
 use client::kube::{Api, Client};
+use client::{Change, Key};
 use controllers::meta::Meta as _;
+use controllers::volume::unused;
 use controllers::{Failure, Plan, in_use};
+use features::Gate;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -24,17 +26,24 @@ struct Claims {
     pods: Index<Pod>,
     /// Uids of claims that were being deleted when a list of pods began, and that none of these holds: one list serves many.
     cleared: Arc<Mutex<HashMap<Key, String>>>,
+    sets_unused: bool,
 }
 
 pub fn claims(setup: &mut Setup) -> Built {
     let work = setup.work("pvcprotection");
     work.on_self(&mut setup.informers.claims);
+    let sets_unused = setup.flags.features().is_on(Gate::PersistentVolumeClaimUnusedSinceTime);
     let (claims, waker) = (setup.caches.claims.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let pod = change.object();
-        for name in in_use::claims(pod) {
+        // A relist reports a pod that was recreated with other volumes as an update.
+        let replaced = match change {
+            Change::Updated { old, new } if old.uid() != new.uid() => Some(old),
+            _ => None,
+        };
+        for name in replaced.into_iter().chain([pod]).flat_map(|pod| in_use::claims(pod)) {
             let key = Key { namespace: pod.namespace().to_owned(), name };
-            if claims.get(&key).is_some_and(|claim| claim.deleting()) {
+            if claims.get(&key).is_some_and(|claim| sets_unused || claim.deleting()) {
                 waker.add(key);
             }
         }
@@ -46,6 +55,7 @@ pub fn claims(setup: &mut Setup) -> Built {
             claims: setup.caches.claims.clone(),
             pods: setup.indexes.pods_by_claim.clone(),
             cleared: Arc::default(),
+            sets_unused,
         },
     )
 }
@@ -56,7 +66,9 @@ impl Controller for Claims {
             self.cleared.lock().remove(key);
             return Plan::default();
         };
-        in_use::claim(&claim, &self.pods.get(&key.to_string()), now)
+        let pods = self.pods.get(&key.to_string());
+        let plan = in_use::claim(&claim, &pods, now);
+        if self.sets_unused && plan.is_empty() { unused::plan(&claim, &pods, now) } else { plan }
     }
 
     fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {

@@ -84,7 +84,15 @@ const fn row([name, alias]: [&'static str; 2], component: &'static str, account:
 
 pub const NAMESPACE: (&str, &str) = ("namespace-controller", "namespace");
 pub const AUTOSCALER: (&str, &str) = ("horizontal-pod-autoscaler-controller", "horizontalpodautoscaling");
+pub(crate) const MIGRATOR: (&str, &str) = (crate::storage_migration::NAME, "svm");
 pub const GARBAGE_COLLECTOR: (&str, &str) = ("garbage-collector-controller", "garbagecollector");
+
+/// The controllers that need a feature gate, by name and alias.
+pub(crate) const GATED: &[(&[&str], features::Gate)] = &[
+    (&["kube-apiserver-serving-clustertrustbundle-publisher-controller"], features::Gate::ClusterTrustBundle),
+    (&["podcertificaterequest-cleaner-controller"], features::Gate::PodCertificateRequest),
+    (&[MIGRATOR.0, MIGRATOR.1], features::Gate::StorageVersionMigrator),
+];
 
 /// These run where they are named, not for `*`: without tokens they have nothing to do.
 pub const ONLY_BY_NAME: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
@@ -98,9 +106,7 @@ pub const ABSENT: &[&str] = &[
     "route",
     "selinux-warning-controller",
     "storage-version-gc",
-    "storage-version-migrator-controller",
     "storageversion-garbage-collector-controller",
-    "svm",
     "validatingadmissionpolicy-status-controller",
 ];
 

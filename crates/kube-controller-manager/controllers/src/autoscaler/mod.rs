@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::quantity::Quantity;
+use features::Features;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec, MetricStatus,
@@ -17,9 +18,10 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
 use crate::meta::time;
 use crate::metrics::COMPUTATIONS;
-use crate::plan::{Op, Plan, normal, reference, warning};
+use crate::plan::{Plan, normal, reference, warning};
 
 pub mod custom;
+mod gated;
 pub mod pace;
 pub mod replicas;
 mod resource;
@@ -84,11 +86,24 @@ struct View<'a> {
     shown: HorizontalPodAutoscaler,
     plan: Plan,
     now: Timestamp,
+    features: Features,
+    /// The types of the conditions that this sync has set.
+    set_conditions: Vec<&'static str>,
 }
 
 pub fn plan(hpa: &HorizontalPodAutoscaler, observed: &Observed, memory: &mut Memory, now: Timestamp) -> Decision {
-    let spec = &hpa.spec;
-    let mut view = View { hpa, spec, observed, shown: hpa.clone(), plan: Plan::default(), now };
+    plan_with(Features::DEFAULT, hpa, observed, memory, now)
+}
+
+/// Like [`plan`], with the given feature gates.
+pub fn plan_with(
+    features: Features,
+    hpa: &HorizontalPodAutoscaler,
+    observed: &Observed,
+    memory: &mut Memory,
+    now: Timestamp,
+) -> Decision {
+    let mut view = View::new(features, hpa, observed, now);
     let message = "the HPA controller was able to get the target's current scale";
     view.say("AbleToScale", true, "SucceededGetScale", message);
     let replicas = view.decide(memory);
@@ -97,7 +112,11 @@ pub fn plan(hpa: &HorizontalPodAutoscaler, observed: &Observed, memory: &mut Mem
 
 /// The target could not be read.
 pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
-    let spec = &hpa.spec;
+    lost_with(Features::DEFAULT, hpa, why, now)
+}
+
+/// Like [`lost`], with the given feature gates.
+pub fn lost_with(features: Features, hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
     let (usage, custom) = (Ok(Usage::new()), Custom::new());
     let (scale, usage, custom) = (&Scale::default(), &usage, &custom);
     let observed = Observed {
@@ -111,7 +130,7 @@ pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
         claimants: &[],
         refusal: None,
     };
-    let mut view = View { hpa, spec, observed: &observed, shown: hpa.clone(), plan: Plan::default(), now };
+    let mut view = View::new(features, hpa, &observed, now);
     let message = format!("the HPA controller was unable to get the target's current scale: {why}");
     view.say("AbleToScale", false, "FailedGetScale", &message);
     view.plan.events.push(warning(&reference(hpa), "FailedGetScale", why.to_owned()));
@@ -119,8 +138,14 @@ pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
     view.plan
 }
 
-impl View<'_> {
-    fn say(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
+impl<'a> View<'a> {
+    fn new(features: Features, hpa: &'a HorizontalPodAutoscaler, observed: &'a Observed<'a>, now: Timestamp) -> Self {
+        let (spec, shown, plan) = (&hpa.spec, hpa.clone(), Plan::default());
+        Self { hpa, spec, observed, shown, plan, now, features, set_conditions: Vec::new() }
+    }
+
+    fn say(&mut self, kind: &'static str, holds: bool, reason: &str, message: &str) {
+        self.set_conditions.push(kind);
         let status = if holds { "True" } else { "False" };
         let conditions = self.shown.status.get_or_insert_default().conditions.get_or_insert_default();
         let known = conditions.iter().find(|condition| condition.type_ == kind);
@@ -143,7 +168,7 @@ impl View<'_> {
         let current = self.observed.scale.wanted;
         let (least, most) = (self.spec.min_replicas.unwrap_or(1), self.spec.max_replicas);
         self.shown.status.get_or_insert_default().current_metrics = None;
-        if current == 0 && least != 0 {
+        if current == 0 && self.is_paused(least) {
             let message = "scaling is disabled since the replica count of the target is zero";
             self.say("ScalingActive", false, "ScalingDisabled", message);
             return None;
@@ -171,7 +196,7 @@ impl View<'_> {
 
     fn rescale(&mut self, wanted: i32, why: &str, memory: &mut Memory) -> Option<i32> {
         let current = self.observed.scale.wanted;
-        if wanted == current {
+        if wanted == current || (wanted == 0 && !self.prepare_zero()) {
             return None;
         }
         if let Some(error) = self.observed.refusal {
@@ -269,9 +294,9 @@ impl View<'_> {
     }
 
     fn write_status(&mut self) {
-        if self.shown.status != self.hpa.status {
+        if self.shown.status != self.hpa.status || self.has_stale_generation() {
             let failed = warning(&reference(self.hpa), "FailedUpdateStatus", "{error}");
-            self.plan.push(Op::update_status(&self.shown).on_failure(failed));
+            self.plan.push(self.status_update().on_failure(failed));
         }
     }
 
@@ -293,6 +318,7 @@ impl View<'_> {
     }
 
     fn finish(mut self, replicas: Option<i32>) -> Decision {
+        self.reset_zero(replicas);
         let scale = self.observed.scale;
         let status = self.shown.status.get_or_insert_default();
         status.current_replicas = Some(scale.wanted);

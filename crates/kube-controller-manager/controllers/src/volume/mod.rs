@@ -12,6 +12,7 @@ mod migration;
 pub mod provision;
 pub mod release;
 pub mod tally;
+pub mod unused;
 
 use api::volumes::BY_CONTROLLER;
 

@@ -1,0 +1,187 @@
+//! The conditions behind the HPAScaleToZero and HPAGeneration gates.
+//!
+//! `ScaledToZero` tells the autoscaler's own zero from a user's, which pauses autoscaling. It is stored before the target is
+//! scaled to zero: in the other order, a failed status write would pause the autoscaler for good.
+
+use std::time::Duration;
+
+use features::{Gate, carry};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use serde_json::Value;
+
+use super::View;
+use crate::plan::{Op, Verb};
+
+const SCALED_TO_ZERO: &str = "ScaledToZero";
+const GENERATION: &str = "observedGeneration";
+/// The time for the cache to show the stored condition.
+const CONDITION_DELAY: Duration = Duration::from_secs(1);
+
+fn is_scaled_to_zero(hpa: &HorizontalPodAutoscaler) -> bool {
+    let mut conditions = hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == SCALED_TO_ZERO && condition.status == "True")
+}
+
+impl View<'_> {
+    /// Returns whether a target without replicas is left alone.
+    pub(super) fn is_paused(&self, min_replicas: i32) -> bool {
+        if self.features.is_on(Gate::HPAScaleToZero) { !is_scaled_to_zero(self.hpa) } else { min_replicas != 0 }
+    }
+
+    /// Returns whether the target may be scaled to zero now. If not, it sets the condition and asks for another sync.
+    pub(super) fn prepare_zero(&mut self) -> bool {
+        if !self.features.is_on(Gate::HPAScaleToZero) {
+            return true;
+        }
+        self.say(SCALED_TO_ZERO, true, SCALED_TO_ZERO, "the HPA controller scaled the workload to zero");
+        if !is_scaled_to_zero(self.hpa) {
+            self.plan.requeue(CONDITION_DELAY);
+        }
+        is_scaled_to_zero(self.hpa)
+    }
+
+    /// Resets the condition if the target has replicas and keeps some, also after a user scaled it up.
+    pub(super) fn reset_zero(&mut self, rescaled: Option<i32>) {
+        if self.is_set(SCALED_TO_ZERO) || rescaled.unwrap_or(self.observed.scale.wanted) == 0 {
+            return;
+        }
+        if !self.features.is_on(Gate::HPAScaleToZero) {
+            let conditions = self.shown.status.iter_mut().filter_map(|status| status.conditions.as_mut());
+            conditions.for_each(|all| all.retain(|condition| condition.type_ != SCALED_TO_ZERO));
+        } else if rescaled.is_some() || is_scaled_to_zero(self.hpa) {
+            let message = "the HPA controller did not scale the workload to zero";
+            self.say(SCALED_TO_ZERO, false, "NotScaledToZero", message);
+        }
+    }
+
+    /// Returns whether a condition of this sync is stored with another generation.
+    ///
+    /// A missing value causes no write, because the API server drops the field if its own gate is off.
+    pub(super) fn has_stale_generation(&self) -> bool {
+        let stash = self.hpa.metadata.self_link.as_deref();
+        let stored = |type_: &&str| carry::get(stash, &["status", "conditions", type_, GENERATION]);
+        self.set_conditions.iter().filter_map(stored).any(|stored| stored.as_i64() != self.generation())
+    }
+
+    /// Returns the status update. Conditions that this sync did not set keep their stored generation.
+    pub(super) fn status_update(&self) -> Op {
+        let mut op = Op::update_status(&self.shown);
+        if let Verb::Update { object, .. } = &mut op.verb {
+            let all = object.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().flatten();
+            let set = all.filter(|condition| condition["type"].as_str().is_some_and(|type_| self.is_set(type_)));
+            for condition in set.filter_map(Value::as_object_mut) {
+                condition.remove(GENERATION);
+                condition.extend(self.generation().map(|generation| (GENERATION.to_owned(), generation.into())));
+            }
+        }
+        op
+    }
+
+    fn is_set(&self, type_: &str) -> bool {
+        self.set_conditions.contains(&type_)
+    }
+
+    fn generation(&self) -> Option<i64> {
+        self.hpa.metadata.generation.filter(|_| self.features.is_on(Gate::HPAGeneration))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use features::{Features, Version};
+    use serde_json::json;
+
+    use super::super::{Custom, Memory, Observed, Scale, Usage, Values, WarmUp, plan_with};
+    use super::*;
+    use crate::testing::{at, object, status};
+
+    /// An autoscaler with a target of one queued job per pod.
+    struct Rig {
+        hpa: Value,
+        replicas: i32,
+        features: Features,
+    }
+
+    impl Rig {
+        fn new(replicas: i32) -> Self {
+            let target = json!({"type": "AverageValue", "averageValue": "1"});
+            let metrics = json!([{"type": "External", "external": {"metric": {"name": "jobs"}, "target": target}}]);
+            let spec = json!({"minReplicas": 0, "maxReplicas": 4, "metrics": metrics});
+            let hpa = json!({"metadata": {"generation": 1}, "spec": spec});
+            Self { hpa, replicas, features: Features::of(Version::V1_37) }
+        }
+
+        /// Runs one sync, and returns whether it wrote the status.
+        fn sync(&mut self, jobs: i64) -> bool {
+            let mut cached = self.hpa.clone();
+            carry::stash("HorizontalPodAutoscaler", &mut cached);
+            let observed = Observed {
+                scale: &Scale { wanted: self.replicas, current: self.replicas },
+                pods: &[],
+                usage: &Ok(Usage::new()),
+                custom: &Custom::from([(0, Ok(Values::One(jobs * 1000)))]),
+                tolerance: 0.1,
+                warm_up: WarmUp::default(),
+                selector: "app=web",
+                claimants: &[],
+                refusal: None,
+            };
+            let decision =
+                plan_with(self.features, &object(cached), &observed, &mut Memory::new(Duration::ZERO), at(9));
+            self.replicas = decision.replicas.unwrap_or(self.replicas);
+            status(&decision.plan).map(|status| self.hpa["status"] = status).is_some()
+        }
+
+        fn condition(&self, type_: &str) -> &Value {
+            let all = self.hpa["status"]["conditions"].as_array().expect("conditions");
+            all.iter().find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
+        }
+
+        fn replicas_after(&mut self, jobs: i64) -> i32 {
+            self.sync(jobs);
+            self.replicas
+        }
+    }
+
+    #[test]
+    fn the_condition_is_stored_before_the_target_is_scaled_to_zero() {
+        let mut rig = Rig::new(2);
+        assert_eq!(rig.replicas_after(0), 2);
+        assert_eq!(rig.condition(SCALED_TO_ZERO)["status"], "True");
+        assert_eq!([0, 0, 3].map(|jobs| rig.replicas_after(jobs)), [0, 0, 3]);
+        assert_eq!(rig.condition(SCALED_TO_ZERO)["status"], "False");
+    }
+
+    #[test]
+    fn a_manual_scale_to_zero_pauses_the_autoscaler() {
+        let mut rig = Rig::new(1);
+        assert_eq!([0, 0].map(|jobs| rig.replicas_after(jobs)), [1, 0]);
+        rig.replicas = 2;
+        assert_eq!(rig.replicas_after(2), 2);
+        rig.replicas = 0;
+        assert_eq!(rig.replicas_after(3), 0);
+        assert_eq!(rig.condition("ScalingActive")["reason"], "ScalingDisabled");
+    }
+
+    #[test]
+    fn raising_min_replicas_leaves_zero() {
+        let mut rig = Rig::new(1);
+        assert_eq!([0, 0].map(|jobs| rig.replicas_after(jobs)), [1, 0]);
+        rig.hpa["spec"]["minReplicas"] = 2.into();
+        assert_eq!(rig.replicas_after(0), 2);
+    }
+
+    #[test]
+    fn conditions_have_the_generation_that_they_were_set_for() {
+        let mut rig = Rig::new(2);
+        assert_eq!([rig.sync(2), rig.sync(2)], [true, false]);
+        (rig.hpa["metadata"]["generation"], rig.replicas) = (2.into(), 0);
+        assert_eq!([rig.sync(2), rig.sync(2)], [true, false]);
+        let generations =
+            |rig: &Rig| ["ScalingActive", "ScalingLimited"].map(|it| rig.condition(it)[GENERATION].as_i64());
+        assert_eq!(generations(&rig), [Some(2), Some(1)]);
+        (rig.features, rig.replicas) = (Features::DEFAULT, 2);
+        assert_eq!([rig.sync(2), rig.sync(2)], [true, false]);
+        assert_eq!(generations(&rig), [None, None]);
+    }
+}

@@ -1,0 +1,77 @@
+//! The `Unused` condition of a PVC (KEP-5541). Its `lastTransitionTime` is when the last pod stopped referencing the PVC.
+
+use std::sync::Arc;
+
+use api::volumes::claim_of;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod};
+
+use crate::meta::{Meta, time};
+use crate::plan::{Op, Plan};
+use crate::pods;
+
+const UNUSED: &str = "Unused";
+
+/// Sets the condition from the pods that name the PVC. A PVC gets it once it is bound, to avoid conflicts with the binder.
+pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    let Some(old) = claim.status.as_ref().filter(|_| !claim.deleting()) else { return plan };
+    let known = old.conditions.iter().flatten().find(|condition| condition.type_ == UNUSED);
+    let (status, reason, message) = match pods.iter().any(|pod| references(pod, claim)) {
+        true => ("False", "PodUsingPVC", "A pod is currently referencing this PVC"),
+        false => ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC"),
+    };
+    if known.map_or(old.phase.as_deref() != Some("Bound"), |known| known.status == status) {
+        return plan;
+    }
+    let mut shown = claim.clone();
+    let conditions = shown.status.get_or_insert_default().conditions.get_or_insert_default();
+    conditions.retain(|condition| condition.type_ != UNUSED);
+    conditions.push(PersistentVolumeClaimCondition {
+        type_: UNUSED.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        last_transition_time: Some(time(now)),
+        last_probe_time: None,
+    });
+    plan.push(Op::update_status(&shown));
+    plan
+}
+
+/// Unscheduled and terminating pods count. Pods that have succeeded or failed do not.
+fn references(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let mut own = volumes.filter(|volume| volume.ephemeral.is_none() || claim.controlled_by(pod.uid()));
+    !pods::is_terminal(pod) && own.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::{at, object, status};
+
+    /// Returns the conditions that are written, as `type=status`.
+    fn written(phase: &str, conditions: Value, pod_phases: &[&str]) -> Option<String> {
+        let claim = object(json!({"metadata": {"name": "x"}, "status": {"phase": phase, "conditions": conditions}}));
+        let spec = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}]});
+        let pod = |phase| Arc::new(object(json!({"spec": spec, "status": {"phase": phase}})));
+        let status = status(&plan(&claim, &Vec::from_iter(pod_phases.iter().map(pod)), at(0)))?;
+        let shown = |it: &Value| format!("{}={}", it["type"], it["status"]).replace('"', "");
+        Some(Vec::from_iter(status["conditions"].as_array()?.iter().map(shown)).join(" "))
+    }
+
+    #[test]
+    fn a_bound_pvc_is_unused_without_an_unfinished_pod() {
+        let unused = || json!([{"type": "Unused", "status": "True"}]);
+        assert_eq!(written("Pending", json!([]), &[]), None);
+        assert_eq!(written("Bound", json!([]), &["Succeeded"]).as_deref(), Some("Unused=True"));
+        assert_eq!(written("Bound", unused(), &[]), None);
+        assert_eq!(written("Bound", unused(), &["Failed", "Pending"]).as_deref(), Some("Unused=False"));
+        assert_eq!(written("Lost", unused(), &["Running"]).as_deref(), Some("Unused=False"));
+        let resizing = json!([{"type": "Resizing", "status": "True"}]);
+        assert_eq!(written("Bound", resizing, &[]).as_deref(), Some("Resizing=True Unused=True"));
+    }
+}
