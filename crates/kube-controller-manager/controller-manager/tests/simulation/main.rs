@@ -42,7 +42,7 @@ use scenes::Scene;
 use world::{Daemon, Figures, World};
 
 /// 300 of each scene.
-const SEEDS: u64 = 2_100;
+const SEEDS: u64 = 2_400;
 /// The fewest seeds in which everything in [`MUST_HAPPEN`] is expected. Plain `hack/test` runs a sample of this size.
 const SAMPLE: u64 = 301;
 /// How long a cluster may take to come to rest: longer than the longest back-off.
@@ -150,7 +150,7 @@ fn all_scenes() {
 fn a_seed_replays_what_happened() {
     let figures = |seed| processes::run_all(seed..seed + 1, check).expect("a right cluster");
     assert_eq!(figures(7), figures(7));
-    assert_ne!(figures(7), figures(14));
+    assert_ne!(figures(7), figures(15));
 }
 
 /// Returns the short names of the controllers that run in 1.36, the version of the simulated API server.

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use api::selector::{FieldSelector, Selector};
 use api::table::{Resource, Sub, Table};
 use api::{ApiError, meta, names};
+use features::{Features, Version};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use registry::{Context, Erased};
@@ -31,7 +32,8 @@ pub struct Kind {
 
 /// The same for every world.
 pub static TABLE: LazyLock<Table> = LazyLock::new(|| {
-    let rows = Table::new(api::resources::all().into_iter().chain(api::resources::workloads()));
+    let gated = api::resources::gated(Features::of(Version::LATEST));
+    let rows = Table::new(api::resources::all().into_iter().chain(api::resources::workloads()).chain(gated));
     // One row for each plural.
     let served = |row: &&Arc<Resource>| match &*row.plural {
         "events" => row.group.is_empty(),

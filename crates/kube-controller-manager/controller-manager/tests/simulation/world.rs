@@ -181,13 +181,13 @@ pub async fn controllers(world: Arc<World>, line: Arc<Line>, token: Cancellation
 
 pub async fn schedulers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
     let client = line.client("kube-scheduler");
-    let config = Config::load(None).expect("the defaults are valid");
+    let config = Config::load_with(None, world.scene.features()).expect("the defaults are valid");
     let health = Health::new();
     let names = config.profiles.iter().map(|profile| &*profile.scheduler_name);
     let writer = Arc::new(Writer::new(client.clone(), names, None));
     let core = Core::new(config.profiles, config.backoff, world.dice.roll(), Metrics::new(health.metrics()));
     let shared = Shared::new(core);
-    let informers = scheduler::informers::start(&client, &shared, &token);
+    let informers = scheduler::informers::start_with(&client, &shared, world.scene.features(), &token);
     tokio::select! { () = informers.synced() => {}, () = token.cancelled() => return }
     scheduler::scheduler::run(shared, writer, token).await;
 }

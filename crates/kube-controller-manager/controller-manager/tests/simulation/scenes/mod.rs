@@ -2,6 +2,7 @@
 //! the faults fall on the few that have work.
 
 mod accounts;
+mod gated;
 mod jobs;
 mod limits;
 mod nodes;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use api::ApiError;
 use controller_manager::flags::Flags;
+use features::Features;
 use http::request::Parts;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -26,8 +28,16 @@ const NAMESPACE: &str = "work";
 const SHORT_LIVED: &str = "short-lived";
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
-pub static SCENES: [Scene; 7] =
-    [workloads::SCENE, volumes::SCENE, jobs::SCENE, nodes::SCENE, services::SCENE, accounts::SCENE, limits::SCENE];
+pub static SCENES: [Scene; 8] = [
+    workloads::SCENE,
+    volumes::SCENE,
+    jobs::SCENE,
+    nodes::SCENE,
+    services::SCENE,
+    accounts::SCENE,
+    limits::SCENE,
+    gated::SCENE,
+];
 
 type Act = fn(&Arc<World>, &Arc<Nodes>);
 type Answer = Option<Result<Value, ApiError>>;
@@ -76,6 +86,11 @@ impl Scene {
 
     pub fn has(&self, plural: &str) -> bool {
         self.kinds.split_whitespace().any(|kind| kind == plural)
+    }
+
+    pub fn features(&self) -> Features {
+        let version = self.flags.iter().find_map(|flag| flag.strip_prefix("--emulated-version=")?.parse().ok());
+        Features::of(version.unwrap_or_default())
     }
 
     pub fn is_about(&self, controller: &str) -> bool {
