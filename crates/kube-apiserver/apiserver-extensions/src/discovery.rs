@@ -9,10 +9,10 @@ use apiserver_request::request::Request;
 use http::{HeaderValue, header};
 use schema::discovery::{self, Aggregated};
 
+use crate::aggregation::AGGREGATED_V2;
 use crate::aggregation::discovery_cache::Scope;
 use crate::{aggregation, etag};
 
-pub(crate) const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 /// Upstream has removed this version, which clients from 1.26 to 1.29 request.
 const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ("kube-scheduler", &[]),
     ("kube-proxy", &[]),
     ("kube-controller-manager", &["kube-apiserver/registry"]),
-    ("kubelet", &["kube-scheduler/scheduling"]),
+    ("kubelet", &["kube-apiserver/protobuf", "kube-scheduler/scheduling"]),
     ("addons", &["kube-controller-manager/controllers"]),
     ("diagnostics", &["addons/netpolicy", "kube-controller-manager/controllers", "kube-scheduler/scheduling"]),
     // These tools validate the daemons' configuration with the daemons' own code.

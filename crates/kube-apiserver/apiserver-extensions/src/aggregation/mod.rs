@@ -40,6 +40,9 @@ pub use self::proxy::forward;
 pub use self::remote::RemoteState;
 pub use self::versions::{Aggregated, Versions};
 
+/// The media type of aggregated discovery.
+pub(crate) const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+
 const GROUP: &str = "apiregistration.k8s.io";
 const PLURAL: &str = "apiservices";
 const PATH: &str = "apiregistration.k8s.io/apiservices";

@@ -128,7 +128,7 @@ async fn resources(api: &dyn AggregationContext, remote: &Remote, listed: &[u8])
 }
 
 async fn aggregated_resources(api: &dyn AggregationContext, remote: &Remote) -> Option<Vec<Value>> {
-    let body = fetch_body(api, remote, "/apis", crate::discovery::AGGREGATED_V2).await;
+    let body = fetch_body(api, remote, "/apis", super::AGGREGATED_V2).await;
     let body =
         body.inspect_err(|why| tracing::debug!(name = remote.name, %why, "failed to fetch discovery of APIService"));
     discovery::aggregated_resources(&serde_json::from_slice(&body.ok()?).ok()?, &remote.group, &remote.version)
