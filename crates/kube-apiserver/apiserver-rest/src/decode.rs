@@ -1,7 +1,7 @@
 //! A request's body as an object of the kind that its path names.
 
 use api::table::Resource;
-use api::{ApiError, meta};
+use api::{ApiError, ErrorList, Path, field, meta};
 use apiserver_model::catalog::Kind;
 use apiserver_model::form::Form;
 use apiserver_model::http::body::{self, Encoding, as_text};
@@ -9,7 +9,7 @@ use apiserver_model::http::yaml;
 use apiserver_model::validation::misfit;
 use apiserver_request::request::Request;
 use bytes::Bytes;
-use schema::{FieldValidation, Gvk, Schemas};
+use schema::{DecodeError, FieldValidation, Gvk, Schemas};
 use serde_json::Value;
 use skim::Skim;
 
@@ -129,7 +129,7 @@ fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldV
 }
 
 fn from_json(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
-    let (mut object, warnings) = form.decode_json(bytes, validation)?;
+    let (mut object, warnings) = form.decode_json(bytes, validation).map_err(|error| refusal(form.row, bytes, error))?;
     warnings.into_iter().for_each(|w| request.warn(w));
     // Decoding drops empty lists, but this one clears the field managers. Upstream drops it from custom resources too.
     let is_update = request.info.verb == "update" && request.info.subresource.is_empty();
@@ -159,6 +159,18 @@ fn member<'a>(object: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
         Ok(())
     });
     scanned.ok().and(found)
+}
+
+/// The wrong `kind` in a custom resource is a validation error, not a bad request.
+fn refusal(row: &Resource, bytes: &[u8], error: DecodeError) -> ApiError {
+    match &error {
+        DecodeError::Unfit { found, expected, .. } if row.custom.is_some() && found != expected => {
+            let object: Value = serde_json::from_slice(bytes).unwrap_or_default();
+            let cause = field::Error::invalid(&Path::new("kind"), found.as_str(), &format!("must be {expected}"));
+            ApiError::invalid(&row.group, found, meta::name(&object), &ErrorList::from_iter([cause]))
+        }
+        _ => error.into(),
+    }
 }
 
 fn unrecognized(row: &Resource, bytes: &[u8], error: &str) -> ApiError {

@@ -82,6 +82,11 @@ fn path_fits(kind: &Kind, request: &Request) -> bool {
     let info = &request.info;
     let itself = kind.is("", "namespaces") && info.name == info.namespace && info.fields.is_empty();
     let ends = info.rest.is_empty() || info.subresource == "proxy";
+    // Without a namespace, a namespaced custom resource can only be listed and watched.
+    let needs_namespace = kind.custom.is_some() && kind.row.namespaced() && !matches!(&*info.verb, "list" | "watch");
+    if needs_namespace && info.namespace.is_empty() {
+        return false;
+    }
     ends && (kind.row.namespaced() || info.namespace.is_empty() || itself)
 }
 

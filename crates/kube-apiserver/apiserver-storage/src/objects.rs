@@ -195,18 +195,31 @@ impl<'a> Objects<'a> {
         if waited { self.live(kind, namespace, name).await } else { Ok(newer) }
     }
 
-    /// Converts a custom resource to its storage version. Returns `None` if no conversion is needed.
+    /// Returns a custom resource as it would be read back in its storage version, or `None` if it needs no conversion.
     pub async fn in_stored_version(&self, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
+        Ok(self.to_store(kind, object).await?.map(|kept| kind.kept_as().refreshed(&kept).unwrap_or(kept)))
+    }
+
+    /// Converts and prunes a custom resource. The defaults of the storage version are not stored, but added on read.
+    async fn to_store(&self, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
         if kind.custom.is_none() || kind.kept.is_none() {
             return Ok(None);
         }
-        let kept = conversion::to_kept(self.converters, kind, object.clone()).await?;
-        Ok(Some(kind.kept_as().refreshed(&kept).unwrap_or(kept)))
+        let mut kept = conversion::to_kept(self.converters, kind, object.clone()).await?;
+        kind.kept_as().custom.iter().for_each(|custom| custom.prune(&mut kept));
+        Ok(Some(kept))
+    }
+
+    /// Returns whether the store has exactly these bytes at `revision`, encrypted with the current key.
+    pub async fn is_stored(&self, encoded: &Encoded, revision: u64) -> Result<bool, ApiError> {
+        let stored = Box::pin(self.resource.get(&encoded.key)).await?;
+        Ok(stored
+            .is_some_and(|stored| stored.revision == revision && !stored.is_stale && stored.value == encoded.bytes))
     }
 
     /// Converts an object to its storage version and checks its size and depth.
     pub async fn encode(&self, kind: &Kind, object: &Value) -> Result<Encoded, ApiError> {
-        let converted = self.in_stored_version(kind, object).await?;
+        let converted = self.to_store(kind, object).await?;
         let object = converted.as_ref().unwrap_or(object);
         if !fits(object, MAX_DEPTH) {
             return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
@@ -224,15 +237,17 @@ impl<'a> Objects<'a> {
         dry_run: bool,
     ) -> Result<Swapped, ApiError> {
         let Encoded { key, bytes, .. } = encoded;
+        let defaulted = with_storage_defaults(kind, bytes);
+        let served = defaulted.as_deref().unwrap_or(bytes);
         if dry_run {
             // A new object has no resourceVersion.
             return Ok(Swapped::Done(if over.at == 0 {
-                bytes.clone().into()
+                served.to_vec().into()
             } else {
-                object::with_revision(bytes, over.at)
+                object::with_revision(served, over.at)
             }));
         }
-        self.outcome(kind, bytes, self.put(kind, key, bytes, over).await?).await
+        self.outcome(kind, served, self.put(kind, key, bytes, over).await?).await
     }
 
     /// Writes encoded bytes under a key if the precondition holds.
@@ -294,6 +309,12 @@ impl<'a> Objects<'a> {
             server.record_commit(kind, *revision);
         }
     }
+}
+
+/// Returns what a read of a converted custom resource gives, if that differs from what is stored.
+fn with_storage_defaults(kind: &Kind, stored: &[u8]) -> Option<Vec<u8>> {
+    let (kept, _) = kind.kept.as_ref().filter(|_| kind.custom.is_some())?;
+    kept.refreshed(&serde_json::from_slice(stored).ok()?).map(|object| object::encode(&object))
 }
 
 /// An object in its stored form, which takes a fraction of the memory of the decoded one.

@@ -9,6 +9,7 @@ mod defaults;
 mod embedded;
 pub(crate) mod formats;
 mod lists;
+mod metadata;
 pub(crate) mod model;
 mod past;
 mod place;
@@ -17,6 +18,7 @@ mod quick;
 mod rules;
 pub mod structural;
 mod typed;
+mod unratcheted;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -41,6 +43,7 @@ pub struct Custom {
     node: Node,
     root: Place,
     has_rules: bool,
+    has_embedded: bool,
     is_simple: bool,
     has_excused: AtomicBool,
 }
@@ -65,6 +68,7 @@ impl Custom {
             envelope: model::envelope(),
             node: model::node(schema),
             has_rules,
+            has_embedded: root.has_embedded(),
             is_simple: quick::is_simple(&root),
             has_excused,
             root,
@@ -145,6 +149,7 @@ impl Custom {
     pub fn refreshed(&self, stored: &Value) -> Value {
         let pruned = || {
             let mut object = stored.clone();
+            metadata::repair(&mut object);
             self.prune(&mut object);
             object
         };
@@ -154,7 +159,7 @@ impl Custom {
 
     /// Returns true only if [`Self::refreshed`] would change nothing. It does not copy the object.
     pub fn is_current(&self, stored: &Value) -> bool {
-        current::is_current(stored, &self.root)
+        stored["metadata"].as_object().is_none_or(metadata::is_well_formed) && current::is_current(stored, &self.root)
     }
 
     /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.
@@ -165,13 +170,28 @@ impl Custom {
 
     /// `old`: what the object was before, if it was there.
     pub fn validate(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        self.with_lists_and_rules(checks::check(object, old, &self.root, ""), object, old, Variables::default())
+        self.with_lists_and_rules(self.check_values(object, old), object, old, Variables::default())
+    }
+
+    fn check_values(&self, object: &Value, old: Option<&Value>) -> ErrorList {
+        let mut errors = checks::check(object, old, &self.root, "");
+        if old.is_none() {
+            return errors;
+        }
+        let mut more = unratcheted::type_meta(object, &self.root);
+        if self.has_embedded {
+            unratcheted::embedded_resources(object, &self.root, "", &mut more);
+        }
+        let more = more.iter().filter(|error| !errors.iter().any(|known| known == *error)).cloned().collect();
+        errors.extend(more);
+        errors
     }
 
     /// Of a write to `/status`, which could not mend what the rest of the object lacks.
     pub fn validate_status(&self, object: &Value, old: &Value) -> ErrorList {
         let status = object.get("status").zip(self.root.member("status"));
-        let errors = status.map(|(status, place)| checks::check(status, old.get("status"), place, "status"));
+        let errors =
+            status.map(|(status, place)| checks::check_below(status, old.get("status"), place, &Path::new("status")));
         self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), Variables::default())
     }
 
@@ -180,9 +200,7 @@ impl Custom {
         self.is_simple
             && quick::is_small(object)
             && old.is_none_or(quick::is_small)
-            && self
-                .with_lists_and_rules(checks::check(object, old, &self.root, ""), object, old, Variables::quick())
-                .is_empty()
+            && self.with_lists_and_rules(self.check_values(object, old), object, old, Variables::quick()).is_empty()
     }
 
     /// The rules that an update may go on breaking, because it leaves their values as they were.

@@ -31,10 +31,14 @@ pub fn group(groups: &Value, name: &str) -> Option<Value> {
 
 /// `/api/v1`, `/apis/<group>/<version>`: APIResourceList.
 pub fn resources(table: &Table, group: &str, version: &str) -> Option<Value> {
-    let mut rows = table.of(group, version).peekable();
-    rows.peek()?;
-    let mut listed: Vec<Value> = rows.flat_map(|row| resource_entries(row)).collect();
-    listed.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    let mut rows: Vec<_> = table.of(group, version).collect();
+    rows.sort_by(|a, b| a.plural.cmp(&b.plural));
+    let is_custom = rows.first()?.custom.is_some();
+    let mut listed: Vec<Value> = rows.into_iter().flat_map(|row| resource_entries(row)).collect();
+    // A custom resource lists `status` before `scale`.
+    if !is_custom {
+        listed.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    }
     let mut body = json!({
         "kind": "APIResourceList",
         "groupVersion": group_version(group, version),

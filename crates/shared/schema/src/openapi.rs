@@ -8,6 +8,7 @@ mod parameters;
 mod paths;
 mod protobuf;
 mod upgrade;
+mod yaml;
 
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -57,9 +57,14 @@ impl Pattern {
             Regex::new(&piece).expect("a pattern written here compiles")
         });
         let is_large = |count: &str| count.parse::<u64>().is_ok_and(|count| count > MAX_COUNT);
+        let mut passed = 0;
         for piece in PIECES.captures_iter(written) {
+            let range = piece.get(0).map_or(0..0, |whole| whole.range());
+            let has_no_operand = range.start == 0 || written[passed..range.start].ends_with(['(', '|']);
+            passed = range.end;
             let why = match [1, 2, 3].map(|group| piece.get(group)) {
                 [Some(_), ..] => "invalid or unsupported Perl syntax",
+                [_, Some(_), None] if has_no_operand => "missing argument to repetition operator",
                 [.., Some(_)] => "invalid nested repetition operator",
                 [_, Some(repeat), _] if repeat.as_str().split(['{', ',', '}']).any(is_large) => "invalid repeat count",
                 _ => continue,

@@ -106,7 +106,7 @@ async fn empty(
 /// Another server may have been faster, and the objects be those of a successor.
 fn is_there(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> bool {
     let known = metadata.name.as_ref().and_then(|name| api.cached(PATH).get(name));
-    known.is_some_and(|known| Some(&*known.uid) == metadata.uid.as_deref())
+    known.is_some_and(|known| *known.uid == *metadata.uid.as_deref().unwrap_or_default())
 }
 
 /// Nothing new may come, in whichever version.

@@ -5,6 +5,7 @@ mod conditions;
 mod finalizer;
 mod kinds;
 mod names;
+mod structural;
 mod summaries;
 
 use std::collections::HashMap;
@@ -31,8 +32,10 @@ pub use self::summaries::CrdSummaries;
 pub const PATH: &str = "apiextensions.k8s.io/customresourcedefinitions";
 const RETRY: Duration = Duration::from_millis(500);
 
+/// The name and UID of a CRD. One that was written directly to the store may have no UID.
+type Key = (String, String);
 /// Which definition, and in which state of its spec.
-type Identity = (String, i64, bool);
+type Identity = (Key, i64, bool);
 
 /// Provides the dependencies of the CRD controller.
 pub trait CrdContext: WriteContext {
@@ -50,6 +53,7 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
         api,
         synopses: CrdSummaries::default(),
         defined: HashMap::new(),
+        violations: HashMap::new(),
         removals: JoinSet::new(),
         removing: Vec::new(),
     };
@@ -76,23 +80,37 @@ struct Controller {
     api: Arc<dyn CrdContext>,
     synopses: CrdSummaries,
     defined: HashMap<Identity, Arc<CrdKinds>>,
+    /// The message of each CRD's `NonStructuralSchema` condition, by generation.
+    violations: HashMap<(Key, Option<i64>), Option<String>>,
     removals: JoinSet<()>,
     /// The definitions whose objects are being removed.
-    removing: Vec<String>,
+    removing: Vec<Key>,
 }
 
 impl Controller {
     async fn settle(&mut self) -> Result<(), ApiError> {
         let (entries, mut definitions) = self.synopses.of(self.api.cached(PATH).all());
         let (now, mut defined, mut changed) = (Timestamp::now(), HashMap::new(), Vec::new());
+        let mut checked = std::mem::take(&mut self.violations);
         for (at, entry) in entries.iter().enumerate() {
-            if let Some(status) = names::plan(&definitions[at], &definitions, now) {
-                // Those that follow find its names taken.
-                changed.push((at, definitions[at].status.replace(status)));
+            let planned = names::plan(&definitions[at], &definitions, now);
+            let (definition, has_plan) = (&mut definitions[at], planned.is_some());
+            let seen = definition.status.clone();
+            // Those that follow find its names taken.
+            definition.status = planned.or(definition.status.take());
+            let generation = (key(definition), definition.metadata.generation);
+            let mut whole = None;
+            let violations = checked.remove(&generation).unwrap_or_else(|| {
+                whole = decode(entry);
+                whole.as_ref().and_then(|whole| blocking::apart(|| structural::violations(&whole.spec)))
+            });
+            if structural::update(definition.status.get_or_insert_default(), violations.as_deref(), now) || has_plan {
+                changed.push((at, seen));
             }
-            let definition = &definitions[at];
+            self.violations.insert(generation, violations);
             let established = names::is_true(definition.status.as_ref(), names::ESTABLISHED);
-            if let Some(found) = established.then(|| self.of(definition, entry)).flatten() {
+            if let Some(found) = established.then(|| self.of(definition, || whole.or_else(|| decode(entry)))).flatten()
+            {
                 defined.insert(identity(definition), found);
             }
         }
@@ -109,7 +127,11 @@ impl Controller {
     }
 
     /// The same as before, if the definition is.
-    fn of(&self, definition: &CustomResourceDefinition, entry: &Entry) -> Option<Arc<CrdKinds>> {
+    fn of(
+        &self,
+        definition: &CustomResourceDefinition,
+        whole: impl FnOnce() -> Option<CustomResourceDefinition>,
+    ) -> Option<Arc<CrdKinds>> {
         let (group, plural) = (&definition.spec.group, &definition.spec.names.plural);
         if self.api.builtin().table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
             tracing::error!(
@@ -123,9 +145,7 @@ impl Controller {
             return Some(known.clone());
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
-        let whole = entry.typed().map(|whole| CustomResourceDefinition { status: definition.status.clone(), ..whole });
-        let told = |error: &_| tracing::error!(name, %error, "failed to decode CustomResourceDefinition");
-        let whole = whole.inspect_err(told).ok()?;
+        let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
         match blocking::apart(|| CrdKinds::new(&whole)) {
             Ok(defined) => {
                 for error in &defined.faults {
@@ -169,24 +189,33 @@ impl Controller {
 
     fn remove(&mut self, definitions: &[CustomResourceDefinition]) {
         while self.removals.try_join_next().is_some() {}
-        self.removing.retain(|uid| definitions.iter().any(|d| d.metadata.uid.as_ref() == Some(uid)));
+        self.removing.retain(|removed| definitions.iter().any(|d| key(d) == *removed));
         for definition in definitions.iter().filter(|d| finalizer::is_due(d)) {
-            let uid = definition.metadata.uid.clone().unwrap_or_default();
-            if self.removing.contains(&uid) {
+            if self.removing.contains(&key(definition)) {
                 continue;
             }
-            self.removing.push(uid);
+            self.removing.push(key(definition));
             let defined = self.defined.get(&identity(definition)).cloned();
             self.removals.spawn(finalizer::run(self.api.clone(), definition.clone(), defined));
         }
     }
 }
 
+/// Decodes a CRD with its schemas.
+fn decode(entry: &Entry) -> Option<CustomResourceDefinition> {
+    let log = |error: &_| tracing::error!(name = entry.name(), %error, "failed to decode CustomResourceDefinition");
+    entry.typed().inspect_err(log).ok()
+}
+
+fn key(CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> Key {
+    (metadata.name.clone().unwrap_or_default(), metadata.uid.clone().unwrap_or_default())
+}
+
 /// Its names may be accepted later than they were asked for.
 fn identity(definition: &CustomResourceDefinition) -> Identity {
     let metadata = &definition.metadata;
     let accepted = names::is_true(definition.status.as_ref(), names::ACCEPTED);
-    (metadata.uid.clone().unwrap_or_default(), metadata.generation.unwrap_or_default(), accepted)
+    (key(definition), metadata.generation.unwrap_or_default(), accepted)
 }
 
 /// Writes the accepted names, and the conditions that differ from the `seen` status.
@@ -223,7 +252,7 @@ async fn change(
         conditional: false,
         owns: Owns::Changes,
     };
-    let is_meant = |old: &Value| Some(api::meta::uid(old)) == definition.metadata.uid.as_deref();
+    let is_meant = |old: &Value| api::meta::uid(old) == definition.metadata.uid.as_deref().unwrap_or_default();
     match loopback::update(api, &target, &|old| Ok(if is_meant(old) { mutate(old) } else { old.clone() })).await {
         Err(error) if error.code() != 404 => Err(error),
         _ => Ok(()),

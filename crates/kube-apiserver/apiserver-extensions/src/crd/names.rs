@@ -28,7 +28,7 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
     let wanted = &definition.spec.names;
     let others: Vec<&Names> = all
         .iter()
-        .filter(|other| other.spec.group == definition.spec.group && other.metadata.uid != definition.metadata.uid)
+        .filter(|other| other.spec.group == definition.spec.group && other.metadata.name != definition.metadata.name)
         .filter_map(|other| other.status.as_ref()?.accepted_names.as_ref())
         .collect();
     let (names, conflict) = take(wanted, before.accepted_names.clone().unwrap_or_default(), &others);

@@ -145,18 +145,18 @@ impl Kind {
     }
 
     /// An object of the store, if it has to change before it is served: its definition may be newer. What only a converter
-    /// can bring up to date stays as it is.
+    /// can bring up to date stays in its version.
     pub fn refreshed(&self, stored: &Value) -> Option<Value> {
         let custom = self.custom.as_ref()?;
         let same_version = stored["apiVersion"] == *self.row.api_version();
-        if !same_version && self.converter.is_some() {
-            return None;
-        }
         if same_version && stored["kind"] == *self.row.kind && custom.is_current(stored) {
             return None;
         }
         let own = stored["apiVersion"].as_str().filter(|_| !same_version);
         let own = own.and_then(|own| self.sibling(own)?.custom.clone());
+        if !same_version && self.converter.is_some() {
+            return own.map(|own| own.refreshed(stored)).filter(|object| object != stored);
+        }
         let mut object = own.as_ref().unwrap_or(custom).refreshed(stored);
         if own.is_some() {
             custom.prune(&mut object);

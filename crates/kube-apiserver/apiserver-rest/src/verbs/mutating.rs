@@ -10,7 +10,7 @@ use apiserver_model::object::names_version;
 use apiserver_model::options::{Deletion, WriteOptions};
 use apiserver_model::validation;
 use apiserver_request::request::{Request, Writer};
-use apiserver_storage::conversion;
+use apiserver_storage::{conversion, objects};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::StatusCode;
@@ -141,6 +141,10 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let info = &request.info;
     let options = Deletion::parse(&decode::delete_options(request).await?, &request.query)?;
     let writer = Writer::of(request, options.dry_run);
+    // An object that cannot be converted to the requested version must not be deleted through that version.
+    if kind.converter.is_some() && kind.kept.is_some() {
+        Box::pin(objects::current(api, kind, &info.namespace, &info.name)).await?;
+    }
     let deleted = delete::one(api, kind.kept_as(), &writer, &info.namespace, &info.name, &options).await?;
     let code =
         if !deleted.gone && options.orphan_dependents == Some(false) { StatusCode::ACCEPTED } else { StatusCode::OK };

@@ -367,6 +367,10 @@ async fn make(
 }
 
 pub async fn read(call: &Call<'_>) -> Result<Patch, ApiError> {
+    // This also holds for the Scale of a custom resource, although that is a built-in kind.
+    if call.kind.custom.is_some() && body::media_type(&call.request.headers) == STRATEGIC {
+        return Err(ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]));
+    }
     read_patch(call.request).await
 }
 

@@ -399,10 +399,15 @@ async fn finish(
         }
         return Ok(done);
     }
-    if !old.renewed && object::is_same(new, &old.value) {
+    let is_same = object::is_same(new, &old.value);
+    if is_same && !old.renewed {
         return deps.objects.leave(kind, old).await;
     }
     let encoded = deps.objects.encode(kind, new).await?;
+    // A storage version default that this version cannot hold is added by every read, and is never stored.
+    if is_same && kind.kept.is_some() && deps.objects.is_stored(&encoded, old.revision).await? {
+        return Ok(Swapped::Done(object::served(&old.value)));
+    }
     let encoded = if managed_fields::is_apply(writer) { encoded.require_managed_fields()? } else { encoded };
     keep_identity(new);
     old.value.take();

@@ -136,6 +136,7 @@ fn default_beta_webhooks(configuration: &mut Value) {
 
 /// v1beta1 says once what all versions of a definition have in common, which is why upstream still stores that.
 fn bring_up_definition(definition: &mut Value) -> Option<()> {
+    default_beta_definition(definition)?;
     let spec = definition.get_mut("spec")?.as_object_mut()?;
     spec.remove("version");
     rename(spec, "validation", "schema");
@@ -154,6 +155,32 @@ fn bring_up_definition(definition: &mut Value) -> Option<()> {
         if !webhook.is_empty() {
             conversion.insert("webhook".to_owned(), webhook.into());
         }
+    }
+    Some(())
+}
+
+/// Sets the defaults of v1beta1 that v1 does not have.
+fn default_beta_definition(definition: &mut Value) -> Option<()> {
+    let fill = |field: &mut Value, default: Value| {
+        if field.is_null() || *field == "" || *field == json!([]) {
+            *field = default;
+        }
+    };
+    let spec = definition.get_mut("spec").filter(|spec| spec.is_object())?;
+    fill(&mut spec["scope"], json!("Namespaced"));
+    fill(&mut spec["preserveUnknownFields"], json!(true));
+    if let Some(name) = spec["version"].as_str() {
+        let only = json!([{"name": name, "served": true, "storage": true}]);
+        fill(&mut spec["versions"], only);
+    }
+    if spec["conversion"]["strategy"] == "Webhook" {
+        fill(&mut spec["conversion"]["conversionReviewVersions"], json!(["v1beta1"]));
+    }
+    let storage = spec["versions"].as_array()?.iter().filter(|version| version["storage"] == true);
+    let stored = storage.map(|version| version["name"].clone()).collect();
+    let status = &mut definition["status"];
+    if status.is_null() || status.is_object() {
+        fill(&mut status["storedVersions"], stored);
     }
     Some(())
 }

@@ -308,7 +308,12 @@ impl Chain {
             Ok(accept) => accept,
             // A stream is in nobody's media type.
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
-            Err(error) => return Err(error),
+            Err(error) => {
+                // A Status has every encoding, even if the requested object does not.
+                let for_status = Accept::parse(&request.headers, &request.query, Offer::default());
+                request.accept.encoding = for_status.unwrap_or_default().encoding;
+                return Err(error);
+            }
         };
         apiserver_history::attributed(request, request.drive(router::handle(api, request))).await
     }

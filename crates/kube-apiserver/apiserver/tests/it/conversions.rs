@@ -182,6 +182,9 @@ async fn without_the_webhook_only_what_is_stored_is_served() {
     }
     assert_eq!(c.post(V2, &gate("v2", "b", json!({"host": "b", "port": "2"}))).await.0, 500);
     assert_eq!(c.get(&format!("{V1}/b")).await.0, 404, "nothing is half-written");
+    for (version, code) in [(V2, 500), (V1, 200)] {
+        assert_eq!(c.delete(&format!("{version}/a"), &json!({})).await.0, code);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -360,3 +360,82 @@ async fn a_null_in_an_item_of_a_merge_patch_is_no_member() {
     let patch = json!({"spec": {"ports": [{"name": "a", "gone": null}]}});
     assert_eq!(c.patch(&format!("{TABS}/a?fieldValidation=Strict"), "merge", &patch).await.0, 200);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_kinds_scopes_and_media_types_are_refused() {
+    let (_h, c) = defined().await;
+    let mut object = tab("a", json!({"cron": "*"}));
+    assert_eq!(c.post(TABS, &object).await.0, 201);
+    let unscoped = TABS.replace("/namespaces/default", "");
+    assert_eq!(c.post(&unscoped, &object).await.0, 404);
+    assert_eq!(c.delete(&format!("{unscoped}/a/scale"), &json!({})).await.0, 404);
+    object["kind"] = "Other".into();
+    let message = r#"Other.stable.example.com "a" is invalid: kind: Invalid value: "Other": must be CronTab"#;
+    assert_eq!(c.post(TABS, &object).await.1["message"], message);
+    assert_eq!(c.patch(&format!("{TABS}/a/scale"), "strategic-merge", &json!({})).await.0, 415);
+    for (query, accept) in [("?watch=1", "application/yaml"), ("", "application/vnd.kubernetes.protobuf")] {
+        let (code, headers, _) =
+            c.exchange(http::Method::GET, &format!("{TABS}{query}"), &[("accept", accept)], Vec::new()).await;
+        assert_eq!((code, headers["content-type"].to_str().ok()), (406, Some(accept)));
+    }
+    let (_, listed) = c.get("/apis/stable.example.com/v1").await;
+    assert_eq!([1, 2].map(|at| &listed["resources"][at]["name"]), ["crontabs/status", "crontabs/scale"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn storage_version_defaults_are_served_but_not_stored() {
+    let h = Harness::start().await;
+    let (c, beta, mut definition) = (h.admin(), TABS.replace("/v1/", "/v1beta1/"), definition());
+    for (version, field, default) in [(0, "zone", Value::Null), (1, "zone", json!("UTC")), (1, "new", json!("x"))] {
+        let spec = &mut definition["spec"]["versions"][version]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+        spec["properties"][field] = json!({"type": "string", "default": default});
+    }
+    assert_eq!(c.post(DEFINITIONS, &definition).await.0, 201);
+    until(&c, &beta, 200).await;
+    let mut object = tab("a", json!({"cron": "*"}));
+    object["apiVersion"] = "stable.example.com/v1beta1".into();
+    assert_eq!(c.post(&beta, &object).await.1["spec"]["zone"], "UTC");
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    let found = store.get("/registry/stable.example.com/crontabs/default/a", None).await.expect("an answer");
+    let stored: Value = serde_json::from_slice(found.kvs()[0].value()).expect("JSON");
+    assert_eq!(stored["spec"], json!({"cron": "*", "replicas": 1}));
+    // The first update stores `zone`. No update through v1beta1 can store `new`, so the next one writes nothing.
+    let update = async || c.patch(&format!("{beta}/a"), "merge", &json!({})).await;
+    let first = update().await;
+    assert_eq!((first.0, update().await), (200, first));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_v1beta1_crd_is_established_and_reported_as_non_structural() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    // Neither has a UID or a status.
+    for (plural, kind) in [("as", "A"), ("bs", "B")] {
+        let schema = json!({"type": "object", "properties": {"a": {}}});
+        let old = json!({
+            "apiVersion": "apiextensions.k8s.io/v1beta1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": format!("{plural}.old.io")},
+            "spec": {"group": "old.io", "version": "v1", "names": {"plural": plural, "kind": kind},
+                "validation": {"openAPIV3Schema": schema}},
+        });
+        let key = format!("/registry/apiextensions.k8s.io/customresourcedefinitions/{plural}.old.io");
+        store.put(key, old.to_string(), None).await.expect("it is stored");
+        until(&c, &format!("/apis/old.io/v1/{plural}"), 200).await;
+    }
+    let path = format!("{DEFINITIONS}/as.old.io");
+    let found = until_that(&c, &path, |_, found| conditions(found).contains(&("Established", "True"))).await;
+    let message = "[spec.preserveUnknownFields: Invalid value: true: must be false, spec.versions[0].schema.\
+        openAPIV3Schema.properties[a].type: Required value: must not be empty for specified object fields]";
+    assert_eq!(conditions(&found)[2], ("NonStructuralSchema", "True"));
+    assert_eq!(found["status"]["conditions"][2]["message"], message);
+    let fix = json!([
+        {"op": "remove", "path": "/spec/preserveUnknownFields"},
+        {"op": "remove", "path": "/spec/versions/0/schema/openAPIV3Schema/properties"},
+    ]);
+    let (code, fixed) = c.patch(&path, "json", &fix).await;
+    assert_eq!(code, 200, "{fixed}");
+    until_that(&c, &path, |_, found| conditions(found).len() == 2).await;
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
+    until(&c, &path, 404).await;
+}

@@ -341,4 +341,21 @@ mod tests {
             ],
         );
     }
+
+    #[test]
+    fn a_non_structural_schema_cannot_get_rules() {
+        let old = definition(|object| {
+            object["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = json!({"a": {}});
+            object["spec"]["preserveUnknownFields"] = true.into();
+            object["status"] = json!({"storedVersions": ["v1"]});
+        });
+        let errors = |field: &str, value: Value| {
+            let mut new = old.clone();
+            new["spec"]["versions"][0]["schema"]["openAPIV3Schema"][field] = value;
+            Erased::validate_update(&Rules, &new, &old, &context()).expect("fits")
+        };
+        assert_eq!(errors("description", json!("a")), ErrorList::new());
+        let found = errors("x-kubernetes-validations", json!([{"rule": "true"}])).to_string();
+        assert!(found.contains("properties[a].type: Required value"), "{found}");
+    }
 }

@@ -46,8 +46,16 @@ pub fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefi
     if !found.is_empty() && !begins_to_prune {
         spec(old, &mut known);
     }
-    let known: BTreeSet<_> = known.iter().map(ToString::to_string).collect();
+    // A schema from v1beta1 must be structural before it can get defaults or extensions.
+    let must_be_structural = old.preserve_unknown_fields == Some(true) && needs_structure(new) && !needs_structure(old);
+    let is_excused = |error: &&Error| !(must_be_structural && error.path.as_str().contains(".openAPIV3Schema"));
+    let known: BTreeSet<_> = known.iter().filter(is_excused).map(ToString::to_string).collect();
     found.iter().filter(|error| !known.contains(&error.to_string())).cloned().collect()
+}
+
+fn needs_structure(spec: &CustomResourceDefinitionSpec) -> bool {
+    let mut schemas = spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+    schemas.any(schema::custom::structural::needs_structure)
 }
 
 fn group(group: &str, path: &Path, errs: &mut ErrorList) {

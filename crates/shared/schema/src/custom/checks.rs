@@ -18,6 +18,19 @@ pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place, path: &st
     errors
 }
 
+/// Checks a value on its own. Messages name fields relative to it, and the errors' paths begin with `parent`.
+pub(super) fn check_below(value: &Value, old: Option<&Value>, place: &Place, parent: &Path) -> ErrorList {
+    let placed = |mut error: Error| {
+        error.path = if error.path.as_str().is_empty() { parent.clone() } else { parent.child(error.path.as_str()) };
+        error
+    };
+    let mut errors: ErrorList = check(value, old, place, "").iter().cloned().map(placed).collect();
+    if place.embedded && value.is_object() && Some(value) != old {
+        errors.extend(embedded::check(value, parent));
+    }
+    errors
+}
+
 fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
     if value.is_null() {
         if !place.types.is_empty() && !place.nullable {

@@ -59,7 +59,7 @@ mod tests {
                 json!({"free": {"x": item}}),
                 json!({"unknown": item}),
             ] {
-                object["metadata"] = json!({"name": "a"});
+                object["metadata"] = json!({"name": "a", "generation": 1});
                 assert_eq!(custom.is_current(&object), custom.refreshed(&object) == object, "{object}");
             }
         }

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use super::metadata;
 use super::place::Place;
 
 /// No larger object can be stored. Each item of a list may get the same long default, and each item of that one more.
@@ -40,13 +41,25 @@ fn count(value: &Value) -> usize {
 
 pub(super) fn fill(object: &mut Value, root: &Place) -> Result<(), TooManyDefaults> {
     let mut room = MAX_FILLED_BYTES;
-    fill_within(object, root, &mut room)
+    fill_below(object, root, &mut room)
 }
 
 fn fill_within(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), TooManyDefaults> {
     if let Some(default) = place.default.as_ref().filter(|_| value.is_null() && !place.nullable) {
         *value = default.copy("", room)?;
     }
+    fill_below(value, place, room)?;
+    // Defaults may have unknown metadata fields, which are pruned when they are used.
+    if place.embedded
+        && *room < MAX_FILLED_BYTES
+        && let Some(metadata) = value.get_mut("metadata")
+    {
+        metadata::drop_malformed(metadata);
+    }
+    Ok(())
+}
+
+fn fill_below(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), TooManyDefaults> {
     match (value, &place.items) {
         (Value::Object(members), _) => {
             for (name, of) in &place.properties {

@@ -143,6 +143,13 @@ impl Place {
             || matches!(&self.others, Others::Of(others) if others.has_rules())
     }
 
+    /// Returns whether there is an embedded resource below this place.
+    pub fn has_embedded(&self) -> bool {
+        let has = |place: &Self| place.embedded || place.has_embedded();
+        self.properties.values().chain(self.items.as_deref()).any(has)
+            || matches!(&self.others, Others::Of(others) if has(others))
+    }
+
     /// Whether a member is one of those that every object has.
     pub fn is_meta(&self, name: &str) -> bool {
         self.embedded && matches!(name, "apiVersion" | "kind" | "metadata")

@@ -4,7 +4,7 @@ use api::field::Error;
 use serde_json::Value;
 
 use super::place::{Others, Place};
-use super::{checks, embedded};
+use super::{checks, embedded, metadata};
 
 /// Of unknown fields.
 const MAX_TOLD: usize = 100;
@@ -15,7 +15,7 @@ pub(super) struct Taken {
     pub unknown: Vec<String>,
     /// The warnings about embedded metadata, which upstream lists last.
     embedded: Vec<String>,
-    /// An embedded resource's metadata that could not be read, and was left as it is.
+    /// An embedded resource's metadata that could not be decoded. Its malformed fields were dropped.
     pub malformed: Option<Error>,
 }
 
@@ -64,7 +64,10 @@ fn keep(name: &str, member: &mut Value, place: Option<&Place>, preserves: bool, 
         if name == "metadata" && path != name {
             match embedded::decode(member, path) {
                 Ok(unknown) => taken.embedded.extend(unknown),
-                Err(error) => taken.malformed = Some(error),
+                Err(error) => {
+                    taken.malformed = Some(error);
+                    metadata::drop_malformed(member);
+                }
             }
         }
         return true;

@@ -24,6 +24,8 @@ pub(super) const SCOPE: Scope = Scope {
     only: None,
 };
 
+const UNTYPED: &str = "rule compiler initialization error: failed to convert to declType for CEL validation rules";
+
 #[derive(Debug)]
 pub(super) struct Rule {
     given: ValidationRule,
@@ -93,6 +95,11 @@ impl Walk {
             }
         }
         if let (Value::Array(items), Some(of)) = (value, &place.items) {
+            // A schema that has `items` but is no array gives them no CEL type.
+            if !of.rules.is_empty() && !place.types.is_empty() && place.types != ["array"] {
+                let untyped = |at| Error::invalid(&path.index(at), sort(of), UNTYPED);
+                return self.errors.extend((0..items.len()).map(untyped).collect());
+            }
             for (at, (value, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
                 let item = if let Some(Cel::List(all)) = &converted { all.get(at).cloned() } else { None };
                 self.visit(Subject { value, old, place: of, path: &path.index(at), unchanged }, item);

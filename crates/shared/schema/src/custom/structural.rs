@@ -25,6 +25,7 @@ pub(crate) use expression::cost;
 use rules::Within;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
+const ITEMS_LIST: &str = "items must be a schema object and not an array";
 const META: &[&str] = &["metadata", "kind", "apiVersion"];
 
 /// Everything that is wrong with the schema of a version.
@@ -33,7 +34,7 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     if root.nullable == Some(true) {
         found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    let mut walk = Walk { found: &mut found, costs: Costs::default(), root: path, patterns: BTreeMap::new() };
+    let mut walk = Walk::new(&mut found, path);
     walk.place(root, path, Level::Root, Within::NOTHING, None);
     walk.costs.check_total(path, walk.found);
     if found.is_empty() {
@@ -43,6 +44,32 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
         }
     }
     found
+}
+
+/// Returns the reasons why a stored schema is not structural. Only CRDs created as v1beta1 can have any.
+///
+/// Unlike [`validate`], this ignores rules, defaults and list types.
+pub fn violations(root: &JSONSchemaProps, path: &Path) -> ErrorList {
+    let mut found = ErrorList::new();
+    Walk { only_structure: true, ..Walk::new(&mut found, path) }.place(root, path, Level::Root, Within::NOTHING, None);
+    found
+}
+
+/// Returns whether a schema uses defaults or `x-kubernetes-` extensions, which work only in a structural schema.
+pub fn needs_structure(schema: &JSONSchemaProps) -> bool {
+    let flags = [
+        schema.x_kubernetes_embedded_resource,
+        schema.x_kubernetes_int_or_string,
+        schema.x_kubernetes_preserve_unknown_fields,
+    ];
+    let mut members = schema.properties.iter().flat_map(|all| all.values()).chain(bounds::items(schema));
+    flags.contains(&Some(true))
+        || schema.default.is_some()
+        || schema.x_kubernetes_list_type.is_some()
+        || schema.x_kubernetes_list_map_keys.is_some()
+        || schema.x_kubernetes_map_type.is_some()
+        || schema.x_kubernetes_validations.is_some()
+        || members.any(needs_structure)
 }
 
 /// The formats in a schema by which nothing is checked.
@@ -67,9 +94,15 @@ struct Walk<'a> {
     root: &'a Path,
     /// What each takes, in bytes.
     patterns: BTreeMap<String, usize>,
+    /// Skips the checks that are not about being structural.
+    only_structure: bool,
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(found: &'a mut ErrorList, root: &'a Path) -> Self {
+        Self { found, costs: Costs::default(), root, patterns: BTreeMap::new(), only_structure: false }
+    }
+
     /// `no_defaults`: why none may be set here.
     fn place(
         &mut self,
@@ -79,19 +112,24 @@ impl Walk<'_> {
         within: Within<'_>,
         no_defaults: Option<&str>,
     ) {
-        self.allowed(schema, path, no_defaults);
+        if self.only_structure {
+            self.stored_pattern(schema, path);
+        } else {
+            self.allowed(schema, path, no_defaults);
+        }
         self.typed(schema, path, level);
         self.extensions(schema, path);
-        lists::check(schema, path, self.found);
         nested::check(schema, path, level == Level::Root, self.found);
-        rules::check(schema, path, level == Level::Root, within, &mut self.costs, self.found);
+        if !self.only_structure {
+            lists::check(schema, path, self.found);
+            rules::check(schema, path, level == Level::Root, within, &mut self.costs, self.found);
+        }
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {
                 self.place(items, &path.child("items"), Level::Item, within.and(schema, path), no_defaults);
             }
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
-                let why = "items must be a schema object and not an array";
-                self.found.push(Error::forbidden(&path.child("items"), why));
+                self.found.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
             }
             None if schema.type_.as_deref() == Some("array") => {
                 self.found.push(Error::required(&path.child("items"), "must be specified"));
@@ -204,8 +242,19 @@ impl Walk<'_> {
         for (name, member) in schema.properties.iter().flatten() {
             self.allowed_throughout(member, &path.child("properties").key(name));
         }
-        if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
-            self.allowed_throughout(items, &path.child("items"));
+        match &schema.items {
+            Some(JSONSchemaPropsOrArray::Schema(items)) => self.allowed_throughout(items, &path.child("items")),
+            Some(JSONSchemaPropsOrArray::Schemas(_)) => {
+                self.found.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
+            }
+            None => {}
+        }
+    }
+
+    /// A stored pattern only has to compile.
+    fn stored_pattern(&mut self, schema: &JSONSchemaProps, path: &Path) {
+        if let Some(pattern) = schema.pattern.as_ref().filter(|pattern| Pattern::new(pattern).is_err()) {
+            self.pattern(pattern, &path.child("pattern"));
         }
     }
 
@@ -215,7 +264,7 @@ impl Walk<'_> {
             let why = "the patterns of this schema take more than 128 MiB when compiled";
             return self.found.push(Error::forbidden(path, why));
         }
-        match Pattern::new(pattern).and_then(|compiled| Pattern::check_dialect(pattern).map(|()| compiled)) {
+        match Pattern::check_dialect(pattern).and_then(|()| Pattern::new(pattern)) {
             Ok(compiled) => drop(self.patterns.insert(pattern.to_owned(), compiled.size_bytes())),
             Err(error) => {
                 let why = format!("must be a valid regular expression, but isn't: {error}");

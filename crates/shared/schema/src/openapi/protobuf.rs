@@ -3,6 +3,8 @@
 
 use serde_json::{Map, Value};
 
+use super::yaml;
+
 /// A message: its members, and the tag of its `x-` extensions.
 struct Message {
     members: &'static [(&'static str, u32, Kind)],
@@ -161,8 +163,7 @@ fn message(what: &Message, value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     for (key, value) in value.as_object().into_iter().flatten() {
         if key.starts_with("x-") {
-            // The value travels as YAML, of which JSON is a part.
-            let any = delimited(2, value.to_string().as_bytes());
+            let any = delimited(2, yaml::write(value).as_bytes());
             out.extend(delimited(what.extensions, &entry(key, &any)));
         } else if let Some((_, tag, kind)) = what.members.iter().find(|(name, ..)| name == key) {
             // Others there are in schemas of custom resources only: `oneOf`, say, which v2 does not know.
@@ -189,7 +190,7 @@ fn member(tag: u32, kind: &Kind, value: &Value, out: &mut Vec<u8>) {
             out.extend(value.as_f64().unwrap_or_default().to_le_bytes());
         }
         Kind::Texts => items().for_each(|item| member(tag, &Kind::Text, item, out)),
-        Kind::Any => out.extend(delimited(tag, &delimited(2, value.to_string().as_bytes()))),
+        Kind::Any => out.extend(delimited(tag, &delimited(2, yaml::write(value).as_bytes()))),
         Kind::Many(one) => items().for_each(|item| member(tag, one, item, out)),
         Kind::One(what) => out.extend(delimited(tag, &message(what, value))),
         Kind::Wrapped(inner) => {
@@ -265,13 +266,13 @@ mod tests {
         let document = json!({"swagger": "2.0", "definitions": {"A": {"type": "string", "x-b": [1]}}});
         // definitions (9) { named (1) { name (1) "A", schema (2) { type (22) { (1) "string" }, extension (31) ... } } }
         let expected = [
-            &[0x4a, 0x21, 0x0a, 0x1f, 0x0a, 0x01, b'A', 0x12, 0x1a][..],
+            &[0x4a, 0x22, 0x0a, 0x20, 0x0a, 0x01, b'A', 0x12, 0x1b][..],
             &[0xb2, 0x01, 0x08, 0x0a, 0x06],
             b"string",
-            &[0xfa, 0x01, 0x0c, 0x0a, 0x03],
+            &[0xfa, 0x01, 0x0d, 0x0a, 0x03],
             b"x-b",
-            &[0x12, 0x05, 0x12, 0x03],
-            b"[1]",
+            &[0x12, 0x06, 0x12, 0x04],
+            b"- 1\n",
             &[0x0a, 0x03],
             b"2.0",
         ];

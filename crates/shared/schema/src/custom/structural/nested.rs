@@ -80,7 +80,12 @@ fn junction(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &P
         junction(member, defined, &at, found);
     }
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
-        junction(items, around.and_then(super::bounds::items), &path.child("items"), found);
+        let at = path.child("items");
+        let defined = around.filter(|around| around.items.is_some()).and_then(super::bounds::items);
+        if around.is_some() && defined.is_none() {
+            found.push(Error::required(&missing(&at), &format!("because it is defined in {at}")));
+        }
+        junction(items, defined, &at, found);
     }
     for (of, at) in alternatives(schema, path) {
         junction(of, around, &at, found);

@@ -243,3 +243,71 @@ fn items_that_are_handed_on_keep_their_escaped_fields() {
         says(&broken(spec, json!([{"namespace": "a"}]), None), "");
     }
 }
+
+#[test]
+fn defaults_lose_unknown_metadata_fields() {
+    let default = json!({"apiVersion": "v1", "kind": "A", "metadata": {"name": "a", "unknown": "b"}});
+    let mut object = json!({});
+    custom(fields(json!({"spec": with(resource(), "default", default)}))).default(&mut object).expect("it fits");
+    assert_eq!(object["spec"]["metadata"], json!({"name": "a"}));
+}
+
+#[test]
+fn malformed_stored_metadata_is_dropped() {
+    let custom = custom(fields(json!({"spec": resource()})));
+    let metadata = json!({"unknown": 1, "annotations": {"a": 1}, "labels": {"a": "x y"}, "generation": null});
+    let read = custom.refreshed(&json!({"metadata": metadata, "spec": {"metadata": metadata}}));
+    assert_eq!(read["metadata"], json!({"labels": {"a": "x y"}, "generation": 1}));
+    assert_eq!(read["spec"]["metadata"], json!({"labels": {"a": "x y"}}));
+    assert!(!custom.is_current(&json!({"metadata": {"generation": 1, "annotations": {"a": 1}}})));
+}
+
+#[test]
+fn type_meta_and_embedded_metadata_are_not_ratcheted() {
+    let custom = custom(fields(json!({"apiVersion": with(of("string"), "pattern", "v2$"), "spec": resource()})));
+    let stored = object(json!({"apiVersion": "v1", "kind": "A", "metadata": {"labels": {"a": "x y"}}}));
+    for old in [&stored, &json!({})] {
+        let errors = custom.validate(&stored, Some(old));
+        assert_eq!(
+            Vec::from_iter(errors.iter().map(|error| error.path.as_str())),
+            ["apiVersion", "spec.metadata.labels"]
+        );
+    }
+}
+
+#[test]
+fn status_errors_name_fields_relative_to_the_status() {
+    let custom = custom(fields(json!({"status": fields(json!({"a": with(of("integer"), "maximum", 1)}))})));
+    let errors = custom.validate_status(&json!({"status": {"a": 2}}), &json!({}));
+    assert_eq!(errors.to_string(), "status.a: Invalid value: 2: a in body should be less than or equal to 1");
+}
+
+#[test]
+fn rules_on_the_items_of_an_object_have_no_type() {
+    let custom = custom(fields(json!({"spec": with(of("object"), "items", ruled(of("integer"), "self > 0"))})));
+    let stored = object(json!([1]));
+    says(
+        &custom.validate(&stored, Some(&stored)).to_string(),
+        "spec[0]: Invalid value: \"integer\": rule compiler init",
+    );
+}
+
+#[test]
+fn violations_are_only_about_structure() {
+    let root = Path::new("s");
+    let violations = |value| structural::violations(&schema(value), &root);
+    assert_eq!(violations(ruled(of("object"), "1")), ErrorList::new());
+    let items = with(of("object"), "not", json!({"items": {}}));
+    says(&violations(items).to_string(), "s.items: Required value: because it is defined in s.not.items");
+    for pattern in ["+", "a|+", "(+)"] {
+        let found = violations(fields(json!({"a": with(of("string"), "pattern", pattern)})));
+        says(&found.to_string(), "missing argument to repetition operator: `+`");
+    }
+    let valid = fields(json!({"a": with(of("string"), "pattern", r"\(+[|]+\|+(a)+")}));
+    assert_eq!(structural::validate(&schema(valid), &root), ErrorList::new());
+    let tuple = fields(json!({"a": with(list(of("string")), "not", json!({"items": [{}]}))}));
+    says(
+        &structural::validate(&schema(tuple), &root).to_string(),
+        "not.items: Forbidden: items must be a schema object",
+    );
+}
