@@ -171,6 +171,7 @@ impl Server {
             backend: backend.via(egress.dialer(Network::Cluster)),
             tracer,
             health,
+            crds_served: tokio::sync::watch::Sender::new(0),
             turns: KeyedMutex::default(),
             registered,
             webhooks: Clients::via(egress),

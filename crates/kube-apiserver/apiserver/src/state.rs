@@ -63,6 +63,8 @@ pub struct Api {
     pub builtin: Arc<Catalog>,
     /// The same and all custom resources.
     pub(crate) catalogs: ArcSwap<Catalog>,
+    /// The revision of the CRD cache that `catalogs` reflects.
+    pub(crate) crds_served: tokio::sync::watch::Sender<u64>,
     pub caches: Arc<Caches>,
     pub(crate) history: Option<Arc<Recorder>>,
     pub auditor: Option<Arc<Auditor>>,
@@ -293,6 +295,10 @@ impl ControlPlaneContext for Api {
 impl CrdContext for Api {
     fn set_catalog(&self, catalog: Arc<Catalog>) {
         self.catalogs.store(catalog);
+    }
+
+    fn report_served(&self, revision: u64) {
+        self.crds_served.send_replace(revision);
     }
 
     fn stop(&self) -> &CancellationToken {

@@ -42,6 +42,9 @@ pub trait CrdContext: WriteContext {
     /// Replaces the catalog of served kinds.
     fn set_catalog(&self, catalog: Arc<Catalog>);
 
+    /// Reports that the catalog reflects all CRDs up to this revision of their cache.
+    fn report_served(&self, _revision: u64) {}
+
     /// Returns the token that is cancelled when the server drains.
     fn stop(&self) -> &CancellationToken;
 }
@@ -89,6 +92,7 @@ struct Controller {
 
 impl Controller {
     async fn settle(&mut self) -> Result<(), ApiError> {
+        let revision = self.api.cached(PATH).revision();
         let (entries, mut definitions) = self.synopses.of(self.api.cached(PATH).all());
         let (now, mut defined, mut changed) = (Timestamp::now(), HashMap::new(), Vec::new());
         let mut checked = std::mem::take(&mut self.violations);
@@ -116,6 +120,7 @@ impl Controller {
         }
         // Who is told that a kind is established finds it served.
         self.publish(defined).await?;
+        self.api.report_served(revision);
         let mut outcome = Ok(());
         for (definition, seen) in changed.into_iter().map(|(at, seen)| (&definitions[at], seen)) {
             if let Some(status) = &definition.status {

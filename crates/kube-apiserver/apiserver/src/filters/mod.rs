@@ -1,6 +1,7 @@
 //! The filters that every request passes. `filter_chain` lists them in order.
 
 mod cache_freshness;
+mod crd_updates;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -315,7 +316,11 @@ impl Chain {
                 return Err(error);
             }
         };
-        apiserver_history::attributed(request, request.drive(router::handle(api, request))).await
+        let reply = apiserver_history::attributed(request, request.drive(router::handle(api, request))).await?;
+        if crd_updates::is_update(&request.info, &reply) {
+            Box::pin(crd_updates::until_served(api)).await;
+        }
+        Ok(reply)
     }
 
     /// Waits for a seat, and sees whether there is memory.

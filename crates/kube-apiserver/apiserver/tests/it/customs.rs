@@ -439,3 +439,15 @@ async fn a_stored_v1beta1_crd_is_established_and_reported_as_non_structural() {
     assert_eq!(c.delete(&path, &json!({})).await.0, 200);
     until(&c, &path, 404).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_schema_applies_to_the_next_write() {
+    let (_h, c) = defined().await;
+    let path = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    for name in ["a", "b", "c"] {
+        let field = format!("/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/{name}");
+        let change = json!([{"op": "add", "path": field, "value": {"type": "string"}}]);
+        assert_eq!(c.patch(&path, "json", &change).await.0, 200);
+        assert_eq!(c.post(TABS, &tab(name, json!({"cron": "*", name: "kept"}))).await.1["spec"][name], "kept");
+    }
+}
