@@ -110,7 +110,7 @@ fn is_there(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }: &Cu
 }
 
 /// Nothing new may come, in whichever version.
-fn close(api: &dyn CrdContext, kind: &Kind) {
+pub fn close(api: &dyn CrdContext, kind: &Kind) {
     let catalog = api.catalog();
     let same = |row: &&Arc<Resource>| row.group == kind.row.group && row.plural == kind.row.plural;
     let rows = catalog.table.rows().iter().filter(same);

@@ -120,6 +120,12 @@ impl Controller {
         }
         // Who is told that a kind is established finds it served.
         self.publish(defined).await?;
+        for definition in definitions.iter().filter(|definition| definition.metadata.deletion_timestamp.is_some()) {
+            self.defined
+                .get(&identity(definition))
+                .into_iter()
+                .for_each(|kinds| finalizer::close(&*self.api, &kinds.stored));
+        }
         self.api.report_served(revision);
         let mut outcome = Ok(());
         for (definition, seen) in changed.into_iter().map(|(at, seen)| (&definitions[at], seen)) {

@@ -14,12 +14,12 @@ use crate::state::Api;
 /// Reloading many custom resources can take longer. The update has succeeded either way.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
-/// Returns whether a request has updated an existing CRD.
+/// Returns whether a request has updated a CRD or marked it for deletion.
 pub fn is_update(info: &RequestInfo, reply: &Reply) -> bool {
     info.resource == PLURAL
         && info.group == GROUP
         && info.subresource.is_empty()
-        && matches!(&*info.verb, "update" | "patch")
+        && matches!(&*info.verb, "update" | "patch" | "delete")
         && reply.code == StatusCode::OK
 }
 

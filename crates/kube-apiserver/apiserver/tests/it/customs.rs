@@ -451,3 +451,12 @@ async fn a_new_schema_applies_to_the_next_write() {
         assert_eq!(c.post(TABS, &tab(name, json!({"cron": "*", name: "kept"}))).await.1["spec"][name], "kept");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn creates_are_refused_as_soon_as_the_crd_is_deleted() {
+    let (_h, c) = defined().await;
+    let path = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    assert_eq!(c.patch(&path, "merge", &json!({"metadata": {"finalizers": ["example.com/hold"]}})).await.0, 200);
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
+    assert_eq!(c.post(TABS, &tab("a", json!({"cron": "*"}))).await.0, 403);
+}
