@@ -98,7 +98,9 @@ impl Server {
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
-        let rows = [api::resources::all(), api::resources::gated(features), optional, beta_resources].concat();
+        let rows =
+            [api::resources::all_in(features.version()), api::resources::gated(features), optional, beta_resources]
+                .concat();
         let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features).without(|row| {
             disabled_resources.iter().any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
         }));

@@ -8,6 +8,7 @@ pub mod batch;
 mod cell;
 pub mod certificates;
 pub mod config;
+pub(crate) mod crd;
 pub mod custom;
 pub mod device;
 pub mod events;

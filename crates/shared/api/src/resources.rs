@@ -12,7 +12,7 @@ mod policy;
 mod promoted;
 mod workload;
 
-use features::Features;
+use features::{Features, Version};
 use serde_json::Value;
 
 use crate::conversion::Conversion;
@@ -44,6 +44,15 @@ pub fn workloads() -> Vec<Resource> {
 /// Returns the kinds of `resource.k8s.io/v1beta2`, which are served only if `--runtime-config` enables them.
 pub fn beta_devices() -> Vec<Resource> {
     device::beta_rows()
+}
+
+/// Like [`all`], with the table columns of a version.
+pub fn all_in(version: Version) -> Vec<Resource> {
+    let printed = |row: Resource| {
+        let has_columns = version >= Version::V1_37 && row.kind == "CustomResourceDefinition";
+        if has_columns { row.printed(crate::printers::crd::definition()) } else { row }
+    };
+    all().into_iter().map(printed).collect()
 }
 
 /// Returns the kinds that are behind a feature gate which is on, in their stable version.

@@ -20,8 +20,11 @@ use sha2::{Digest, Sha512};
 use crate::builtin::Schemas;
 pub use foreign::Foreign;
 
-/// The version that the documents name.
-const VERSION: &str = "v1.36.0";
+/// The Kubernetes release that documents name in `info.version`, such as `v1.37.0`.
+#[derive(Clone, Copy, Debug)]
+pub struct Release<'a>(pub &'a str);
+
+const DEFAULT_RELEASE: Release<'_> = Release("v1.36.0");
 
 /// Which OpenAPI a document is written in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,48 +72,65 @@ pub fn v3_index_of_paths<'a>(documents: impl IntoIterator<Item = (String, &'a st
 
 /// `/openapi/v3/<document_path>`. Follows from the rows of the group version and from what is built in alone.
 pub fn v3(schemas: &Schemas, table: &Table, group: &str, version: &str) -> Vec<u8> {
-    let rows: Vec<_> = table.of(group, version).collect();
-    v3_document(
-        &json!(paths::render(Dialect::V3, schemas, &rows)),
-        &definitions::render(Dialect::V3, schemas, &rows, table),
-    )
-}
-
-/// `/openapi/v3/version`, which describes `/version`.
-pub fn v3_version(schemas: &Schemas, table: &Table) -> Vec<u8> {
-    let paths = json!({"/version/": discovery::version_path(Dialect::V3)});
-    v3_document(&paths, &definitions::render_one(Dialect::V3, schemas, discovery::BUILD, table))
-}
-
-fn v3_document(paths: &Value, definitions: &Value) -> Vec<u8> {
-    let document = json!({
-        "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": VERSION},
-        "paths": paths,
-        "components": {
-            "schemas": definitions,
-            "securitySchemes": {"BearerToken": bearer_token()},
-        },
-    });
-    bytes(&document)
+    DEFAULT_RELEASE.v3(schemas, table, group, version)
 }
 
 /// `/openapi/v2` as JSON: everything in one document.
 pub fn v2(schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Vec<u8> {
-    bytes(&v2_document(schemas, table, others))
+    DEFAULT_RELEASE.v2(schemas, table, others)
 }
 
 /// `/openapi/v2` as `application/com.github.proto-openapi.spec.v2.v1.0+protobuf`, the one form in which clients built on
 /// client-go ask for it (they spell it `...spec.v2@v1.0+protobuf`).
 pub fn v2_protobuf(schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Vec<u8> {
-    protobuf::encode(&v2_document(schemas, table, others))
+    DEFAULT_RELEASE.v2_protobuf(schemas, table, others)
 }
 
-fn v2_document(schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Value {
+impl Release<'_> {
+    /// Like [`v3`], for this release.
+    pub fn v3(self, schemas: &Schemas, table: &Table, group: &str, version: &str) -> Vec<u8> {
+        let rows: Vec<_> = table.of(group, version).collect();
+        self.v3_document(
+            &json!(paths::render(Dialect::V3, schemas, &rows)),
+            &definitions::render(Dialect::V3, schemas, &rows, table),
+        )
+    }
+
+    /// `/openapi/v3/version`, which describes `/version`.
+    pub fn v3_version(self, schemas: &Schemas, table: &Table) -> Vec<u8> {
+        let paths = json!({"/version/": discovery::version_path(Dialect::V3)});
+        self.v3_document(&paths, &definitions::render_one(Dialect::V3, schemas, discovery::BUILD, table))
+    }
+
+    fn v3_document(self, paths: &Value, definitions: &Value) -> Vec<u8> {
+        let document = json!({
+            "openapi": "3.0.0",
+            "info": {"title": "Kubernetes", "version": self.0},
+            "paths": paths,
+            "components": {
+                "schemas": definitions,
+                "securitySchemes": {"BearerToken": bearer_token()},
+            },
+        });
+        bytes(&document)
+    }
+
+    /// Like [`v2`], for this release.
+    pub fn v2(self, schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Vec<u8> {
+        bytes(&v2_document(self, schemas, table, others))
+    }
+
+    /// Like [`v2_protobuf`], for this release.
+    pub fn v2_protobuf(self, schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Vec<u8> {
+        protobuf::encode(&v2_document(self, schemas, table, others))
+    }
+}
+
+fn v2_document(release: Release<'_>, schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Value {
     let rows: Vec<_> = table.rows().iter().collect();
     let mut document = json!({
         "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": VERSION},
+        "info": {"title": "Kubernetes", "version": release.0},
         "paths": paths::render(Dialect::V2, schemas, &rows),
         "definitions": definitions::render(Dialect::V2, schemas, &rows, table),
         "securityDefinitions": {"BearerToken": bearer_token()},

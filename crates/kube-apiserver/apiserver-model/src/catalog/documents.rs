@@ -5,15 +5,14 @@ use std::sync::{Arc, OnceLock};
 
 use api::table::{Resource, Table};
 use bytes::Bytes;
+use features::Version;
 use parking_lot::Mutex;
-use schema::{Schemas, openapi};
+use schema::Schemas;
+use schema::openapi::{self, Release};
 use serde_json::Value;
 
 use super::Catalog;
 use crate::blocking::apart;
-
-/// The OpenAPI v3 document of `/version`, which is the same for every catalog.
-static VERSION: OnceLock<Document> = OnceLock::new();
 
 #[derive(Clone, Debug)]
 pub struct Document {
@@ -46,6 +45,7 @@ pub struct Documents {
 /// The OpenAPI v2 document in both of its encodings.
 #[derive(Default)]
 pub struct OpenApiV2 {
+    version: Version,
     /// The OpenAPI documents of aggregated API servers.
     others: Vec<Arc<openapi::Foreign>>,
     json: OnceLock<Document>,
@@ -57,16 +57,20 @@ pub struct OpenApiV2 {
 type Made = HashMap<String, (Vec<Arc<Resource>>, Document)>;
 
 impl Documents {
+    pub(super) fn new(version: Version) -> Self {
+        Self { openapi_v2: Mutex::new(Arc::new(OpenApiV2 { version, ..OpenApiV2::default() })), ..Self::default() }
+    }
+
     /// For a catalog that has most rows in common with this one's.
     pub fn successor(&self) -> Self {
-        Self { made: self.made.clone(), ..Self::default() }
+        Self { made: self.made.clone(), ..Self::new(self.openapi_v2.lock().version) }
     }
 
     /// Returns the OpenAPI v2 documents, merged with `others` from aggregated APIs.
     pub fn openapi_v2(&self, others: Vec<Arc<openapi::Foreign>>) -> Arc<OpenApiV2> {
         let mut known = self.openapi_v2.lock();
         if !are_the_same(&known.others, &others) {
-            *known = Arc::new(OpenApiV2 { others, ..OpenApiV2::default() });
+            *known = Arc::new(OpenApiV2 { version: known.version, others, ..OpenApiV2::default() });
         }
         known.clone()
     }
@@ -79,9 +83,9 @@ impl Documents {
                 .into_iter()
                 .map(|(group, version)| (openapi::document_path(group, version), self.of(catalog, group, version)))
                 .collect();
-            let version =
-                VERSION.get_or_init(|| Document::new(openapi::v3_version(Schemas::builtin(), &catalog.table)));
-            all.insert("version".to_owned(), version.clone());
+            let release = release(catalog.features.version());
+            let version = Release(&release).v3_version(Schemas::builtin(), &catalog.table);
+            all.insert("version".to_owned(), Document::new(version));
             let index = openapi::v3_index_of_paths(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
             (Document::new(index), all)
         })
@@ -95,10 +99,15 @@ impl Documents {
         {
             return document.clone();
         }
-        let document = Document::new(openapi::v3(Schemas::builtin(), &catalog.table, group, version));
+        let release = release(catalog.features.version());
+        let document = Document::new(Release(&release).v3(Schemas::builtin(), &catalog.table, group, version));
         self.made.lock().insert(path, (rows, document.clone()));
         document
     }
+}
+
+fn release(version: Version) -> String {
+    format!("v{version}.0")
 }
 
 /// Compares two slices by pointer identity.
@@ -114,9 +123,10 @@ fn once<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
 impl OpenApiV2 {
     /// Returns the document as protobuf or JSON, generating it on first use.
     pub fn document(&self, table: &Table, protobuf: bool) -> &Document {
-        let make = if protobuf { openapi::v2_protobuf } else { openapi::v2 };
         once(if protobuf { &self.protobuf } else { &self.json }, || {
-            Document::new(make(Schemas::builtin(), table, &self.others))
+            let release = release(self.version);
+            let make = if protobuf { Release::v2_protobuf } else { Release::v2 };
+            Document::new(make(Release(&release), Schemas::builtin(), table, &self.others))
         })
     }
 }

@@ -293,7 +293,7 @@ impl Catalog {
     /// Returns the catalog of the kinds that `features` serve without `--runtime-config`.
     pub fn of(features: Features) -> Self {
         Self::with_features(
-            Table::new(api::resources::all().into_iter().chain(api::resources::gated(features))),
+            Table::new(api::resources::all_in(features.version()).into_iter().chain(api::resources::gated(features))),
             features,
         )
     }
@@ -309,7 +309,7 @@ impl Catalog {
         }
         Self {
             table,
-            documents: Documents::default(),
+            documents: Documents::new(features.version()),
             features,
             by_plural: by_plural(&kinds),
             versions: versions(kinds.into_iter()),

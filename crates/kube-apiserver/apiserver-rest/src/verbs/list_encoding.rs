@@ -8,6 +8,7 @@ use apiserver_model::http::yaml;
 use apiserver_model::object;
 use apiserver_storage::cache::{Entry, Items};
 use bytes::Bytes;
+use features::Version;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -114,6 +115,14 @@ pub fn metadata(api_version: &'static str, list: &Value, items: Items) -> Payloa
     })
 }
 
+/// Returns the only StorageClass that a table shows as the default. Before 1.37, it shows all that are marked.
+fn effective_default_class(kind: &Kind, items: &Items) -> Option<String> {
+    if kind.features.version() < Version::V1_37 || !kind.is("storage.k8s.io", "storageclasses") {
+        return None;
+    }
+    api::printers::storage::effective_default_class(items.clone().map(|class| class.value()))
+}
+
 pub fn table(
     kind: &Kind,
     api_version: &'static str,
@@ -122,10 +131,17 @@ pub fn table(
     now: Timestamp,
     include: Include,
 ) -> Payload {
-    let row = kind.row.clone();
+    let (row, default_class) = (kind.row.clone(), effective_default_class(kind, &items));
     written(&Table::new(&row, api_version, list, [(); 0]), items, move |entry, text| {
         text.push_str(r#"{"cells":"#);
-        entry.line(&row).write(now, text);
+        if default_class.as_ref().is_some_and(|name| name != entry.name()) {
+            // The printer finds the default class by its annotations.
+            let mut class = entry.value();
+            api::meta::metadata_mut(&mut class).remove("annotations");
+            row.line(&class).write(now, text);
+        } else {
+            entry.line(&row).write(now, text);
+        }
         text.push_str(r#","object":"#);
         match include {
             Include::None => (Bytes::new(), "null}"),

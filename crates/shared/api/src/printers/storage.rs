@@ -90,6 +90,16 @@ fn access_modes(modes: &[Value]) -> String {
     KNOWN.into_iter().filter(|(mode, _)| has(mode)).map(|(_, short)| short).collect::<Vec<_>>().join(",")
 }
 
+fn is_marked_default(class: &Value) -> bool {
+    [DEFAULT_CLASS, BETA_DEFAULT_CLASS].iter().any(|annotation| meta::annotation(class, annotation) == Some("true"))
+}
+
+/// Returns the StorageClass that new PVCs get: the newest that is marked as default, then the first by name.
+pub fn effective_default_class(classes: impl IntoIterator<Item = Value>) -> Option<String> {
+    let rank = |class: Value| (std::cmp::Reverse(meta::creation_timestamp(&class)), meta::name(&class).to_owned());
+    classes.into_iter().filter(is_marked_default).map(rank).min().map(|(_, name)| name)
+}
+
 pub fn storage_class() -> Printer {
     let columns = vec![
         column("Provisioner", "string", "The type of the provisioner."),
@@ -99,8 +109,7 @@ pub fn storage_class() -> Printer {
         age_column(),
     ];
     printer(columns, |class| {
-        let marked = |annotation| meta::annotation(class, annotation) == Some("true");
-        let default = if marked(DEFAULT_CLASS) || marked(BETA_DEFAULT_CLASS) { " (default)" } else { "" };
+        let default = if is_marked_default(class) { " (default)" } else { "" };
         vec![
             format!("{}{default}", meta::name(class)).into(),
             text(class, "/provisioner").into(),

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{VERSION, bytes, document_path, upgrade};
+use super::{DEFAULT_RELEASE, bytes, document_path, upgrade};
 
 #[derive(Debug, Default)]
 pub struct Foreign {
@@ -32,7 +32,7 @@ impl Foreign {
         let paths: Map<_, _> = self.paths.iter().map(|(path, item)| (path.clone(), upgrade::path(item))).collect();
         let schemas: Map<_, _> =
             self.definitions.iter().map(|(name, of)| (name.clone(), upgrade::schema(of))).collect();
-        let info = json!({"title": "Kubernetes", "version": VERSION});
+        let info = json!({"title": "Kubernetes", "version": DEFAULT_RELEASE.0});
         let document = json!({"openapi": "3.0.0", "info": info, "paths": paths, "components": {"schemas": schemas}});
         (!self.paths.is_empty()).then(|| bytes(&document))
     }
