@@ -2,6 +2,9 @@
 //!
 //! It may depend on the model, request, storage, auth and admission layers.
 
+// Proving that the router's future is `Send` exceeds the default limit in incremental builds.
+#![recursion_limit = "256"]
+
 pub mod bootstrap;
 pub mod call;
 pub mod decode;

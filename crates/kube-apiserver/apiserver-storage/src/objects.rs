@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::table::Resource;
 use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
-use apiserver_model::object::{self, MAX_DEPTH, fits};
+use apiserver_model::object::{self, EventType, MAX_DEPTH, fits};
 use apiserver_model::webhook::WebhookTransport;
 use bytes::Bytes;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use crate::cache::{Entry, ResourceStore};
 use crate::conversion;
 use crate::keyed_mutex::KeyGuard;
 use crate::listers::Listers;
-use crate::store::{Precondition, Store, Stored, Written};
+use crate::store::{Precondition, Readability, Store, Stored, Written};
 
 /// Provides access to stored objects. Custom resources may need a conversion webhook on the way in or out.
 pub trait Storage: Listers + WebhookTransport {
@@ -293,6 +293,48 @@ impl<'a> Objects<'a> {
         let written = self.resource.delete(key, at).await;
         self.record("delete", kind, begun, &written);
         self.outcome(kind, last, written?).await
+    }
+
+    /// Deletes an object that cannot be decrypted or decoded. `kind` is in its storage version.
+    ///
+    /// Fails with 409 if the object is readable, and with 503 if a KMS outage may be why it is not.
+    pub async fn remove_corrupt(
+        &self,
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        dry_run: bool,
+    ) -> Result<(), ApiError> {
+        let (key, resource) = (self.key(namespace, name), kind.row.group_resource());
+        let is_decodable = |stored: &Stored| {
+            Entry::decode(kind, EventType::Added, &kind.key(namespace, name), &stored.value, stored.revision).is_ok()
+        };
+        let revision = match self.resource.readability(&key).await? {
+            Readability::Absent => return Err(ApiError::not_found(resource, name)),
+            Readability::Readable(stored) if is_decodable(&stored) => {
+                let why = format!(
+                    "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: unsafe \
+                     deletion is not allowed because the object is decodable from storage"
+                );
+                return Err(ApiError::conflict(resource, name, &why));
+            }
+            Readability::Readable(Stored { revision, .. }) | Readability::Corrupt(revision) => revision,
+            Readability::Unknown(why) => {
+                let message = format!("unsafe deletion is not allowed because the object may be intact: {why}");
+                return Err(ApiError::service_unavailable(message));
+            }
+        };
+        if dry_run {
+            return Ok(());
+        }
+        let begun = Instant::now();
+        let written = self.resource.delete(&key, revision).await;
+        self.record("delete", kind, begun, &written);
+        match written? {
+            Written::At(_) => Ok(()),
+            Written::Clash(None) => Err(ApiError::not_found(resource, name)),
+            Written::Clash(Some(_)) => Err(ApiError::stale(resource, name)),
+        }
     }
 
     async fn outcome(&self, kind: &Kind, bytes: &[u8], written: Written) -> Result<Swapped, ApiError> {

@@ -1,7 +1,8 @@
 //! `pods/eviction`: a delete that asks the pod's disruption budgets first.
 
+use api::field::{Error, Path};
 use api::selector::Selector;
-use api::{ApiError, meta};
+use api::{ApiError, ErrorList, meta};
 use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
 use apiserver_model::form::Form;
@@ -11,12 +12,14 @@ use apiserver_model::options::{Deletion, WriteOptions};
 use apiserver_request::request::Writer;
 use apiserver_storage::cache::Entry;
 use apiserver_storage::objects;
+use features::{Gate, Version};
 use http::StatusCode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::decode;
+use crate::verbs::corrupt_objects::UNSAFE_OPTION;
 use crate::write::update::{self, Owns, Rules, Target};
 use crate::write::{delete, managed_fields};
 
@@ -40,6 +43,12 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     managed_fields::own_transient(&call.transient(), Form::builtin(&row), &mut eviction).await?;
     let eviction = dynamic::ask(&call.transient(), Operation::Create, eviction, options.dry_run).await?;
     let given = &eviction["deleteOptions"];
+    if kind.features.is_on(Gate::AllowUnsafeMalformedObjectDeletion) && given[UNSAFE_OPTION] == true {
+        let why = "can not be set for pod eviction, try after removing the option";
+        let errors =
+            ErrorList::from_iter([Error::invalid(&Path::new("deleteOptions").child(UNSAFE_OPTION), true, why)]);
+        return Err(ApiError::invalid("policy", "Eviction", &info.name, &errors));
+    }
     // The query is that of a creation, and says nothing of how to delete.
     let mut deletion = Deletion::parse(given.to_string().as_bytes(), &Query::parse(""))?;
     deletion.dry_run |= options.dry_run;
@@ -164,7 +173,19 @@ async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -
         owns: Owns::Settled,
     };
     let now = meta::format_time(request.now);
-    update::update(api, writer, &target, &|old| spent(old, meta::name(pod), &now)).await.map(drop)
+    let spend = |old: &Value| {
+        spent(old, meta::name(pod), &now).map_err(|error| with_backlog_cause(kind.features.version(), error, old))
+    };
+    update::update(api, writer, &target, &spend).await.map(drop)
+}
+
+/// From 1.37 on, the 403 for too many pending evictions has a cause that tells it from an authorization failure.
+fn with_backlog_cause(version: Version, error: ApiError, budget: &Value) -> ApiError {
+    if version < Version::V1_37 || error.code() != 403 {
+        return error;
+    }
+    let why = "does not allow evicting pods currently: too many pending evictions not confirmed by PDB controller";
+    error.with_causes(vec![cause(budget, why)])
 }
 
 fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
@@ -213,18 +234,32 @@ fn obstacle(status: &Value) -> String {
     }
 }
 
-fn too_many(message: &str, budget: &Value, why: &str) -> ApiError {
-    let cause = StatusCause {
+fn cause(budget: &Value, why: &str) -> StatusCause {
+    StatusCause {
         reason: Some("DisruptionBudget".to_owned()),
         message: Some(format!("The disruption budget {} {why}", meta::name(budget))),
         field: None,
-    };
-    ApiError::new(429, "TooManyRequests", message).with_causes(vec![cause])
+    }
+}
+
+fn too_many(message: &str, budget: &Value, why: &str) -> ApiError {
+    ApiError::new(429, "TooManyRequests", message).with_causes(vec![cause(budget, why)])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn too_many_pending_evictions_have_a_cause_from_1_37_on() {
+        let pods = serde_json::Map::from_iter((0..=MAX_DISRUPTED).map(|nth| (nth.to_string(), json!("now"))));
+        let budget = json!({"metadata": {"name": "b"}, "status": {"disruptionsAllowed": 1, "disruptedPods": pods}});
+        let reason = |version| {
+            let error = with_backlog_cause(version, spent(&budget, "p", "now").expect_err("refused"), &budget);
+            error.into_status().details?.causes?.remove(0).reason
+        };
+        assert_eq!([reason(Version::V1_36), reason(Version::V1_37)], [None, Some("DisruptionBudget".to_owned())]);
+    }
 
     #[test]
     fn an_evicted_pod_says_so_once() {

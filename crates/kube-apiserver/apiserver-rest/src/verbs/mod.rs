@@ -2,6 +2,7 @@
 
 mod built_in_metrics;
 pub(crate) mod component_status;
+pub(crate) mod corrupt_objects;
 mod frames;
 mod list_encoding;
 mod list_options;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use registry::Changed;
 use serde_json::{Value, json};
 
-use super::read;
+use super::{corrupt_objects, read};
 use crate::call::Call;
 use crate::write::abridged::Abridged;
 use crate::write::deps::WriteDeps;
@@ -139,7 +139,11 @@ async fn make(
 pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
-    let options = Deletion::parse(&decode::delete_options(request).await?, &request.query)?;
+    let body = decode::delete_options(request).await?;
+    let options = Deletion::parse(&body, &request.query)?;
+    if corrupt_objects::is_unsafe_delete(call, &body) {
+        return Box::pin(corrupt_objects::unsafe_delete(call, &options)).await;
+    }
     let writer = Writer::of(request, options.dry_run);
     // An object that cannot be converted to the requested version must not be deleted through that version.
     if kind.converter.is_some() && kind.kept.is_some() {
@@ -166,7 +170,11 @@ fn success(kind: &Kind, name: &str, uid: &str) -> Value {
 /// Deletes what a list with the same query shows, and answers with that list.
 pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
-    let options = Deletion::parse(&decode::delete_options(request).await?, &request.query)?;
+    let body = decode::delete_options(request).await?;
+    let options = Deletion::parse(&body, &request.query)?;
+    if corrupt_objects::is_unsafe_delete(call, &body) {
+        return Err(corrupt_objects::not_for_collections());
+    }
     let writer = Writer::of(request, options.dry_run);
     let (mut page, failure) = (read::page(call).await?, OnceLock::new());
     if kind.is("scheduling.k8s.io", "priorityclasses") {

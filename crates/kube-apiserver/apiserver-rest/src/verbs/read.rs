@@ -14,10 +14,12 @@ use apiserver_storage::cache::{Cache, Entry, Listed, ResourceStore, Selection, S
 use apiserver_storage::{conversion, store};
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use base64::{DecodeError, Engine as _};
+use features::Features;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::corrupt_objects::{MAX_CAUSES, list_error};
 use super::{list_encoding, list_options, protobuf_list};
 use crate::call::Call;
 use crate::response::{self, Include};
@@ -33,12 +35,14 @@ pub(super) struct Read<'a> {
     pub resource: &'a ResourceStore,
     pub kind: &'a Kind,
     pub request: &'a Request,
+    pub features: Features,
 }
 
 pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     refuse_export(&request.query)?;
-    let entry = find(&Read { resource: &api.caches().resource(kind), kind, request }).await?;
+    let features = api.catalog().features;
+    let entry = find(&Read { resource: &api.caches().resource(kind), kind, request, features }).await?;
     let entry = entry.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
     if let Some(node) = response::wanted_message(call) {
         return Ok(response::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
@@ -56,7 +60,7 @@ pub(crate) fn refuse_export(query: &Query) -> Result<(), ApiError> {
 
 /// Reads one object, from the store if its cache lags or is still loading.
 pub(super) async fn find(read: &Read<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
-    let Read { resource, kind, request } = *read;
+    let Read { resource, kind, request, .. } = *read;
     let key = kind.key(&request.info.namespace, &request.info.name);
     let is_cached = match revision(&request.query)? {
         Some(0) => resource.check_ready().is_ok(),
@@ -189,7 +193,9 @@ pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
 
 async fn snapshot(call: &Call<'_>) -> Result<Snapshot, ApiError> {
     let Call { api, kind, request } = *call;
-    select(&Read { resource: &api.caches().resource(kind), kind, request }, api, api.paginates_version_zero()).await
+    let features = api.catalog().features;
+    select(&Read { resource: &api.caches().resource(kind), kind, request, features }, api, api.paginates_version_zero())
+        .await
 }
 
 /// Implements [`page`]. `webhooks` converts custom resources.
@@ -198,7 +204,7 @@ pub(super) async fn select(
     webhooks: &dyn WebhookTransport,
     paginates_version_zero: bool,
 ) -> Result<Snapshot, ApiError> {
-    let Read { resource, kind, request } = *read;
+    let Read { resource, kind, request, .. } = *read;
     let query = &request.query;
     list_options::check(query, false)?;
     let wanted = Selection::parse(&kind.row, &request.info.namespace, query)?;
@@ -262,9 +268,17 @@ async fn latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<
 fn cached(read: &Read<'_>, cache: &Cache, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
     // Read first: the list can only be newer than this.
     let progress = read.resource.feed().revision();
-    let mut page = cache.intact(|hole| selection.may_take(hole), || cache.snapshot(selection, None, limit))?;
+    let mut page = intact(read, cache, selection, || cache.snapshot(selection, None, limit))?;
     page.revision = page.revision.max(progress);
     Ok(page)
+}
+
+/// Runs `list`, unless the selection could include an unreadable object.
+fn intact<T>(read: &Read<'_>, cache: &Cache, selection: &Selection, list: impl Fn() -> T) -> Result<T, ApiError> {
+    cache.intact(|key| selection.may_take(key), list).map_err(|error| {
+        list_error(read.features, read.kind, read.resource.prefix(), &cache.corrupt_keys(selection, MAX_CAUSES))
+            .unwrap_or(error)
+    })
 }
 
 /// A list as of a revision: from the cache as far back as its events go, else from the store. It expires when the store is
@@ -283,7 +297,7 @@ async fn at_revision(
     }
     let reached = resource.feed().revision() >= revision;
     let list = || reached.then(|| cache.snapshot_at(selection, after.as_deref(), limit, revision)).flatten();
-    match cache.intact(|hole| selection.may_take(hole), list)? {
+    match intact(read, cache, selection, list)? {
         Some(listed) => Ok(listed),
         None => from_store(read, selection, after, revision, limit).await,
     }
@@ -311,7 +325,10 @@ async fn from_store(
             let key = stored.key.strip_prefix(base).unwrap_or_default();
             match decoded(kind, key, stored) {
                 Some(entry) if selection.matches(&entry) => items.push(entry),
-                None if selection.may_take(key) => return Err(kind.unreadable(key)),
+                None if selection.may_take(key) => {
+                    return Err(list_error(read.features, kind, base, &[key.to_owned()])
+                        .unwrap_or_else(|| kind.unreadable(key)));
+                }
                 _ => {}
             }
             if limit > 0 && items.len() == limit {

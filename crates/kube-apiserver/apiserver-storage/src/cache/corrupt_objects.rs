@@ -77,6 +77,11 @@ impl Cache {
         self.state.read().corrupt.contains(key)
     }
 
+    /// Returns the first `limit` keys of unreadable objects that the selection could include.
+    pub fn corrupt_keys(&self, selection: &Selection, limit: usize) -> Vec<String> {
+        self.state.read().corrupt.iter().filter(|key| selection.may_take(key)).take(limit).cloned().collect()
+    }
+
     /// What `read` finds in this cache, unless an unreadable object's key `concerns` it.
     pub fn intact<T>(&self, concerns: impl Fn(&str) -> bool, read: impl Fn() -> T) -> Result<T, ApiError> {
         loop {

@@ -14,7 +14,7 @@ use super::namespace_fence::NamespaceFence;
 use super::replay::Replay;
 use super::{Cache, Entry, RawChange, WatchLost};
 use crate::store::memory::MemoryStore;
-use crate::store::{Error, Page, Precondition, Store, Stored, Written, lease_location};
+use crate::store::{Error, Page, Precondition, Readability, Store, Stored, Written, lease_location};
 
 /// Resources of which any write may revoke a permission or a token, and those of which only a deletion may.
 pub(super) const DECISIVE: [&str; 7] =
@@ -190,6 +190,19 @@ impl ResourceStore {
         let fence = self.fence().await?;
         let (stored, _) = store.get(key).await.map_err(|e| self.class.response(&e))?;
         check_fence(store, fence).await.map(|()| stored)
+    }
+
+    /// Like [`Self::get`], but reports a value that cannot be read instead of failing.
+    pub(crate) async fn readability(&self, key: &str) -> Result<Readability, ApiError> {
+        let store = match &self.backend {
+            Backend::Etcd(store) => store,
+            Backend::Memory(memory) => {
+                return Ok(memory.lock().get(key).map_or(Readability::Absent, Readability::Readable));
+            }
+        };
+        let fence = self.fence().await?;
+        let found = store.readability(key).await.map_err(|e| self.class.response(&e))?;
+        check_fence(store, fence).await.map(|()| found)
     }
 
     /// Reads up to `limit` keys under `prefix`, from `start` on. Returns `None` if `revision` has been compacted.

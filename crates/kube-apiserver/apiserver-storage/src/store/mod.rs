@@ -15,6 +15,7 @@ pub(crate) mod memory;
 mod overrides;
 pub(crate) mod past;
 mod quota_pressure;
+mod readability;
 mod retry;
 mod separate;
 mod tunneled;
@@ -45,6 +46,7 @@ pub use self::encryption::SecretVerifier;
 pub use self::error::Error;
 pub use self::history::{HistoryStore, SegmentWrite};
 pub use self::overrides::Overrides;
+pub(crate) use self::readability::Readability;
 pub use self::watch::{Change, Changes, WatchEnd};
 
 /// Larger than any page of `PAGE` objects of the largest size etcd takes in one request (1.5 MiB) that occurs in practice.

@@ -18,7 +18,7 @@ use crate::outsider::file;
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const SECRET: &str = "/api/v1/namespaces/default/secrets/s";
 
-fn configure(dir: &TempDir, providers: &[&Value]) -> String {
+pub fn configure(dir: &TempDir, providers: &[&Value]) -> String {
     let resources = json!([{"resources": ["secrets"], "providers": providers}]);
     let all =
         json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources});
@@ -38,7 +38,7 @@ async fn rewrite(h: &Harness) -> Value {
     h.admin().put(SECRET, &secret).await.1["metadata"]["resourceVersion"].take()
 }
 
-async fn with_secret(flags: &[&str]) -> Harness {
+pub async fn with_secret(flags: &[&str]) -> Harness {
     let h = Harness::with_flags(flags).await;
     assert_eq!(
         h.admin().post(SECRETS, &json!({"metadata": {"name": "s"}, "stringData": {"k": "sesame"}})).await.0,
@@ -115,11 +115,22 @@ async fn an_undecryptable_secret_fails_only_the_reads_that_include_it_until_its_
     assert_eq!(c.get(SECRET).await.1["data"]["k"], "c2VzYW1l");
 }
 
-/// A plugin whose key is a byte to add, with its messages by hand: all fields are short.
 fn plugin(socket: &std::path::Path, key: Arc<AtomicU8>) {
+    failing_plugin(socket, key, Arc::new(|_| 0));
+}
+
+/// A plugin whose key is a byte to add, with its messages by hand: all fields are short.
+///
+/// `decrypt_status` returns the gRPC status of a Decrypt call for a key.
+pub fn failing_plugin(
+    socket: &std::path::Path,
+    key: Arc<AtomicU8>,
+    decrypt_status: Arc<dyn Fn(u8) -> u16 + Send + Sync>,
+) {
     let listener = tokio::net::UnixListener::bind(socket).expect("a socket");
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let (method, key) = (request.uri().path().to_owned(), key.load(Ordering::Relaxed));
+        let decrypt_status = decrypt_status.clone();
         async move {
             let asked = request.into_body().collect().await?.to_bytes();
             let first = asked.get(7..).map(|rest| &rest[..usize::from(asked[6])]).unwrap_or_default();
@@ -137,7 +148,8 @@ fn plugin(socket: &std::path::Path, key: Arc<AtomicU8>) {
                     .zip(1..)
                     .flat_map(|(field, tag)| [&[tag << 3 | 2, short(field.len())], &field[..]].concat()),
             );
-            let done = HeaderMap::from_iter([("grpc-status".parse().expect("a name"), 0.into())]);
+            let status = if method.ends_with("Decrypt") { decrypt_status(first[0]) } else { 0 };
+            let done = HeaderMap::from_iter([("grpc-status".parse().expect("a name"), status.into())]);
             let body = Full::<Bytes>::from([&[0, 0, 0, 0, short(message.len())], &message[..]].concat());
             Ok::<_, hyper::Error>(Response::new(body.with_trailers(async { Some(Ok(done)) })))
         }

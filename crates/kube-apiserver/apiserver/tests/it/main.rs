@@ -9,6 +9,7 @@ mod certificates;
 mod classes;
 mod compat;
 mod conversions;
+mod corrupt_objects;
 mod customs;
 mod egress;
 mod emulation;

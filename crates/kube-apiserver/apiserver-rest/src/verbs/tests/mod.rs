@@ -199,11 +199,14 @@ async fn get_and_list_need_only_the_resource_store() -> Result<(), ApiError> {
     let resource = &cluster.caches().resource(kind);
     for (name, expected) in [("a", Some(created)), ("c", None)] {
         let request = &request("GET", &format!("{PODS}/{name}"), "application/json", b"").await;
-        assert_eq!(read::find(&Read { resource, kind, request }).await?.map(|entry| entry.value()), expected);
+        assert_eq!(
+            read::find(&Read { resource, kind, request, features: kind.features }).await?.map(|entry| entry.value()),
+            expected
+        );
     }
     for (query, names, continues) in [("", "ab", false), ("limit=1", "a", true), ("labelSelector=!app", "b", false)] {
         let request = &request("GET", &format!("{PODS}?{query}"), "application/json", b"").await;
-        let page = read::select(&Read { resource, kind, request }, &cluster, false).await?;
+        let page = read::select(&Read { resource, kind, request, features: kind.features }, &cluster, false).await?;
         let found: String = page.items.map(|entry| entry.name().to_owned()).collect();
         assert_eq!((&*found, page.next_after.is_some()), (names, continues), "{query}");
     }

@@ -83,6 +83,15 @@ struct Envelope {
     source_type: i32,
 }
 
+impl Envelope {
+    fn open(&self, store_key: &str, seed: &Seed) -> Result<Vec<u8>, String> {
+        match self.data.split_at_checked(SEED) {
+            Some((info, sealed)) if self.source_type == DERIVED => derive(seed, info)?.open(store_key, sealed),
+            _ => Cipher::gcm(seed)?.open(store_key, &self.data),
+        }
+    }
+}
+
 pub struct Kms {
     channel: Channel,
     timeout: Duration,
@@ -153,15 +162,32 @@ impl Kms {
     /// With whether the plugin has another key by now.
     pub async fn open(&self, store_key: &str, value: &[u8]) -> Result<(Vec<u8>, bool), String> {
         let envelope = Envelope::decode(value).map_err(|error| error.to_string())?;
-        let seed = self.unwrap(&envelope).await?;
-        let plain = match envelope.data.split_at_checked(SEED) {
-            Some((info, sealed)) if envelope.source_type == DERIVED => derive(&seed, info)?.open(store_key, sealed)?,
-            _ => Cipher::gcm(&seed)?.open(store_key, &envelope.data)?,
-        };
+        let plain = envelope.open(store_key, &self.unwrap(&envelope).await?)?;
         Ok((plain, self.current.lock().as_ref().is_none_or(|(wrapped, ..)| wrapped.key_id != envelope.key_id)))
     }
 
-    async fn unwrap(&self, of: &Envelope) -> Result<Seed, String> {
+    /// Returns whether a value can be decrypted. Fails if an outage of the plugin or its key service may be why not.
+    pub async fn can_open(&self, store_key: &str, value: &[u8]) -> Result<bool, String> {
+        let Ok(envelope) = Envelope::decode(value) else { return Ok(false) };
+        self.check_round_trip().await?;
+        match self.unwrap(&envelope).await {
+            Ok(seed) => Ok(envelope.open(store_key, &seed).map(Zeroizing::new).is_ok()),
+            Err(failure) if failure.is_transient => Err(failure.message),
+            // Plugins use the same error code for a lost key and for an outage of their key service.
+            Err(_) => self.check_round_trip().await.map(|()| false),
+        }
+    }
+
+    /// Checks that the plugin can encrypt and decrypt right now.
+    async fn check_round_trip(&self) -> Result<(), String> {
+        let probe = random(SEED)?;
+        let Wrapped { ciphertext, key_id, annotations } =
+            self.call("Encrypt", Plain { plaintext: probe.clone(), uid: uid() }).await?;
+        let plain: Plain = self.call("Decrypt", Unwrap { ciphertext, uid: uid(), key_id, annotations }).await?;
+        if plain.plaintext == probe { Ok(()) } else { Err("the KMS plugin decrypts to the wrong value".to_owned()) }
+    }
+
+    async fn unwrap(&self, of: &Envelope) -> Result<Seed, CallFailure> {
         if let Some(known) = self.seeds.lock().get(&of.source) {
             return Ok(known.clone());
         }
@@ -222,17 +248,41 @@ impl Kms {
         &self,
         name: &str,
         asked: impl Message + 'static,
-    ) -> Result<A, String> {
+    ) -> Result<A, CallFailure> {
         let path = PathAndQuery::try_from(format!("/v2.KeyManagementService/{name}")).expect("the names are ours");
         let mut grpc = tonic::client::Grpc::new(self.channel.clone());
         let answer = async {
-            grpc.ready().await.map_err(|error| error.to_string())?;
+            grpc.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
             let answer = grpc.unary(tonic::Request::new(asked), path, tonic_prost::ProstCodec::default()).await;
-            answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+            answer.map(tonic::Response::into_inner)
         };
-        let answer = tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err("timed out".to_owned()));
-        answer.map_err(|why| format!("KMS plugin call {name} failed: {why}"))
+        let answer = tokio::time::timeout(self.timeout, answer).await;
+        answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("timed out"))).map_err(|status| CallFailure {
+            message: format!("KMS plugin call {name} failed: {}", status.message()),
+            is_transient: is_transient(&status),
+        })
     }
+}
+
+struct CallFailure {
+    message: String,
+    is_transient: bool,
+}
+
+impl From<CallFailure> for String {
+    fn from(failure: CallFailure) -> Self {
+        failure.message
+    }
+}
+
+fn is_transient(status: &tonic::Status) -> bool {
+    use tonic::Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unauthenticated, Unavailable};
+    // Only an error of the connection has a source.
+    std::error::Error::source(status).is_some()
+        || matches!(
+            status.code(),
+            Aborted | Cancelled | DeadlineExceeded | ResourceExhausted | Unauthenticated | Unavailable
+        )
 }
 
 fn uid() -> String {

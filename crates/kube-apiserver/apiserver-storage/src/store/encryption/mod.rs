@@ -127,6 +127,19 @@ impl Encryption {
         Ok(sealed.map(|sealed| [prefix.as_bytes(), &sealed].concat()))
     }
 
+    /// After [`Self::open`] has failed, checks that no KMS outage is the reason. Returns the outage as an error.
+    pub async fn confirm_undecryptable(&self, stored: &Stored) -> Result<(), String> {
+        let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
+        for (prefix, provider) in self.providers(&rules.0, &stored.key) {
+            if let (Provider::Kms(kms), Some(sealed)) = (provider, stored.value.strip_prefix(prefix.as_bytes()))
+                && kms.can_open(&stored.key, sealed).await?
+            {
+                return Err("the KMS plugin failed only briefly".to_owned());
+            }
+        }
+        Ok(())
+    }
+
     pub async fn open(&self, stored: &mut Stored) -> Result<(), Error> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
         let mut why = None;
