@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use flate2::Compression;
 use flate2::write::GzEncoder;
+use flate2::{Compression, Crc};
 use http_body::Frame;
 
 use super::reply::BoxError;
@@ -47,11 +47,54 @@ impl<I: Iterator<Item = Bytes> + Unpin> http_body::Body for GzipBody<I> {
     }
 }
 
+/// Compresses one chunk of a stream as a gzip member. Members can be concatenated, and need no state between them.
+///
+/// Each ends with two empty blocks. If the data were in the last block, Go's reader would hold it back until the next
+/// member begins.
+///
+/// # Errors
+/// Fails only if the compressor does.
+pub fn member(chunk: &[u8]) -> std::io::Result<Bytes> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(chunk)?;
+    encoder.flush()?;
+    encoder.finish().map(Bytes::from)
+}
+
+/// Like [`member`], without compression. Setting up a compressor would cost more than sending a small chunk as it is.
+pub fn stored_member(chunk: &[u8]) -> Bytes {
+    const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+    const EMPTY_BLOCKS: [u8; 10] = [0, 0, 0, 0xff, 0xff, 1, 0, 0, 0xff, 0xff];
+    const OVERHEAD: usize = 40;
+    let (mut member, mut crc) = (Vec::with_capacity(chunk.len() + OVERHEAD), Crc::new());
+    member.extend(HEADER);
+    for block in chunk.chunks(u16::MAX.into()) {
+        let length = u16::try_from(block.len()).expect("cut to this length");
+        member.push(0);
+        member.extend([length.to_le_bytes(), (!length).to_le_bytes()].as_flattened());
+        member.extend_from_slice(block);
+    }
+    member.extend(EMPTY_BLOCKS);
+    crc.update(chunk);
+    member.extend([crc.sum().to_le_bytes(), crc.amount().to_le_bytes()].as_flattened());
+    member.into()
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Read;
 
     use super::*;
+
+    #[test]
+    fn members_of_both_sorts_form_one_stream() {
+        let (long, short) = (vec![7; 70_000], b"event");
+        let members = [member(&long).expect("compresses"), stored_member(&long), stored_member(short)];
+        assert!(members[0].len() < 1000);
+        let mut unpacked = Vec::new();
+        flate2::read::MultiGzDecoder::new(&members.concat()[..]).read_to_end(&mut unpacked).expect("decompresses");
+        assert_eq!(unpacked, [&long[..], &long, short].concat());
+    }
 
     #[test]
     fn what_goes_in_comes_out() {

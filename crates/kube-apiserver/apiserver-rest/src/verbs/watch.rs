@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::ApiError;
+use apiserver_model::http::gzip;
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::{BoxError, Reply};
 use apiserver_model::http::revocable::Revocable;
@@ -18,7 +19,9 @@ use apiserver_storage::cache::{Entry, Event, Feed, Items, Selection, Start, Watc
 use apiserver_storage::conversion;
 use apiserver_storage::objects::Storage;
 use bytes::Bytes;
+use features::Gate;
 use futures::{FutureExt as _, Stream};
+use http::{HeaderValue, header};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
@@ -29,6 +32,7 @@ use crate::websocket;
 
 /// Of the initial objects that are converted and encoded at once, but for the last.
 const BATCH_BYTES: usize = 64 << 10;
+const HTTP2_FRAME_BYTES: usize = 16 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Connections are spread over this many moments of the bookmark interval.
 const BOOKMARK_SLOTS: u32 = 600;
@@ -153,7 +157,16 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
                     session.initial = Some(Revocable::until(due, initial));
                 }
             }
-            Ok(Reply::stream(content_type, session.stream(websocket::is_asked_for(&request.headers))))
+            let may_compress = options.initial_end && api.catalog().features.is_on(Gate::WatchListCompression);
+            Ok(if websocket::is_asked_for(&request.headers) {
+                Reply::stream(content_type, session.stream(Chunks::Messages))
+            } else if may_compress && request.accept.gzip {
+                Reply::stream(content_type, session.stream(Chunks::Gzip))
+                    .with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))
+                    .with(header::VARY, HeaderValue::from_static("Accept-Encoding"))
+            } else {
+                Reply::stream(content_type, session.stream(Chunks::Plain))
+            })
         }
         Err(lost) => {
             let frame = encoder.lost(&lost);
@@ -173,14 +186,13 @@ fn first_few(entries: &mut Items) -> Vec<Arc<Entry>> {
     batch
 }
 
-/// Appends waiting frames up to the size of one HTTP/2 frame. A copy costs less than sending each by itself.
-fn joined(first: Bytes, waiting: &mut std::collections::VecDeque<Bytes>) -> Bytes {
-    const MAX_BYTES: usize = 16 << 10;
+/// Appends waiting frames up to `max_bytes`. A copy costs less than sending each by itself.
+fn joined(first: Bytes, waiting: &mut std::collections::VecDeque<Bytes>, max_bytes: usize) -> Bytes {
     let sizes = waiting.iter().scan(first.len(), |bytes, frame| {
         *bytes += frame.len();
         Some(*bytes)
     });
-    match sizes.take_while(|bytes| *bytes <= MAX_BYTES).count() {
+    match sizes.take_while(|bytes| *bytes <= max_bytes).count() {
         0 => first,
         count => Vec::from_iter(std::iter::once(first).chain(waiting.drain(..count))).concat().into(),
     }
@@ -196,6 +208,16 @@ fn next_bookmark(slot: u32, now: Instant) -> Instant {
 /// Like [`next_bookmark`], but a new watch first gets at least half an interval without one.
 fn first_bookmark(slot: u32, now: Instant) -> Instant {
     Some(next_bookmark(slot, now)).filter(|at| *at >= now + BOOKMARK_INTERVAL / 2).unwrap_or(now + BOOKMARK_INTERVAL)
+}
+
+/// How frames become the chunks of the response.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Chunks {
+    Plain,
+    /// Each frame is one WebSocket message, and is neither joined nor cut.
+    Messages,
+    /// Each chunk is a gzip member. Only the initial objects are compressed, since later events go to many watchers.
+    Gzip,
 }
 
 /// One watch in progress.
@@ -259,19 +281,24 @@ impl Session {
         }
     }
 
-    /// `whole`: each frame is a message, and cannot come in pieces.
-    fn stream(self, whole: bool) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
+    fn stream(self, chunks: Chunks) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
         futures::stream::unfold((Box::new(self), None::<PendingFrame>), move |(mut session, last)| async move {
             drop(last);
             let mut frame = session.frame().await?;
-            if !whole {
-                frame = joined(frame, &mut session.ready);
+            let compresses = chunks == Chunks::Gzip && session.initial.is_some();
+            if chunks != Chunks::Messages {
+                frame = joined(frame, &mut session.ready, if compresses { BATCH_BYTES } else { HTTP2_FRAME_BYTES });
+                if let Some(rest) = stall::cut(&mut frame) {
+                    session.ready.push_front(rest);
+                }
             }
-            if !whole && let Some(rest) = stall::cut(&mut frame) {
-                session.ready.push_front(rest);
-            }
+            let chunk = match chunks {
+                Chunks::Gzip if compresses => gzip::member(&frame).map_err(BoxError::from),
+                Chunks::Gzip => Ok(gzip::stored_member(&frame)),
+                Chunks::Plain | Chunks::Messages => Ok(frame),
+            };
             let handed = PendingFrame::within(session.request_timeout);
-            Some((Ok(frame), (session, Some(handed))))
+            Some((chunk, (session, Some(handed))))
         })
     }
 
@@ -392,7 +419,7 @@ mod tests {
     fn small_frames_are_joined_in_order() {
         let large = Bytes::from(vec![0; 16 << 10]);
         let mut waiting = ["b".into(), "c".into(), large.clone(), "d".into()].into();
-        assert_eq!(joined("a".into(), &mut waiting), "abc");
+        assert_eq!(joined("a".into(), &mut waiting, HTTP2_FRAME_BYTES), "abc");
         assert_eq!(waiting, [large, "d".into()]);
     }
 }
