@@ -10,6 +10,7 @@ use features::fields::{self, Found};
 use serde_json::{Error, Value};
 
 use crate::strategy::{Context, Decoded, Erased};
+use crate::{pod_level_resources, versioned};
 
 pub(crate) struct Gated {
     features: Features,
@@ -27,6 +28,19 @@ impl Gated {
         Self { features, kind, rules }
     }
 
+    fn defers_pod_level_defaults(&self) -> bool {
+        self.kind == "Pod" && self.features.is_on(features::Gate::PodLevelResourcesFixDefaulting)
+    }
+
+    /// Restores the pod fields that older clients drop. Returns whether it restored any.
+    fn keep_omitted(&self, new: &mut Value, old: &Value, ctx: &Context) -> bool {
+        if ctx.status {
+            self.kind == "Pod" && versioned::keep_claim_statuses(self.features, new, old)
+        } else {
+            self.defers_pod_level_defaults() && pod_level_resources::keep_if_omitted(new, old)
+        }
+    }
+
     fn newer(&self, object: &Value) -> Vec<Found> {
         let mut found = fields::find(self.kind, object);
         found.retain(|field| field.is_newer);
@@ -42,6 +56,7 @@ impl Gated {
         if ctx.status {
             return;
         }
+        versioned::validate(self.features, self.kind, new, old, errors);
         let (now, before) = (self.newer(new), old.map(|old| self.newer(old)).unwrap_or_default());
         for field in now.iter().filter(|field| !before.contains(field)) {
             validate_value(field, errors);
@@ -76,13 +91,21 @@ impl Erased for Gated {
         let is_on = |field: &Found| self.features.is_named_on(field.gate);
         let (on, off): (Vec<_>, Vec<_>) = fields::find(self.kind, object).into_iter().partition(is_on);
         off.iter().for_each(|field| field.remove(object));
+        let sent = self.defers_pod_level_defaults().then(|| object["spec"].get("resources").cloned()).flatten();
         self.rules.default_with(object, decoded)?;
+        if let Some(sent) = sent {
+            pod_level_resources::undo_defaults(object, &sent);
+            decoded.forget_new();
+        }
         on.iter().filter(|field| field.is_newer).for_each(|field| field.restore(object));
         Ok(())
     }
 
     fn prepare_create_with(&self, object: &mut Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         let newer = self.newer(object);
+        if self.defers_pod_level_defaults() && pod_level_resources::apply_defaults(object)? {
+            decoded.forget_new();
+        }
         self.rules.prepare_create_with(object, ctx, decoded)?;
         for field in newer {
             // Only a Node is created with its status.
@@ -101,6 +124,9 @@ impl Erased for Gated {
         let is_written = |field: &Found| field.is_in_status() == ctx.status;
         let (written, ignored): (Vec<_>, Vec<_>) = self.newer(new).into_iter().partition(is_written);
         ignored.iter().for_each(|field| field.remove(new));
+        if self.keep_omitted(new, old, ctx) {
+            decoded.forget_new();
+        }
         self.rules.prepare_update_with(new, old, ctx, decoded)?;
         let kept = self.newer(old).into_iter().filter(|field| !is_written(field));
         kept.chain(written).for_each(|field| field.restore(new));

@@ -13,12 +13,14 @@ pub mod kinds;
 pub mod limits;
 mod overwrite;
 pub mod pod_amounts;
+pub mod pod_level_resources;
 pub mod pod_security;
 pub mod quota;
 mod ratchet;
 mod selinux_policy;
 pub mod strategy;
 pub mod validation;
+mod versioned;
 pub mod warnings;
 
 pub use decode::unowned_metadata;

@@ -33,6 +33,7 @@ gates! {
     MemoryQoS: ON_IN_1_37,
     PersistentVolumeClaimUnusedSinceTime: ON_IN_1_37,
     PodCertificateRequest: ON_IN_1_37,
+    PodLevelResourcesFixDefaulting: ON_IN_1_37,
     PodsAPI: ON_IN_1_37,
     SELinuxMount: ON_IN_1_37,
     StorageCapacityScoring: ON_IN_1_37,

@@ -1,8 +1,8 @@
 //! `pods/binding` and the old `bindings`: a pod gets its node, once.
 
-use api::field::Path;
+use api::field::{Error, Path};
 use api::status::GroupResource;
-use api::{ApiError, meta, objectmeta};
+use api::{ApiError, ErrorList, meta, names, objectmeta};
 use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
 use apiserver_model::catalog::Kind;
@@ -12,6 +12,7 @@ use apiserver_model::options::WriteOptions;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects::{self, Storage};
 use apiserver_storage::store::Written;
+use features::Version;
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -62,6 +63,9 @@ async fn bind(
     let binding = &dynamic::ask(&call.transient(), Operation::Create, binding.clone(), options.dry_run).await?;
     check_target(binding)?;
     check_labels(binding)?;
+    if pods.features.version() >= Version::V1_37 {
+        check_node_name(binding)?;
+    }
     let now = meta::format_time(request.now);
     let target = Target {
         kind: pods,
@@ -114,6 +118,13 @@ fn check_target(binding: &Value) -> Result<(), ApiError> {
         ));
     }
     Ok(())
+}
+
+fn check_node_name(binding: &Value) -> Result<(), ApiError> {
+    let node = binding["target"]["name"].as_str().unwrap_or_default();
+    let invalid = |why: String| Error::invalid(&Path::new("target.name"), node, &why);
+    let errors = ErrorList::from_iter(names::dns_1123_subdomain(node).into_iter().map(invalid));
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Binding", meta::name(binding), &errors)) }
 }
 
 /// They become the pod's, which is not validated again.

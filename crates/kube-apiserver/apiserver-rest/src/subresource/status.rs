@@ -5,8 +5,10 @@ use apiserver_model::http::reply::Reply;
 use apiserver_model::options::WriteOptions;
 use apiserver_model::{object, validation};
 use apiserver_request::request::Writer;
+use features::Gate;
 use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
+use registry::pod_level_resources;
 use registry::validation::pod_resize::pod_resize;
 use serde_json::Value;
 
@@ -27,7 +29,17 @@ pub async fn resize(call: &Call<'_>) -> Result<Reply, ApiError> {
     if call.request.info.verb == "get" {
         return read::get(call).await;
     }
-    change(call, Part { fold: resized, check: &check_resize }).await
+    let has_late_defaults = call.kind.features.is_on(Gate::PodLevelResourcesFixDefaulting);
+    change(call, Part { fold: if has_late_defaults { resized_with_defaults } else { resized }, check: &check_resize })
+        .await
+}
+
+fn resized_with_defaults(old: &Value, new: &Value) -> Value {
+    let mut out = resized(old, new);
+    pod_level_resources::keep_if_omitted(&mut out, old);
+    // `check_resize` reports a pod that cannot be decoded.
+    let _ = pod_level_resources::apply_defaults(&mut out);
+    out
 }
 
 /// The old pod with the resources of the new one; whatever else is told to change stays as it is.

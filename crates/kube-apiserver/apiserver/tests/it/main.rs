@@ -64,6 +64,7 @@ mod streams;
 mod unheard;
 mod upstream_details;
 mod verbs;
+mod version_1_37;
 mod versions;
 mod watches;
 mod z_pages;

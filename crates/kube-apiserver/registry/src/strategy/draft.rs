@@ -36,6 +36,13 @@ pub struct Decoded {
     pub(super) conversions: Conversions,
 }
 
+impl Decoded {
+    /// Makes the next step decode the new object again, after an edit of its tree.
+    pub(crate) fn forget_new(&mut self) {
+        self.new = None;
+    }
+}
+
 /// The object of one attempt to write. It dereferences to its JSON tree, which is what gets stored.
 ///
 /// Every step of one draft must be given the same strategy, stored object and context. The steps fail if the tree does
