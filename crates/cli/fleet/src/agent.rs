@@ -186,7 +186,7 @@ impl Agent {
         let (next, own) = match installation.work(&order.action) {
             Ok(Work::Nothing) => (Phase::Done, None),
             Ok(Work::Apply { package, .. }) => (Phase::Waiting, package),
-            Ok(Work::Rollback { .. }) => (Phase::Waiting, None),
+            Ok(Work::Rollback { .. } | Work::Move { .. }) => (Phase::Waiting, None),
             Err(error) => return state.enter(Phase::Failed, &format!("{error:#}")),
         };
         // A control-plane node serves the packages of all hosts.

@@ -15,6 +15,7 @@ use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
 use host_setup::system::{self, systemctl};
 use jiff::{SignedDuration, Timestamp};
+use version_move::{Move, choice};
 
 use crate::host::Host;
 use crate::local::{self, AGENT_UNIT, PACKAGES, State, Trust};
@@ -45,11 +46,14 @@ enum Command {
     /// Upgrade or reconfigure all hosts: control-plane nodes one at a time, then workers in batches
     Apply {
         /// Release tarballs or .deb files of one version, one for each architecture and format in the cluster
-        #[arg(required_unless_present = "config")]
+        #[arg(required_unless_present_any = ["config", "kubernetes_version"])]
         packages: Vec<PathBuf>,
         /// Configuration file to apply to all hosts; its InitConfiguration is ignored [default: hosts keep their settings]
         #[arg(long)]
         config: Option<PathBuf>,
+        /// Move the cluster to this Kubernetes version, v1.36 or v1.37, once all hosts run the same release
+        #[arg(long, value_name = "VERSION", conflicts_with_all = ["packages", "config", "allow_downgrade", "no_wait"])]
+        kubernetes_version: Option<String>,
         /// Accept packages that are older than the running release, without the checks of a rollback
         #[arg(long)]
         allow_downgrade: bool,
@@ -139,7 +143,8 @@ impl Fleet {
                 enable(&pin)
             }
             Command::Disable => disable(&*host),
-            Command::Apply { packages, config, allow_downgrade, options } => {
+            Command::Apply { kubernetes_version: Some(version), options, .. } => move_to(&*host, &version, options),
+            Command::Apply { packages, config, allow_downgrade, options, .. } => {
                 apply(&*host, &packages, config.as_deref(), &Options { allow_downgrade, ..options })
             }
             Command::Rollback { earlier, options } => roll_back(&*host, earlier, &options),
@@ -254,6 +259,41 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Op
         print!("Changes on this host:\n{}", diff.context("invalid configuration")?);
     }
     options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Apply(change), paths)
+}
+
+/// Needs up to two orders, because no daemon may be newer than an API server: control-plane nodes finish in the second.
+fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<()> {
+    let target = choice::requested(Some(version))?.context("--kubernetes-version must be a version, such as v1.37")?;
+    let (pin, stored) = (Trust::read()?.pin, version_move::stored::fetch(&host.connect()?)?);
+    if let Some(report) =
+        Move::plan(host.for_move(), Some([stored, target]))?.map(|it| it.check()).transpose()?.flatten()
+    {
+        print!("{}", report.risks());
+    }
+    let (action, status) = (Action::Move { to: target.to_string() }, Status::fetch(host, &pin)?);
+    let has_work = |status: &Status| plan::make(&pin, &action, &status.nodes).has_work;
+    options.order(host, &pin, &status, action.clone(), &[])?;
+    if options.dry_run {
+        return Ok(());
+    }
+    if !has_work(&status) && stored != target {
+        // This cancels a move that failed on its first host.
+        options.key.read_pinned(&pin)?;
+        ensure!(options.yes || confirm()?, "the Kubernetes version was not changed");
+        version_move::stored::store(&host.connect()?, target)?;
+    }
+    let status = Status::fetch(host, &pin)?;
+    if has_work(&status) {
+        Options { yes: true, ..options }.order(host, &pin, &status, action.clone(), &[])?;
+    }
+    let left = version_move::unmoved(host.for_move(), target)?;
+    ensure!(
+        left.is_empty(),
+        "the move is not finished on {}: run `kubeadm upgrade node` on the hosts that were skipped, and then this again",
+        left.join(", ")
+    );
+    println!("The cluster runs Kubernetes {target}.");
+    Ok(())
 }
 
 fn roll_back(host: &dyn Host, earlier: bool, options: &Options) -> anyhow::Result<()> {

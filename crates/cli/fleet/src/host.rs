@@ -17,4 +17,6 @@ pub trait Host: Send + Sync {
     fn control_planes(&self, api: &Api) -> anyhow::Result<BTreeMap<String, IpAddr>>;
     /// Fails on a control-plane node unless all store members are healthy.
     fn check_store(&self) -> anyhow::Result<()>;
+    /// The same host, for changing the Kubernetes version.
+    fn for_move(&self) -> &dyn version_move::Host;
 }

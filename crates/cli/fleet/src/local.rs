@@ -74,6 +74,7 @@ impl Trust {
             release,
             is_interrupted,
             lacks_wireguard: *LACKS_WIREGUARD,
+            kubernetes: version_move::host_state(),
         }
     }
 }

@@ -130,7 +130,7 @@ impl Order {
     pub fn packages(&self) -> &[Package] {
         match &self.action {
             Action::Apply(change) => &change.packages,
-            Action::Rollback { .. } | Action::Cancel => &[],
+            Action::Rollback { .. } | Action::Move { .. } | Action::Cancel => &[],
         }
     }
 }
@@ -151,6 +151,10 @@ pub enum Action {
     /// Undoes the change with this [`Change::id`] on the hosts where it was the last one.
     Rollback {
         change: String,
+    },
+    /// Moves each host towards a Kubernetes version, such as `1.37`, as far as the other hosts allow.
+    Move {
+        to: String,
     },
     /// Only supersedes earlier orders.
     Cancel,

@@ -98,6 +98,7 @@ fn enables_wireguard(config: &str) -> bool {
 fn describe(work: &Work<'_>) -> String {
     match work {
         Work::Nothing => "nothing to do".to_owned(),
+        Work::Move { to } => format!("move to Kubernetes {to}"),
         Work::Rollback { to } => format!("roll back to {to}"),
         Work::Apply { package, version, config } => {
             let settings = if config.is_some() { " with the new configuration" } else { "" };

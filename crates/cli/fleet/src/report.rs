@@ -49,6 +49,8 @@ pub struct Installation {
     pub is_interrupted: bool,
     /// Whether the kernel is known to lack WireGuard.
     pub lacks_wireguard: bool,
+    /// See [`version_move::host_state`]. It is empty in releases that have only one version.
+    pub kubernetes: String,
     /// The ordered change that `kubeadm upgrade rollback` would undo.
     pub last_change: Option<Applied>,
 }
@@ -73,6 +75,9 @@ pub enum Work<'a> {
     Rollback {
         to: &'a str,
     },
+    Move {
+        to: &'a str,
+    },
 }
 
 impl Installation {
@@ -83,6 +88,14 @@ impl Installation {
             Action::Rollback { change } => {
                 let applied = self.last_change.as_ref().filter(|applied| applied.change == *change);
                 return Ok(applied.map_or(Work::Nothing, |applied| Work::Rollback { to: &applied.from }));
+            }
+            Action::Move { to } if self.kubernetes == *to => return Ok(Work::Nothing),
+            Action::Move { to } => {
+                ensure!(!self.kubernetes.is_empty(), "it runs an older release: upgrade it first");
+                // `kubeadm upgrade apply` would also start the installed package, which nobody ordered.
+                let is_running = self.release.rsplit_once('-').is_some_and(|(it, _)| it == self.package_version);
+                ensure!(is_running && !self.is_interrupted, "it does not run its installed package: upgrade it first");
+                return Ok(Work::Move { to });
             }
             Action::Cancel => return Ok(Work::Nothing),
         };
@@ -107,6 +120,22 @@ impl Installation {
 pub mod tests {
     use super::*;
     use crate::order::Change;
+
+    #[test]
+    fn a_host_moves_only_with_the_release_that_it_runs() {
+        let action = Action::Move { to: "1.37".into() };
+        for (kubernetes, package, expected) in [
+            ("1.36", "1", Some(Work::Move { to: "1.37" })),
+            ("1.37 (partly)", "1", Some(Work::Move { to: "1.37" })),
+            ("1.37", "2", Some(Work::Nothing)),
+            ("1.36", "2", None),
+            ("", "1", None),
+        ] {
+            let (kubernetes, release) = (kubernetes.into(), "1-0a0a0a0a".into());
+            let host = Installation { kubernetes, release, package_version: package.into(), ..Installation::default() };
+            assert_eq!(host.work(&action).ok(), expected, "{host:?}");
+        }
+    }
 
     pub fn installation(format: Format, architecture: &str, installed: &str) -> Installation {
         let (architecture, package_version) = (architecture.to_owned(), installed.to_owned());

@@ -53,6 +53,7 @@ impl Status {
                 change.version.as_ref().map_or("The reconfiguration".to_owned(), |to| format!("The upgrade to {to}"))
             }
             Action::Rollback { .. } => "The rollback".to_owned(),
+            Action::Move { to } => format!("This pass of the move to Kubernetes {to}"),
             Action::Cancel => "The last order".to_owned(),
         };
         match progress {

@@ -117,6 +117,10 @@ impl Step<'_> {
                 }
                 self.kubeadm(&["upgrade", "rollback"])
             }
+            (Work::Move { to }, _) => {
+                self.announce(&format!("moving to Kubernetes {to}"))?;
+                self.kubeadm(&["upgrade", "apply", &format!("v{to}"), "--yes", "--ignore-stored-config"])
+            }
             _ => Ok(()),
         }
     }

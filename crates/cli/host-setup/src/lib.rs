@@ -30,6 +30,7 @@ pub mod runtime;
 pub mod security;
 pub mod store_client;
 pub mod stored_config;
+pub mod subnets;
 pub mod system;
 pub mod table;
 pub mod volumes;

@@ -120,7 +120,9 @@ impl Daemon {
         let (ours, added) = (self.flags)(host);
         let ours = ours.without(|name| added.iter().any(|arg| arg.name == name));
         let ours = ours.args().map(|arg| arg.to_string_lossy().into_owned());
-        let all: Vec<String> = ours.chain(added.iter().map(flag)).collect();
+        // The version comes first, where `version-move` replaces it.
+        let version = host.kubernetes_versions.argument(self.name).into_iter();
+        let all: Vec<String> = version.chain(ours).chain(added.iter().map(flag)).collect();
         for arg in &all {
             let is_plain = !arg.contains(|c: char| c.is_whitespace() || "\"'\\".contains(c));
             ensure!(is_plain, "{}: argument {arg:?} must not contain whitespace, quotes or backslashes", self.name);
@@ -132,6 +134,13 @@ impl Daemon {
 /// Go takes a truth as Python writes it, too.
 fn flag(Arg { name, value }: &Arg) -> String {
     format!("--{name}={}", if value == "True" || value == "False" { value.to_lowercase() } else { value.clone() })
+}
+
+/// Returns the user's settings that can depend on the Kubernetes version.
+pub fn settings(host: &Host) -> version_move::Settings {
+    let added =
+        |name: &str| of(host).filter(|it| it.name == name).flat_map(|it| (it.flags)(host).1).map(flag).collect();
+    version_move::Settings::new(added, host.kubelet.clone())
 }
 
 /// What is in a release beside its programs.
@@ -295,6 +304,22 @@ mod tests {
         let has_file = |name| with(name, "x").expect("flags").contains("authentication-config");
         assert!(has_file("oidc-client-id") && !has_file("anonymous-auth"));
         assert!(with("a", "b --c").is_err() && with("a", "'").is_err());
+    }
+
+    #[test]
+    fn a_move_writes_the_files_that_a_new_release_would_have() -> anyhow::Result<()> {
+        let (mut host, dir) = (host(true), tempfile::tempdir()?);
+        files(&host)?.iter().try_for_each(|(name, text)| std::fs::write(dir.path().join(name), text))?;
+        for (api_server, others, flags) in [("1.37", "1.36", 1), ("1.37", "1.37", 5), ("1.36", "1.36", 0)] {
+            host.kubernetes_versions = serde_json::from_value(json!({"apiServer": api_server, "others": others}))?;
+            version_move::configure(dir.path(), host.kubernetes_versions)?;
+            let all = files(&host)?;
+            assert_eq!(all.values().filter(|text| text.contains("--emulated-version=1.37")).count(), flags);
+            for (name, text) in all {
+                assert_eq!(std::fs::read_to_string(dir.path().join(name))?, text);
+            }
+        }
+        Ok(())
     }
 
     #[test]

@@ -180,6 +180,12 @@ const CHECKS: &[Check] = &[
         "fix Store and APIServers first; if they pass, check the load balancer or virtual IP in front of the API servers",
     ),
     check(
+        "KubernetesVersion",
+        When::Running,
+        |host| version_move::diagnose(host, &peers::api(host)?),
+        "run `kubeadm upgrade node` on each node, and then again on the control-plane nodes",
+    ),
+    check(
         "Reach",
         When::Running,
         peers::reach,

@@ -29,4 +29,8 @@ impl fleet::Host for Host {
     fn check_store(&self) -> anyhow::Result<()> {
         if self.has_store() { doctor::store(self).map(drop) } else { Ok(()) }
     }
+
+    fn for_move(&self) -> &dyn version_move::Host {
+        self
+    }
 }

@@ -40,8 +40,8 @@ mod sa_rotation;
 mod sealed;
 mod shared;
 mod step;
-mod subnets;
 mod token;
+mod version_host;
 mod virtual_ip;
 
 pub use compat::*;

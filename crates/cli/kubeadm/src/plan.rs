@@ -204,17 +204,19 @@ impl Plan {
     pub fn switch(host: &Host, from: Option<String>, to: &str) -> Self {
         // The keeper starts also when it cannot issue what a new configuration asks for.
         let issued = (host.is_control_plane && from.is_some()).then_some(Step::Certificates(None));
-        let mut plan = Self::default()
+        let plan = Self::default()
             .then("switch", from.map(|from| Step::Link(PREVIOUS, from)))
             .then("switch", [Step::Link(CURRENT, to.to_owned()), Step::Try(Box::new(Step::UpdateFirewall))]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
-        plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
-        for daemon in daemons::of(host) {
-            let serves = (daemon.name == "kube-apiserver").then_some(Step::AwaitApi);
-            plan = plan.then("restart", [Step::Restart(daemon.name)].into_iter().chain(serves));
-        }
-        plan.then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
+        let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Stop(off))).pod_network("switch", host);
+        plan.restart(&wanted).then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
+    }
+
+    pub fn restart(self, units: &[&'static str]) -> Self {
+        let steps =
+            |unit: &&'static str| [Some(Step::Restart(unit)), (*unit == "kube-apiserver").then_some(Step::AwaitApi)];
+        self.then("restart", units.iter().flat_map(steps).flatten())
     }
 
     /// Removes the pod network if `new` disables it: its CNI configuration would take precedence over most others.

@@ -31,7 +31,7 @@ impl Release {
         let version = files::text(from.join("version"))
             .context("this kubeadm binary was not installed from the coxswain package (build one with hack/package)")?;
         let release = Self::new(host, from, version.trim())?;
-        // An address change rewrites the files of a release, so its name no longer has their digest.
+        // An address or version change rewrites the files of a release, so its name no longer has their digest.
         let has_version = |name: &String| name.rsplit_once('-').is_some_and(|(own, _)| own == version.trim());
         Ok(match behind(CURRENT).filter(has_version) {
             Some(name) if release.changes().is_empty() => Self { name, ..release },
@@ -127,6 +127,12 @@ pub fn check_unchanged(name: &str) -> anyhow::Result<()> {
 pub fn host(name: &str) -> anyhow::Result<Host> {
     let dir = Path::new(RELEASES).join(name);
     Host::of_release(&dir)?.with_context(|| format!("cannot read {}/host.json: it does not exist", dir.display()))
+}
+
+/// Makes a release the current one, at the host's Kubernetes version. It may have last run at another.
+pub fn activate(name: &str, host: &Host) -> anyhow::Result<()> {
+    version_move::configure(&Path::new(RELEASES).join(name), host.kubernetes_versions)
+        .and_then(|()| point(CURRENT, name))
 }
 
 pub fn point(link: &str, release: &str) -> anyhow::Result<()> {

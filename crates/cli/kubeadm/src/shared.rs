@@ -10,6 +10,7 @@ use host_setup::rest::Api;
 use host_setup::stored_config;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use version_move::stored::replace_documents;
 
 use crate::config::{Host, Servers, stored};
 use crate::paths;
@@ -137,11 +138,7 @@ fn documents(data: &Value) -> Value {
 /// Rewrites the stored documents in this release's format, without changing their settings.
 pub fn upgrade_format(api: &Api) -> anyhow::Result<()> {
     let Some(map) = api.find(PATH)? else { return Ok(()) };
-    let data = documents(&map["data"]);
-    if KINDS.iter().any(|kind| data[kind] != map["data"][kind]) {
-        api.merge(PATH, &json!({"metadata": {"resourceVersion": map["metadata"]["resourceVersion"]}, "data": data}))?;
-    }
-    Ok(())
+    replace_documents(api, &map, documents(&map["data"]))
 }
 
 /// Where a host notes what it has replaced when it came to run a release, and by what.
@@ -158,7 +155,7 @@ fn replace(api: &Api, before: &Value, after: &Value) -> anyhow::Result<()> {
         return Ok(());
     }
     files::write(&note("current"), &json!([before, after]).to_string(), PRIVATE)?;
-    api.merge(PATH, &json!({"data": after})).map(drop)
+    replace_documents(api, &api.get(PATH)?, after.clone())
 }
 
 /// Reads the documents before and after the change that was recorded with a release.
@@ -171,10 +168,7 @@ fn recorded_change(release: &str) -> anyhow::Result<Option<[Value; 2]>> {
 pub fn finish_upload(api: &Api) -> anyhow::Result<()> {
     let Some([before, after]) = recorded_change("current")? else { return Ok(()) };
     let map = api.get(PATH)?;
-    if documents(&map["data"]) == before {
-        api.merge(PATH, &json!({"metadata": {"resourceVersion": map["metadata"]["resourceVersion"]}, "data": after}))?;
-    }
-    Ok(())
+    if documents(&map["data"]) == before { replace_documents(api, &map, after) } else { Ok(()) }
 }
 
 /// Returns the ConfigMap as [`finish_upload`] would leave it, or `None` if that would change nothing.
@@ -204,7 +198,7 @@ pub fn after_take_back(api: &Api, release: &str) -> anyhow::Result<String> {
 
 /// Of a cluster whose one control plane is this host.
 pub fn found(api: &Api, host: &Host) -> anyhow::Result<()> {
-    let mut data = configuration(host);
+    let mut data = version_move::stored::with(configuration(host), host.kubernetes_versions.api_server);
     data["ca.crt"] = files::text(paths::CA)?.into();
     data["epoch"] = jiff::Timestamp::now().to_string().into();
     data[format!("{SERVER}{}", host.name())] = host.address().to_string().into();

@@ -213,6 +213,7 @@ impl Step {
             }
             Self::Certificates(token) => certificates(host, token.as_deref(), patience),
             Self::Install(release) => release.install().and_then(|()| address_change::record_pinned(host)),
+            Self::Link(paths::CURRENT, name) => release::activate(name, host),
             Self::Link(link, release) => release::point(link, release),
             Self::Prune => release::prune().and(backup::prune()),
             Self::FoundStore if std::path::Path::new(paths::STORE_MEMBERS).exists() => Ok(()),

@@ -108,6 +108,9 @@ fn validate(path: &Path) -> anyhow::Result<Host> {
     if host.name().is_empty() {
         host.local.node_registration.name = "node".to_owned();
     }
+    let existing = Host::installed().ok().flatten().map(|installed| installed.kubernetes_versions);
+    host.kubernetes_versions =
+        version_move::choice::for_init(run.kubernetes_version, existing, &daemons::settings(&host))?;
     host.validate_fields()?;
     host.require_etcd_ca().unwrap_or_else(|error| eprintln!("warning: {error}"));
     daemons::files(&host).map(|_| host)
@@ -121,7 +124,7 @@ impl Images {
         if self.verb == "import" {
             return images::import(&socket, paths::IMAGES.as_ref()).and(images::ensure_sandbox(&socket));
         }
-        let image = self.source.check().and_then(|()| host_setup::runtime::sandbox_image(&socket))?;
+        let image = self.source.check().and_then(|_| host_setup::runtime::sandbox_image(&socket))?;
         if self.verb == "pull" {
             system::pull(&socket, &image)?;
             print!("[config/images] Pulled ");

@@ -6,7 +6,9 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use host_setup::files;
 use host_setup::registries::settings::Settings;
+use host_setup::subnets::Subnets;
 use jiff::{SignedDuration, Timestamp};
+use version_move::{Versions, choice};
 
 use super::certs::{self, DirArgs};
 use super::{Local, Source, Steps, carry_out, duration, phase, set};
@@ -14,9 +16,8 @@ use crate::config::{self, Host, Purpose, Run};
 use crate::plan::Plan;
 use crate::release::Release;
 use crate::step::Step;
-use crate::subnets::Subnets;
 use crate::token::{Grant, Token};
-use crate::{backup, paths, sealed};
+use crate::{backup, daemons, paths, sealed};
 
 const WITHHELD: &str = "<value withheld>";
 
@@ -154,12 +155,21 @@ fn lacks_pod_cidrs(host: &Host) -> bool {
     flag.is_some_and(|arg| gosyntax::boolean(&arg.value) == Some(false))
 }
 
+/// Data without an installed release keeps the oldest version, until `upgrade node` reads the cluster's.
+fn existing_versions(host: &Host) -> Option<Versions> {
+    let has_data =
+        if host.has_store() { !files::is_empty(paths::STORE) } else { Path::new(paths::ENCRYPTION).exists() };
+    Host::installed().ok().flatten().map(|installed| installed.kubernetes_versions).or(has_data.then(Versions::default))
+}
+
 impl Init {
     pub fn run(mut self) -> anyhow::Result<()> {
-        let phase = self.source.check().and_then(|()| phase(&self.words))?;
+        let (version, phase) = (self.source.check()?, phase(&self.words)?);
         // kube-proxy is a systemd unit, so the rest of its phase is part of `addon`.
         let phase = phase.map(|name| if name == "addon/kube-proxy" { "addon".to_owned() } else { name });
-        let (host, run) = self.read(phase.is_some())?;
+        let (mut host, run) = self.read(phase.is_some())?;
+        let (version, settings) = (version.or(run.kubernetes_version), daemons::settings(&host));
+        host.kubernetes_versions = choice::for_init(version, existing_versions(&host), &settings)?;
         let (key, tokens) = (self.key(&run)?, self.tokens(&run)?);
         let named = phase.as_deref().map(|phase| phase.split_once('/').unwrap_or((phase, "all")));
         if let Some((sort @ ("certs" | "kubeconfig"), name)) = named {
@@ -293,6 +303,7 @@ impl Restore {
         if host.has_store() {
             backup::check_snapshot(&self.file)?;
         }
+        host.kubernetes_versions = Versions::all(host.kubernetes_versions.api_server);
         // Who it is comes from this host, all else from the one that was saved.
         host.local.node_registration.name.clear();
         host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");

@@ -76,6 +76,7 @@ impl Join {
         let api = Api::of(token.clone())?;
         let map = api.get(shared::PATH)?;
         let (mut host, shared) = (shared::configured(&host, &map)?, Shared::of(&map)?);
+        host.kubernetes_versions = version_move::Versions::all(version_move::stored::of(&map)?);
         self.local.fill(&mut host, Some(&endpoint))?;
         run.ca_cert_path.iter().try_for_each(|path| crate::cert_dir::check_ca_path(&host, path))?;
         check_place(&api, &host, &shared)?;

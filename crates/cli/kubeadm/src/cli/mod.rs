@@ -285,7 +285,7 @@ fn node_name(text: &str) -> Result<String, &'static str> {
 /// Upstream's choice of images.
 #[derive(Debug, Args)]
 struct Source {
-    /// Kubernetes version; its major and minor version must match the installed package
+    /// Kubernetes version of a new cluster: v1.36 or v1.37, with any patch version [default: v1.37]
     #[arg(long)]
     kubernetes_version: Option<String>,
     /// Ignored; accepted for compatibility with upstream kubeadm
@@ -294,11 +294,11 @@ struct Source {
 }
 
 impl Source {
-    fn check(&self) -> anyhow::Result<()> {
+    fn check(&self) -> anyhow::Result<Option<features::Version>> {
         if self.image_repository.is_some() {
             eprintln!("warning: --image-repository has no effect: components run from the package's binaries");
         }
-        self.kubernetes_version.as_deref().map_or(Ok(()), crate::config::check_version)
+        version_move::choice::requested(self.kubernetes_version.as_deref())
     }
 }
 

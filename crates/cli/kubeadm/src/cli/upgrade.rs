@@ -5,18 +5,21 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daemon::flags::BooleanArg as _;
+use features::Version;
 use host_setup::files;
+use serde_json::Value;
+use version_move::{Move, Versions, choice};
 
-use crate::config::{self, Host, Purpose, Timeouts, UpgradeOptions, Upgrading};
+use crate::config::{Host, Purpose, Run, Timeouts, UpgradeOptions, Upgrading};
 use crate::deferred::Write;
 use crate::paths::{CURRENT, LEFT, PKI, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::{self, Release};
-use crate::{backup, host_volumes, shared};
+use crate::{backup, daemons, host_volumes, shared};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
-    /// Show the current and target releases and the configuration files that an upgrade would change
+    /// Show the releases and configuration files that an upgrade would change, and with a version, what it could break
     Plan(Target),
     /// Show the component flags and configuration lines that an upgrade would change
     Diff(Target),
@@ -49,10 +52,10 @@ pub struct Apply {
     /// Ignored: certificates are renewed automatically before they expire
     #[arg(long, hide = true, boolean())]
     certificate_renewal: Option<bool>,
-    /// Ignored: upgrade never prompts for confirmation
-    #[arg(long, short, hide = true)]
+    /// Do not prompt before changing the cluster's Kubernetes version
+    #[arg(long, short)]
     yes: bool,
-    /// Ignored; accepted for compatibility with upstream kubeadm
+    /// Same as --yes
     #[arg(long, short, hide = true)]
     force: bool,
     /// Ignored: the store is upgraded with the other components
@@ -62,7 +65,7 @@ pub struct Apply {
 
 #[derive(Debug, Args)]
 pub struct Target {
-    /// Kubernetes version to upgrade to; its major and minor version must match the installed package
+    /// Kubernetes version to move the cluster to: v1.36 or v1.37, with any patch version [default: the cluster's]
     version: Option<String>,
     /// Configuration file to apply; on a control-plane node it also updates the kubeadm-config ConfigMap
     #[arg(long)]
@@ -82,11 +85,21 @@ pub struct Target {
 type Section = fn(Upgrading) -> UpgradeOptions;
 
 impl Target {
-    /// Returns the host after the upgrade, and the options and timeouts from the configuration file.
-    fn read(&self, now: &Host, section: Section) -> anyhow::Result<(Host, UpgradeOptions, Timeouts)> {
-        let (new, upgrading) = self.host(now)?;
-        let (timeouts, options) = (upgrading.timeouts.clone(), section(upgrading));
-        self.version.as_deref().or(options.kubernetes_version.as_deref()).map_or(Ok(()), config::check_version)?;
+    /// Returns the host after the upgrade, the cluster's Kubernetes version and the target's, and the file's options and
+    /// timeouts. There are no versions if the stored configuration is ignored and none is requested.
+    fn read(
+        &self,
+        now: &Host,
+        section: Section,
+    ) -> anyhow::Result<(Host, Option<[Version; 2]>, UpgradeOptions, Timeouts)> {
+        let (new, run) = self.host(now)?;
+        let (timeouts, options) = (run.upgrading.timeouts.clone(), section(run.upgrading));
+        let requested = choice::requested(self.version.as_deref().or(options.kubernetes_version.as_deref()))?;
+        let is_needed = !self.ignore_stored_config || requested.is_some();
+        let stored = is_needed.then(|| version_move::stored::of(&stored_config(now)?)).transpose()?;
+        let target =
+            choice::for_upgrade(requested, run.kubernetes_version, stored.unwrap_or(now.kubernetes_versions.others))?;
+        choice::check_extra_args(&daemons::settings(&new), new.kubernetes_versions)?;
         if !self.ignore_preflight_errors.is_empty() || !options.ignore_preflight_errors.is_empty() {
             eprintln!(
                 "warning: --ignore-preflight-errors has no effect: use --skip-phases=preflight to skip the checks"
@@ -95,10 +108,10 @@ impl Target {
         if options.print_config {
             print!("{}", new.yaml());
         }
-        Ok((new, options, timeouts))
+        Ok((new, stored.map(|stored| [stored, target]), options, timeouts))
     }
 
-    fn host(&self, now: &Host) -> anyhow::Result<(Host, Upgrading)> {
+    fn host(&self, now: &Host) -> anyhow::Result<(Host, Run)> {
         let own = Host { lacks_load_balancer_unit: false, ..now.clone() };
         let mut new = if self.ignore_stored_config { own } else { with_stored_config(now)? };
         let cluster_virtual_ip = new.virtual_ip();
@@ -152,17 +165,21 @@ impl Target {
             crate::component_configs::check(&new)?;
         }
         new.complete_endpoint();
-        Ok((new, run.upgrading))
+        Ok((new, run))
+    }
+}
+
+fn stored_config(now: &Host) -> anyhow::Result<Value> {
+    match now.api()?.get(shared::PATH) {
+        // After `move-leases`, a load balancer has no ready API server until this command has run.
+        Err(error) if now.is_control_plane => now.api_at(now.address())?.get(shared::PATH).map_err(|_| error),
+        found => found,
     }
 }
 
 /// Returns the host with the settings of the ConfigMap `kubeadm-config`.
 fn with_stored_config(now: &Host) -> anyhow::Result<Host> {
-    let stored = match now.api()?.get(shared::PATH) {
-        // After `move-leases`, a load balancer has no ready API server until this command has run.
-        Err(error) if now.is_control_plane => now.api_at(now.address())?.get(shared::PATH).map_err(|_| error)?,
-        found => found?,
-    };
+    let stored = stored_config(now)?;
     // A change that admission has deferred already applies to this host.
     let deferred = if Write::Config.is_deferred() { shared::after_upload(&stored)? } else { None };
     shared::configured(now, &deferred.unwrap_or(stored))
@@ -176,7 +193,8 @@ impl Upgrade {
         );
         match self {
             Self::Plan(target) => {
-                let release = Release::of(&target.read(&now, |all| all.plan)?.0)?;
+                let (new, versions, ..) = target.read(&now, |all| all.plan)?;
+                let (release, moving) = (Release::of(&new)?, Move::plan(&new, versions)?);
                 let changes = release.changes().join(", ");
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
@@ -188,13 +206,17 @@ impl Upgrade {
                         )
                     }
                     (_, Some(stale)) => println!("Components still run {stale}. Run: kubeadm upgrade apply"),
+                    _ if release.name == running && moving.is_some() => {}
                     _ if release.name == running => println!("This host is up to date."),
                     _ => println!("To apply the upgrade, run: kubeadm upgrade apply"),
                 }
-                Ok(())
+                versions.inspect(|[stored, _]| version_move::announce(*stored, moving.is_some()));
+                moving.as_ref().map_or(Ok(()), Move::show)
             }
             Self::Diff(target) => {
-                let release = Release::of(&target.read(&now, |all| all.diff)?.0)?;
+                let (mut new, versions, ..) = target.read(&now, |all| all.diff)?;
+                super::set(&mut new.kubernetes_versions, &versions.map(|[_, target]| Versions::all(target)));
+                let release = Release::of(&new)?;
                 let [old, new] = [&running, &release.name].map(|name| name.rsplit_once('-').unwrap_or_default().0);
                 if old != new {
                     println!("version\n- {old}\n+ {new}");
@@ -211,10 +233,10 @@ impl Upgrade {
 
 impl Apply {
     fn run(self, now: &Host, running: String, section: Section) -> anyhow::Result<()> {
-        let Self { target, dry_run, skip_phases, certificate_renewal, etcd_upgrade, .. } = self;
+        let Self { target, dry_run, skip_phases, certificate_renewal, etcd_upgrade, yes, force } = self;
         // A deferred change is recorded with the running release, so it must be recorded with the next one too.
         let uploads = target.config.is_some() || Write::Config.is_deferred();
-        let (new, options, timeouts) = target.read(now, section)?;
+        let (new, versions, options, timeouts) = target.read(now, section)?;
         crate::lease_store::check_change(now, &new)?;
         let dry_run = dry_run || options.dry_run;
         let mut skip_phases = if skip_phases.is_empty() { options.skip_phases } else { skip_phases };
@@ -239,15 +261,22 @@ impl Apply {
             crate::doctor::kernel::features(&new).context("preflight failed (--skip-phases=preflight skips it)")?;
         }
         let release = Release::of(&new)?;
-        let name = release.name.clone();
+        let (name, moving) = (release.name.clone(), Move::plan(&new, versions)?);
+        if let Some(report) = moving.as_ref().map(Move::check).transpose()?.flatten() {
+            report.confirm(yes || force || options.force_upgrade || dry_run)?;
+        }
         let last = Plan::upgraded(&new, uploads).without(&after)?;
         Plan::prepare(now, Some(release), backup::place("upgrade"))
             .without(&before)?
             .run_within(&timeouts, now, dry_run)?;
         let stale = || release::stale(now).filter(|stale| release::host(stale).is_ok());
         let last_whole = release::left().map_or_else(stale, |_| release::behind(PREVIOUS)).unwrap_or(running);
-        switch(&last_whole, (&new, &name), &timeouts, dry_run)?;
-        last.run_within(&timeouts, &new, dry_run)
+        // A move alone restarts only the daemons whose version changes.
+        if moving.is_none() || last_whole != name {
+            switch(&last_whole, (&new, &name), &timeouts, dry_run)?;
+            last.run_within(&timeouts, &new, dry_run)?;
+        }
+        moving.map_or(Ok(()), |moving| moving.run(dry_run, || last.run_within(&timeouts, &new, dry_run)))
     }
 }
 
@@ -256,11 +285,13 @@ impl Apply {
 fn roll_back(now: &Host, running: String, dry_run: bool, has_preflight: bool) -> anyhow::Result<()> {
     let name =
         release::behind(PREVIOUS).context("no previous release to roll back to: this host has not been upgraded")?;
-    let old = release::host(&name)?;
+    let old = Host { kubernetes_versions: now.kubernetes_versions, ..release::host(&name)? };
+    let dir = Path::new(RELEASES).join(&name);
+    version_move::check_rollback(now, &dir, has_preflight && running != name)?;
     crate::lease_store::check_rollback(&old)?;
     // A rollback that has already switched releases must be able to finish.
     if has_preflight && running != name {
-        let (dir, stored) = (Path::new(RELEASES).join(&name), |api: &_| shared::after_take_back(api, &running));
+        let stored = |api: &_| shared::after_take_back(api, &running);
         host_setup::rollback::check(&dir, now.name(), || now.api(), stored, || host_volumes::of(now, None))?;
     }
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
@@ -295,7 +326,8 @@ fn switch(from: &str, (new, to): (&Host, &str), timeouts: &Timeouts, dry_run: bo
     if dry_run {
         return plan.run(new, true).and(Plan::retire(&release::host(from)?, new).run(new, true));
     }
-    let (old, before) = (release::host(from)?, release::behind(PREVIOUS).filter(|before| before != from));
+    let old = Host { kubernetes_versions: new.kubernetes_versions, ..release::host(from)? };
+    let before = release::behind(PREVIOUS).filter(|before| before != from);
     // The host may have run that release once before.
     if left.is_some() && release::left().is_none() {
         files::remove(shared::note(to))?;

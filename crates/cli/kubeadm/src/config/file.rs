@@ -7,6 +7,7 @@ use host_setup::files;
 use host_setup::yaml::{self, documents};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use version_move::named;
 
 use super::{API_VERSION, Cluster, Host, Purpose, Run, foreign};
 
@@ -29,7 +30,7 @@ impl Host {
 
     pub fn overlay_text(&mut self, text: &str, purpose: Purpose) -> anyhow::Result<Run> {
         let (mut run, mut joining, mut resetting) = (Run::default(), None, Default::default());
-        let (mut upgrading, mut configures_podnet) = (Default::default(), false);
+        let (mut upgrading, mut configures_podnet, mut kubernetes_version) = (Default::default(), false, None);
         for document in migrate(text)? {
             let any: Value = parse(&document)?;
             let kind = any["kind"].as_str().unwrap_or_default();
@@ -58,13 +59,15 @@ impl Host {
             if any["apiVersion"] == API_VERSION {
                 foreign::judge(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
+            kubernetes_version =
+                any["kubernetesVersion"].as_str().and_then(|it| named(it).ok()?).or(kubernetes_version);
             configures_podnet |= !any["podnet"].is_null();
             if kind == purpose.kind() {
                 run = typed(&document)?;
             }
         }
         self.local.node_registration.name.make_ascii_lowercase();
-        Ok(Run { joining, resetting, upgrading, configures_podnet, ..run })
+        Ok(Run { joining, resetting, upgrading, configures_podnet, kubernetes_version, ..run })
     }
 
     /// As a file that `--config` takes.

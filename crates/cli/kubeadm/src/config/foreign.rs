@@ -4,6 +4,7 @@
 use anyhow::{Context, bail, ensure};
 use host_setup::rest::each;
 use serde_json::Value;
+use version_move::choice::requested;
 
 use crate::paths;
 
@@ -11,7 +12,7 @@ use crate::paths;
 type Judge = fn(&Value) -> anyhow::Result<Option<&'static str>>;
 
 const FIELDS: [(&str, Judge); 20] = [
-    ("kubernetesVersion", |value| check_version(value.as_str().unwrap_or_default()).map(|()| None)),
+    ("kubernetesVersion", |value| requested(Some(value.as_str().unwrap_or_default())).map(|_| None)),
     ("imageRepository", image),
     ("dns.imageTag", image),
     ("dns.imageRepository", image),
@@ -43,19 +44,6 @@ pub fn judge(document: &Value) -> anyhow::Result<Vec<String>> {
         }
     }
     Ok(warnings)
-}
-
-/// Any patch release of ours, or a label that leaves the choice to kubeadm.
-pub fn check_version(asked: &str) -> anyhow::Result<()> {
-    let minor = |version: &str| version.trim_start_matches('v').split('.').take(2).collect::<Vec<_>>().join(".");
-    let version = asked.trim_start_matches("stable-").trim_start_matches("latest-");
-    let fits = matches!(version, "stable" | "latest" | "1") || minor(version) == minor(daemon::VERSION);
-    ensure!(
-        fits,
-        "Kubernetes version {asked:?} was requested, but the installed package is {}: install a matching package",
-        daemon::VERSION
-    );
-    Ok(())
 }
 
 fn image(_: &Value) -> anyhow::Result<Option<&'static str>> {

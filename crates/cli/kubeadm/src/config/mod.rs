@@ -24,7 +24,6 @@ use pki::layout::{self, Ca, Certificate, Kubeconfig};
 
 use crate::paths;
 pub use file::migrate;
-pub use foreign::check_version;
 pub use sections::*;
 
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
@@ -442,7 +441,7 @@ pub(crate) mod tests {
         check("controlPlaneEndpoint: api.example:443", "");
         check("imageRepo: x", "line 4");
         check("imageRepository: x\nkubernetesVersion: v1.36.2\netcd: {local: {dataDir: /var/lib/etcd}}", "");
-        check("kubernetesVersion: v1.35.0", "but the installed package is");
+        check("kubernetesVersion: v1.35.0", "supports 1.36 and 1.37");
         check("etcd: {local: {dataDir: /fast}}", "etcd.local.dataDir");
         check("apiServer: {extraVolumes: [{hostPath: /a, mountPath: /b}]}", "apiServer.extraVolumes");
         check("etcd: {external: {endpoints: ['https://a:1']}}", "caFile");

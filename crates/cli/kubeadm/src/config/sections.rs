@@ -5,13 +5,14 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use host_setup::subnets::Subnets;
 use jiff::SignedDuration;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use version_move::Versions;
 
 use super::API_VERSION;
-use crate::subnets::Subnets;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -231,6 +232,9 @@ section!(
         second_address: Option<IpAddr> = None,
         is_control_plane: bool = false,
         has_resolved: bool = false,
+        /// It must be the last field that is written, because `version-move` adds and removes it in place.
+        #[serde(skip_serializing_if = "is_default")]
+        kubernetes_versions: Versions = Versions::default(),
         /// Whether the record belongs to an installed release from before `kube-load-balancer`, which cannot start it.
         #[serde(skip)]
         lacks_load_balancer_unit: bool = false,
@@ -330,6 +334,7 @@ section!(
     UpgradeOptions {
         kubernetes_version: Option<String> = None,
         dry_run: bool = false,
+        force_upgrade: bool = false,
         print_config: bool = false,
         skip_phases: Vec<String> = Vec::new(),
         ignore_preflight_errors: Vec<String> = Vec::new(),
@@ -337,7 +342,7 @@ section!(
         etcd_upgrade: bool = true,
         #[serde(rename = "allowRCUpgrades")]
         allow_rc_upgrades: bool = false,
-    } besides allow_experimental_upgrades, context_lines, force_upgrade, image_pull_policy, image_pull_serial, patches
+    } besides allow_experimental_upgrades, context_lines, image_pull_policy, image_pull_serial, patches
 );
 
 /// What a document says about one run of a command. It has secrets, and is not kept.
@@ -359,6 +364,9 @@ pub struct Run {
     /// Whether the `ClusterConfiguration` has a `podnet` section.
     #[serde(skip)]
     pub configures_podnet: bool,
+    /// The version that the `ClusterConfiguration` names.
+    #[serde(skip)]
+    pub kubernetes_version: Option<features::Version>,
     pub ca_cert_path: Option<PathBuf>,
 }
 

@@ -1,22 +1,8 @@
 //! Upgrades the documents in the ConfigMap `kubeadm-config`.
 
-use host_setup::stored_config::{render, version};
-
-/// Converts the JSON of earlier releases to YAML. In YAML, which may have comments, only the version is updated.
+/// Converts the JSON of earlier releases to YAML, at a fixed version: documents are compared for their settings only.
 pub fn upgrade(text: &str) -> String {
-    if let Ok(document) = serde_json::from_str(text) {
-        return render(&document);
-    }
-    let current = format!("kubernetesVersion: {}", version());
-    text.split_inclusive(['\n', '\r'])
-        .flat_map(|line| {
-            if line.starts_with("kubernetesVersion: ") {
-                [current.as_str(), &line[line.trim_end().len()..]]
-            } else {
-                [line, ""]
-            }
-        })
-        .collect()
+    host_setup::stored_config::with_version(text, features::Version::default())
 }
 
 #[cfg(test)]
@@ -35,7 +21,7 @@ mod tests {
             let old = format!("{:#}", json!(cluster));
             let new = upgrade(&old);
             assert!(new.contains(&format!("\n  podSubnet: {cidrs}\n")), "{new}");
-            assert_eq!(upgrade(&new.replace(version(), "v1.0.0")), new);
+            assert_eq!(upgrade(&new.replace("v1.36.0", "v1.37.0")), new);
             for text in [old, new] {
                 assert_eq!(daemon::config::yaml::<Cluster>(&text).expect("valid"), cluster);
             }

@@ -5,15 +5,18 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+/// One or two CIDRs.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Subnets(Vec<IpNet>);
 
 impl Subnets {
+    /// Returns the CIDRs in order.
     pub fn all(&self) -> &[IpNet] {
         &self.0
     }
 
+    /// Whether any of them contains the address.
     pub fn contains(&self, address: &IpAddr) -> bool {
         self.0.iter().any(|subnet| subnet.contains(address))
     }

@@ -1,0 +1,38 @@
+//! Connects the crate `version-move` to this host's configuration, credentials and units.
+
+use std::net::SocketAddr;
+
+use host_setup::rest::Api;
+use version_move::Settings;
+
+use crate::config::{Host, Servers};
+use crate::daemons;
+use crate::plan::Plan;
+use crate::shared::Shared;
+use crate::step::Step;
+
+impl version_move::Host for Host {
+    fn node_name(&self) -> &str {
+        self.name()
+    }
+
+    fn api_server(&self) -> Option<SocketAddr> {
+        self.is_control_plane.then(|| self.address())
+    }
+
+    fn connect(&self, server: Option<SocketAddr>) -> anyhow::Result<Api> {
+        server.map_or_else(|| self.api(), |server| self.api_at(server))
+    }
+
+    fn api_servers(&self, api: &Api) -> anyhow::Result<Servers> {
+        Ok(Shared::fetch(api)?.servers)
+    }
+
+    fn settings(&self) -> Settings {
+        daemons::settings(self)
+    }
+
+    fn restart(&self, daemons: &[&'static str]) -> anyhow::Result<()> {
+        Plan::default().restart(daemons).then("restart", [Step::AwaitNode]).run(self, false)
+    }
+}

@@ -1,0 +1,81 @@
+//! Decides which version a command means. Pure.
+
+use anyhow::ensure;
+use features::Version;
+
+use crate::settings::Settings;
+use crate::versions::{FLAG, Versions, named};
+
+/// Like [`named`], for an optional argument.
+pub fn requested(text: Option<&str>) -> anyhow::Result<Option<Version>> {
+    text.map_or(Ok(None), named).map_err(anyhow::Error::msg)
+}
+
+/// Returns the versions of `kubeadm init`: the `requested` one, or else those of an `existing` cluster, or the latest.
+pub fn for_init(
+    requested: Option<Version>,
+    existing: Option<Versions>,
+    settings: &Settings,
+) -> anyhow::Result<Versions> {
+    let named = requested.or(settings.pinned().map(|(_, version)| version));
+    let versions = named.map(Versions::all).or(existing).unwrap_or(Versions::all(Version::LATEST));
+    check_extra_args(settings, versions).map(|()| versions)
+}
+
+/// Fails if an extra argument gives a daemon another version than the host's, which would skip a move's checks.
+pub fn check_extra_args(settings: &Settings, versions: Versions) -> anyhow::Result<()> {
+    for (daemon, version) in settings.all_pinned() {
+        ensure!(
+            version == versions.of(daemon),
+            "an extra argument of {daemon} sets --{FLAG}={version}, but this node is at Kubernetes {versions}: remove it"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the target of `kubeadm upgrade`. A `ClusterConfiguration` alone never moves the cluster: it can be outdated.
+pub fn for_upgrade(requested: Option<Version>, in_file: Option<Version>, cluster: Version) -> anyhow::Result<Version> {
+    if let Some(other) = in_file.filter(|version| requested.is_none() && *version != cluster) {
+        anyhow::bail!(
+            "the configuration has kubernetesVersion {other}, but the cluster is at {cluster}: correct the file, or move \
+             the cluster with `kubeadm upgrade apply v{other}`"
+        );
+    }
+    Ok(requested.unwrap_or(cluster))
+}
+
+#[cfg(test)]
+mod tests {
+    use features::Version::{V1_36, V1_37};
+    use serde_json::Value;
+
+    use super::*;
+    use crate::settings::tests::settings;
+
+    #[test]
+    fn only_a_new_cluster_that_names_no_version_gets_the_latest() {
+        let (plain, pinned) = (Settings::default(), settings(&["kubelet"], "--emulated-version=1.36", Value::Null));
+        for (requested, existing, settings, expected) in [
+            (None, None, &plain, Some(V1_37)),
+            (Some(V1_36), None, &plain, Some(V1_36)),
+            (None, Some(V1_36), &plain, Some(V1_36)),
+            (None, None, &pinned, Some(V1_36)),
+            (Some(V1_37), None, &pinned, None),
+        ] {
+            assert_eq!(for_init(requested, existing.map(Versions::all), settings).ok(), expected.map(Versions::all));
+        }
+    }
+
+    #[test]
+    fn only_an_explicit_version_moves_a_cluster() {
+        for (requested, in_file, cluster, expected) in [
+            (None, None, V1_36, Some(V1_36)),
+            (None, Some(V1_37), V1_37, Some(V1_37)),
+            (None, Some(V1_36), V1_37, None),
+            (None, Some(V1_37), V1_36, None),
+            (Some(V1_37), Some(V1_36), V1_36, Some(V1_37)),
+        ] {
+            assert_eq!(for_upgrade(requested, in_file, cluster).ok(), expected);
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Moves a cluster to another Kubernetes version, for `kubeadm` and `coxswain`. Only `--emulated-version` changes.
+//!
+//! 1. [`Change::check`] compares the daemons' gates before and after (`settings`), and reads the cluster's `objects`.
+//!    Its [`Report`] lists what the move could break, and what it would lose.
+//! 2. The cluster records its new version.
+//! 3. Each host switches its daemons as far as the `order` allows: no daemon is ever newer than an API server.
+//!    [`Move`] does this for a kubeadm [`Host`].
+//!
+//! Nothing records progress. Each run compares what is running with the cluster's version, so it can be repeated.
+
+#![deny(missing_docs)]
+
+pub mod choice;
+mod host;
+mod objects;
+mod order;
+mod report;
+mod selinux;
+mod settings;
+pub mod stored;
+mod units;
+mod versions;
+
+pub use host::{Host, Move, announce, check_rollback, diagnose, unmoved};
+pub use report::Report;
+pub use settings::{Change, Settings};
+pub use units::{configure, host_state};
+pub use versions::{DAEMONS, FLAG, Versions, named, of_arguments};

@@ -1,0 +1,76 @@
+//! What a move could break and what it would lose.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+
+use anyhow::ensure;
+use features::Version;
+
+/// The number of objects that are listed for each problem.
+const MAX_SHOWN: usize = 50;
+
+/// The affected objects, by the problem and its fix.
+pub type Findings = BTreeMap<String, Vec<String>>;
+
+/// The result of [`crate::Change::check`].
+#[derive(Debug, Default)]
+pub struct Report {
+    pub(crate) to: Version,
+    /// These need confirmation.
+    pub(crate) risks: Findings,
+    /// These prevent the move.
+    pub(crate) losses: Findings,
+}
+
+fn render(findings: &Findings) -> String {
+    let mut lines = Vec::new();
+    for (problem, objects) in findings {
+        lines.push(format!("- {problem}:\n"));
+        // Tenants choose parts of this text.
+        lines.extend(objects.iter().take(MAX_SHOWN).map(|it| format!("    {}\n", it.replace(char::is_control, " "))));
+        lines.extend((objects.len() > MAX_SHOWN).then(|| format!("    and {} more\n", objects.len() - MAX_SHOWN)));
+    }
+    lines.concat()
+}
+
+impl Report {
+    /// Fails with a list of what the move would lose, if there is anything.
+    pub fn check_losses(&self) -> anyhow::Result<()> {
+        let list = render(&self.losses);
+        ensure!(
+            list.is_empty(),
+            "cannot move to Kubernetes {}, which would lose or break:\n{}",
+            self.to,
+            list.trim_end()
+        );
+        Ok(())
+    }
+
+    /// Returns the list of what the move could break, or a sentence that there is nothing.
+    pub fn risks(&self) -> String {
+        if self.risks.is_empty() {
+            return format!("Found nothing that Kubernetes {} could break.\n", self.to);
+        }
+        format!("Kubernetes {} could break:\n{}", self.to, render(&self.risks))
+    }
+
+    /// Fails for losses. Prints the risks to standard error, and asks for confirmation unless `is_confirmed`.
+    pub fn approve(&self, is_confirmed: bool) -> anyhow::Result<()> {
+        self.confirm(is_confirmed || self.risks.is_empty())
+    }
+
+    /// Like [`Self::approve`], but also asks if there are no risks.
+    pub fn confirm(&self, is_confirmed: bool) -> anyhow::Result<()> {
+        self.check_losses()?;
+        eprint!("{}", self.risks());
+        if is_confirmed {
+            return Ok(());
+        }
+        eprint!("Move the cluster to Kubernetes {}? [y/N]: ", self.to);
+        std::io::stderr().flush()?;
+        let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+        let is_yes = matches!(&*answer.trim().to_lowercase(), "y" | "yes");
+        ensure!(is_yes, "the Kubernetes version was not changed: answer y, or add --yes");
+        Ok(())
+    }
+}
