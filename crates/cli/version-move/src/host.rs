@@ -156,7 +156,7 @@ impl<'a> Move<'a> {
 
     /// Stores the cluster's version, and switches this host as far as the others allow. Call [`Self::check`] first.
     ///
-    /// `update_cluster` updates the objects that depend on the stored version, before any daemon restarts.
+    /// `update_cluster` runs after the daemons have restarted, to update the add-ons that depend on their version.
     pub fn run(&self, dry_run: bool, update_cluster: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let Self { host, mut own, stored, target } = *self;
         if dry_run {
@@ -168,7 +168,6 @@ impl<'a> Move<'a> {
             system::until(API_TIMEOUT, || stored::store(&host.connect(host.api_server())?, target))
                 .context("cannot update ConfigMap kube-system/kubeadm-config")?;
         }
-        update_cluster()?;
         if units::is_interrupted(own) {
             self.apply(own)?;
         }
@@ -177,6 +176,7 @@ impl<'a> Move<'a> {
             match peers.next(host.node_name(), host.api_server().is_some(), own, target) {
                 Next::Switch(next) => own = self.switch(own, next)?,
                 Next::Done => {
+                    update_cluster()?;
                     println!("\nThis node runs Kubernetes {target}.");
                     let others = peers.unmoved(target);
                     if !others.is_empty() {
@@ -185,6 +185,7 @@ impl<'a> Move<'a> {
                     return Ok(());
                 }
                 Next::Wait(others) => {
+                    update_cluster()?;
                     println!("\nThis node runs Kubernetes {own}. The move to {target} is not finished.");
                     println!("Run `kubeadm upgrade node` on {}, and then here again.", list(&others));
                     return Ok(());

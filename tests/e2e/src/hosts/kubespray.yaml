@@ -6,6 +6,7 @@ nodeRegistration: {name: node1, taints: []}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
+kubernetesVersion: v1.36.2
 certificatesDir: /etc/kubernetes/ssl
 controlPlaneEndpoint: 192.0.2.1:6443
 encryptionAlgorithm: RSA-2048

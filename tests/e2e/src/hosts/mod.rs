@@ -36,6 +36,7 @@ mod secrecy;
 mod selinux;
 mod shutdown;
 mod trouble;
+mod versions;
 mod virtual_ip;
 mod walk;
 mod wireguard;
@@ -82,6 +83,8 @@ pub const ALL: &[Case] = cases![
     founding::two_hosts_are_reset,
     living::the_last_release_is_upgraded_and_back,
     rollback::rollback_checks_its_preconditions,
+    versions::versions_of_an_upgraded_cluster_change_only_on_request,
+    versions::versions_of_a_fleet_change_from_one_place,
     trouble::three_hosts_have_metrics_while_one_has_none,
     trouble::three_hosts_believe_no_other_proxy_and_no_right_that_has_ended,
     trouble::three_hosts_are_told_of_keys_modes_and_rules,

@@ -28,6 +28,7 @@ const LEFT_OUT: &[&str] = &[
     "nodes::a_decision",
     // They end its daemons.
     "lifecycle::a_changed_static_pod",
+    "emulation::",
     "nodes::a_kubelet_asks",
     "outside::",
     "pressure::a_node_that_runs_out",
