@@ -105,7 +105,7 @@ fn kubeadm_config(cluster: &Cluster) -> Value {
 /// Starts threads that make the built-ins yield as soon as an add-on replaces them, and that keep the host's
 /// routes to pods. They end with the process.
 pub fn watch(cluster: &Cluster, log: fn(&str)) {
-    follow(cluster, &built_ins::watches(), log, |cluster| {
+    follow(cluster, &built_ins::all_watches(), log, |cluster| {
         cluster.api().and_then(|api| built_ins::reconcile(&api)).context("failed to check for replaced built-ins")
     });
     if cluster.has(BuiltIn::Podnet) {

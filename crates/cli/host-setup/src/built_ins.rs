@@ -3,6 +3,7 @@
 //! A replacement is recognized from the cluster's objects, so it survives restarts, upgrades and restores.
 //! kubeadm and local clusters share this module.
 
+use features::Version;
 use serde_json::{Value, json};
 
 use crate::rest::{Api, Refused, each};
@@ -14,6 +15,7 @@ const DNS_SLICES: &str = "labelSelector=kubernetes.io/service-name%3Dkube-dns";
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
 const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 const METRICS_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1beta1.metrics.k8s.io";
+const METRICS_V1_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1.metrics.k8s.io";
 /// Earlier releases created this role, whose name metrics-server and prometheus-adapter use too.
 const OLD_READER: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregated-metrics-reader";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
@@ -42,20 +44,28 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
         None => false,
     };
     let metrics_api = api.find(METRICS_API)?;
-    let owns_metrics_api = metrics_api.is_none_or(|live| live["spec"]["service"]["name"] == "kube-metrics");
+    let owns_metrics_api = metrics_api.as_ref().is_none_or(is_built_in_api);
     let is_wanted = |object: &&Value| match object["metadata"]["name"].as_str() {
         Some("kube-dns" | dns_pods::NAME) => serves_dns,
         Some("kube-metrics") => !disabled.metrics,
         Some("v1beta1.metrics.k8s.io") => !disabled.metrics && owns_metrics_api,
         _ => true,
     };
-    let applied = Refused::try_all(objects.iter().filter(is_wanted).map(|object| api.apply(object).map(drop)));
+    let live_v1 = api.find(METRICS_V1_API)?;
+    let version = api.get("/version")?["gitVersion"].as_str().and_then(|it| it.parse().ok()).unwrap_or_default();
+    let v1 = objects.iter().filter(is_wanted).find_map(|object| metrics_v1(object, version));
+    let applied_v1 = v1.iter().filter(|_| live_v1.as_ref().is_none_or(is_built_in_api));
+    let applied = objects.iter().filter(is_wanted).chain(applied_v1).map(|object| api.apply(object).map(drop));
+    let applied = Refused::try_all(applied);
     let refused = Refused::catch(applied)?.map(|refused| Err(refused.into()));
     let mut obsolete = Vec::new();
     if disabled.dns {
         let dns = Dns::fetch(api)?;
         obsolete.extend(dns.slice().map(|_| format!("{SLICES}/kube-dns")));
         obsolete.extend((dns.is_built_in_only() || dns.uses_pods()).then(|| format!("{SERVICES}/kube-dns")));
+    }
+    if live_v1.as_ref().is_some_and(is_built_in_api) && (disabled.metrics || version < Version::V1_37) {
+        obsolete.push(METRICS_V1_API.to_owned());
     }
     if disabled.metrics {
         obsolete.extend(owns_metrics_api.then(|| METRICS_API.to_owned()));
@@ -66,6 +76,18 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
     }
     let deleted = obsolete.iter().map(|path| api.delete(path).map(drop));
     Refused::try_all(refused.into_iter().chain(deleted).chain(std::iter::once_with(|| reconcile(api))))
+}
+
+fn is_built_in_api(api_service: &Value) -> bool {
+    api_service["spec"]["service"]["name"] == "kube-metrics"
+}
+
+/// Derives the APIService of `metrics.k8s.io/v1`, which is new in Kubernetes 1.37, from that of `v1beta1`.
+fn metrics_v1(object: &Value, version: Version) -> Option<Value> {
+    let is_source = version >= Version::V1_37 && object["metadata"]["name"] == "v1beta1.metrics.k8s.io";
+    let mut v1 = is_source.then(|| object.clone())?;
+    (v1["metadata"]["name"], v1["spec"]["version"]) = ("v1.metrics.k8s.io".into(), "v1".into());
+    Some(v1)
 }
 
 /// Whether an add-on's Service has the name or the cluster IP of the built-in DNS Service.
@@ -97,6 +119,13 @@ fn is_old_reader_bound(api: &Api) -> anyhow::Result<bool> {
 }
 
 /// The watch requests whose events call for [`reconcile`].
+pub fn all_watches() -> Vec<String> {
+    let (list, name) = METRICS_API.rsplit_once('/').unwrap_or_default();
+    let metrics = format!("{list}?watch=true&timeoutSeconds=1800&fieldSelector=metadata.name%3D{name}");
+    watches().into_iter().chain([metrics]).collect()
+}
+
+/// Those of [`all_watches`] that are about DNS and the default StorageClass.
 pub fn watches() -> [String; 3] {
     let watch = "watch=true&timeoutSeconds=1800";
     [
@@ -106,7 +135,7 @@ pub fn watches() -> [String; 3] {
     ]
 }
 
-/// Withdraws the built-in DNS endpoints, DNS pods and default StorageClass if an add-on has replaced them.
+/// Withdraws the built-in DNS endpoints, DNS pods, v1 metrics API and default StorageClass if an add-on has replaced them.
 pub fn reconcile(api: &Api) -> anyhow::Result<()> {
     // In this order, a DaemonSet that is being created is never seen without its Service.
     let has_pods = api.find(&format!("{DAEMON_SETS}/{}", dns_pods::NAME))?.is_some();
@@ -120,6 +149,12 @@ pub fn reconcile(api: &Api) -> anyhow::Result<()> {
     if dns.slice().is_some() && !dns.wants_slice() {
         api.delete(&format!("{SLICES}/kube-dns"))?;
         tracing::info!(target: "kubeadm::built_ins", "removed the host endpoints of kube-dns, because its Service has ready pods or was deleted");
+    }
+    // Clients prefer v1, so they would not reach an add-on that serves only v1beta1.
+    if api.find(METRICS_V1_API)?.is_some_and(|v1| is_built_in_api(&v1))
+        && api.find(METRICS_API)?.is_some_and(|beta| !is_built_in_api(&beta))
+    {
+        api.delete(METRICS_V1_API)?;
     }
     if let Some(patch) = default_class_patch(&api.list(CLASSES)?) {
         api.merge(&format!("{CLASSES}/local"), &patch)?;
@@ -258,6 +293,14 @@ mod tests {
             let dns = Dns { service, slices };
             assert_eq!((dns.uses_pods(), dns.wants_slice()), (uses_pods, wants_slice), "{dns:?}");
         }
+    }
+
+    #[test]
+    fn the_metrics_api_has_v1_from_1_37() {
+        let service = |version: &str| json!({"metadata": {"name": format!("{version}.metrics.k8s.io")}, "spec": {"version": version, "caBundle": "eA=="}});
+        assert_eq!(metrics_v1(&service("v1beta1"), Version::V1_37), Some(service("v1")));
+        assert_eq!(metrics_v1(&service("v1beta1"), Version::V1_36), None);
+        assert_eq!(metrics_v1(&json!({"metadata": {"name": "kube-metrics"}}), Version::V1_37), None);
     }
 
     #[test]

@@ -83,6 +83,7 @@ pub fn built_ins_yield_to_add_ons_across_upgrades(h: &Hosts) -> anyhow::Result<(
         include_str!("../../../local/replacements/templates/storage.yaml"),
     ];
     const IS_REPLACED: &str = "kubectl get apiservice v1beta1.metrics.k8s.io | grep other-metrics
+        test -z \"$(kubectl get apiservice v1.metrics.k8s.io --ignore-not-found)\"
         test -z \"$(kubectl -n kube-system get endpointslice kube-dns --ignore-not-found)\"
         test \"$(kubectl get storageclass | grep -o '.* (default)')\" = 'other (default)'";
     let disabled = "dns: {disabled: true}\nmetrics: {disabled: true}\npodnet: {disabled: true}";

@@ -27,9 +27,11 @@ const WEBHOOK: &str = "kubectl create -f - <<END
    rules: [{operations: [CREATE], apiGroups: [authentication.k8s.io], apiVersions: [v1], resources: [tokenreviews]}]}]}
 END";
 
-/// Checks the stored version, each Node's, and the arguments of all daemons.
+/// Checks the stored version, the metrics API, each Node's version, and the arguments of all daemons.
 fn is_at(h: &Hosts, version: &str) -> anyhow::Result<()> {
     contains(&h.awaits(CP, STORED)?, &[&format!("kubernetesVersion: v{version}.0")])?;
+    let metrics = "kubectl get --raw /apis/metrics.k8s.io/v1/nodes";
+    h.awaits(CP, if version == "1.36" { "! kubectl get apiservice v1.metrics.k8s.io" } else { metrics })?;
     for host in h.running() {
         h.awaits(CP, &format!("kubectl get node {host} | grep -F v{version}.0+coxswain"))?;
         let flags = h.sh(host, "pgrep -a ^kube | grep -o -e '--emulated-version=[^ ]*' || true")?;

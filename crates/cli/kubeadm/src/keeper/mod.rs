@@ -136,7 +136,7 @@ impl Keeper {
             paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
             paths.push(named(SECRETS, sa_rotation::SECRET));
-            paths.extend(built_ins::watches());
+            paths.extend(built_ins::all_watches());
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
             let wake = wake.clone();
