@@ -126,10 +126,10 @@ impl<'a> Move<'a> {
 
     /// Fails if the move cannot start. Returns its report, unless the cluster has already started it.
     pub fn check(&self) -> anyhow::Result<Option<Report>> {
-        let Self { host, stored, target, .. } = *self;
+        let Self { host, own, stored, target } = *self;
         host.settings().check_not_pinned()?;
         if stored == target {
-            return Ok(None);
+            return Change::new(host.settings(), own.others, target).check_kubelet().check_losses().map(|()| None);
         }
         ensure!(
             host.api_server().is_some(),

@@ -41,6 +41,11 @@ const NEW_SAFE_SYSCTLS: [&str; 2] = ["net.ipv4.tcp_notsent_lowat", "net.ipv4.tcp
 const API_SERVER_SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
 impl Change {
+    /// Checks only the kubelet's configuration, which can differ between hosts.
+    pub(crate) fn check_kubelet(&self) -> Report {
+        Survey::new(self).finish()
+    }
+
     /// Reads the cluster through an API server at the version that is left. Changes nothing.
     pub fn check(&self, api: &Api) -> anyhow::Result<Report> {
         let mut survey = Survey::new(self);
@@ -260,6 +265,14 @@ mod tests {
         ] {
             let report = survey(Settings::default(), [V1_37, V1_36], kind, object);
             assert!(report.losses.is_empty() && report.risks.is_empty(), "{report:?}");
+        }
+    }
+
+    #[test]
+    fn reserved_memory_prevents_going_back() {
+        for (policy, count) in [("TieredReservation", 1), ("None", 0)] {
+            let settings = settings(&[], "", json!({"memoryReservationPolicy": policy}));
+            assert_eq!(Change::new(settings, V1_37, V1_36).check_kubelet().losses.len(), count);
         }
     }
 

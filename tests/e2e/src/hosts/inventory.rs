@@ -71,7 +71,8 @@ items:
           command: [sh, -c, 'cat /proc/sys/kernel/random/uuid >>/data/starts; exec sleep infinity']
           volumeMounts: [{name: data, mountPath: /data}]
 ";
-const PODS: usize = 315;
+/// The DaemonSet adds one for each host.
+const PENDING_PODS: usize = 310;
 
 /// Objects by kind and name, and the contents of the running pods' volumes.
 pub struct Inventory(BTreeMap<String, Value>);
@@ -93,7 +94,8 @@ impl Inventory {
                 {KUBECTL} rollout status daemonset/files --timeout=120s"
             ),
         )?;
-        h.awaits(HOST, &format!("test $({KUBECTL} get pods -o name | wc -l) = {PODS}"))?;
+        let pods = PENDING_PODS + h.running().len();
+        h.awaits(HOST, &format!("test $({KUBECTL} get pods -o name | wc -l) = {pods}"))?;
         h.sh(HOST, &format!("{KUBECTL} create quota pods --hard=pods=1000"))?;
         Self::read(h)
     }

@@ -210,7 +210,9 @@ impl Upgrade {
                     _ if release.name == running => println!("This host is up to date."),
                     _ => println!("To apply the upgrade, run: kubeadm upgrade apply"),
                 }
-                versions.inspect(|[stored, _]| version_move::announce(*stored, moving.is_some()));
+                if let Some([stored, _]) = versions {
+                    version_move::announce(stored, moving.is_some());
+                }
                 moving.as_ref().map_or(Ok(()), Move::show)
             }
             Self::Diff(target) => {
