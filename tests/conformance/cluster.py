@@ -25,13 +25,15 @@ class Cluster:
         self.kubeconfig = self.dir / "admin.conf"
         self.mounts: list[str] = []
         self.kubeadm_security = False
+        self.kubernetes_version = "1.36"
         self.command = [str(programs / "coxswain"), f"--dir={self.dir}"]
 
     def up(self, nodes: int, proxy_mode: str, stand_ins: bool, dual_stack: bool, extra_args: list[str]) -> None:
         # Specs reach kube-proxy through localhost.
         proxy = [f"proxy-mode={proxy_mode}", "healthz-bind-address=0.0.0.0:10256", "metrics-bind-address=0.0.0.0:10249"]
         extra = [f"kube-proxy=--{flag}" for flag in proxy]
-        flags = [f"--nodes={nodes}"] + (["--dual-stack"] if dual_stack else [])
+        flags = [f"--nodes={nodes}", f"--kubernetes-version={self.kubernetes_version}"]
+        flags += ["--dual-stack"] if dual_stack else []
         flags += ["--kubeadm-security"] if self.kubeadm_security else []
         flags += [f"--mount={mount}" for mount in self.mounts]
         if stand_ins:

@@ -28,6 +28,7 @@ EPILOG = """BUILT=1 uses the programs of PROFILE (default: local) without buildi
 The exit status is 1 if a spec failed, 2 for other errors, and 3 if selected specs have not run yet."""
 # The capabilities that the skip list can name, with their bit numbers.
 CAPABILITIES = {"CAP_SYS_RESOURCE": 24}
+SUITE_VERSION = "1.36"
 
 
 def regex(text: str) -> re.Pattern[str]:
@@ -62,6 +63,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--proxy-mode", choices=["iptables", "nftables"], default="iptables", help="default: iptables")
     add("--cri-o", type=absolute, metavar="DIR", help="run pods on CRI-O: the directory with crio and pinns")
     add("--kubeadm-security", action="store_true", help="encrypt Secrets and write an audit log, as kubeadm does")
+    add("--kubernetes-version", choices=["1.36", "1.37"], default=SUITE_VERSION, help="the cluster's; default: 1.36")
     add("--images", choices=["auto", "real", "stand-ins"], default="auto", help="auto: real ones if they are reachable")
     add("--extra-arg", action="append", default=[], metavar="COMPONENT=FLAG", help="as for coxswain up")
     add("--time-limit", type=positive, metavar="MINUTES", help="stop after this time, and keep finished results")
@@ -134,6 +136,7 @@ def remove_work(args: argparse.Namespace, logs: Path) -> None:
 
 def start_cluster(args: argparse.Namespace, cluster: Cluster) -> None:
     cluster.kubeadm_security = args.kubeadm_security
+    cluster.kubernetes_version = args.kubernetes_version
     if args.cri_o:
         cluster.mounts.append(f"{args.cri_o}:{crio.PROGRAMS}:ro")
     cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.dual_stack, args.extra_arg)
@@ -150,6 +153,8 @@ def run_settings(args: argparse.Namespace, version: str) -> dict[str, str]:
         settings["runtime"] = "CRI-O"
     if args.kubeadm_security:
         settings["security"] = "kubeadm"
+    if args.kubernetes_version != SUITE_VERSION:
+        settings["cluster"] = args.kubernetes_version
     return settings
 
 

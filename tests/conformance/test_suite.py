@@ -91,6 +91,18 @@ class RunnerTest(unittest.TestCase):
             self.assertEqual("--kubeadm-security" in run.call_args.args[0], bool(flags))
             self.assertEqual("security" in suite.run_settings(args, "v1.36.0"), bool(flags))
 
+    def test_the_cluster_has_the_suites_version_by_default(self) -> None:
+        for name in ["e2e.test", "ginkgo"]:
+            (self.dir / name).touch(0o755)
+        command = ["suite.py", *(f"--{flag}={self.dir}" for flag in ["suite", "dir", "bin"])]
+        for flags, version in [([], "1.36"), (["--kubernetes-version=1.37"], "1.37")]:
+            with mock.patch("sys.argv", command + flags), mock.patch("subprocess.run") as run:
+                args = suite.parse_arguments()
+                args.dual_stack = False
+                suite.start_cluster(args, Cluster(self.dir, self.dir))
+            self.assertIn(f"--kubernetes-version={version}", run.call_args.args[0])
+            self.assertEqual(suite.run_settings(args, "v1.36.0").get("cluster", "1.36"), version)
+
     def test_merge_adds_new_results_and_never_hides_a_failure(self) -> None:
         other, passed, failed = self.dir / "other.json", Result("passed"), Result("failed")
         journal = Journal(self.dir / "results.json", {}, False)

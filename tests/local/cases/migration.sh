@@ -11,7 +11,7 @@ mkdir host-data
 if [ -n "${COXSWAIN_OLD_BIN:-}" ]; then
     "$COXSWAIN_OLD_BIN/xtask" up --root "$checkout" --dir old --nodes 2
 else
-    coxswain up --dir old --nodes 2 --mount "$work/host-data"
+    coxswain up --dir old --nodes 2 --kubernetes-version 1.36 --mount "$work/host-data"
 fi
 ctr -a old/nodes/node-2/containerd/containerd.sock -n k8s.io images import "$shared/docker.tar"
 kubectl create secret generic kept --from-literal=a=b
@@ -30,6 +30,7 @@ coxswain down --dir old
 jq '{index, nodes, store, ip_forward}' old/cluster.json >record && mv record old/cluster.json
 prints "$work/host-data stays mounted" coxswain up --dir old
 [[ $(objects) == "$before" && $(jq .version old/cluster.json) == 2 ]]
+prints v1.36.0 kubectl get --raw /version
 for name in claimed host scratch; do eventually prints from-$name kubectl exec $name -- cat /v/file; done
 kubectl delete pods --all --timeout=90s
 coxswain down --wipe --dir old

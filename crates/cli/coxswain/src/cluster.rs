@@ -1,5 +1,6 @@
 //! The record of a local cluster, and the names, addresses and paths that are derived from it.
 
+pub(crate) mod format;
 mod ipv6;
 
 use std::collections::BTreeSet;
@@ -34,9 +35,6 @@ pub const MAX_CLUSTERS: u8 = 64;
 pub const RECORD: &str = "cluster.json";
 /// The format of the cluster directory. In version 1, nodes shared the host's filesystem.
 pub const FORMAT_VERSION: u32 = 2;
-/// The format of a cluster with `--kubeadm-security`. It has its own version so that earlier releases refuse the
-/// directory: they would start the API server without the key. No record has version 3.
-pub(crate) const ENCRYPTED_FORMAT_VERSION: u32 = 4;
 /// How long a command waits for another command, or the supervisor, to release the cluster.
 const LOCK_DEADLINE: Duration = Duration::from_secs(15);
 const LOCK_POLL: Duration = Duration::from_millis(10);
@@ -52,7 +50,7 @@ pub struct Cluster {
     pub store: Store,
     /// The value of `net.ipv4.ip_forward` before any cluster was started.
     pub ip_forward: String,
-    /// [`FORMAT_VERSION`], 4 with `--kubeadm-security`, or `None` in format version 1.
+    /// [`FORMAT_VERSION`], higher with `--kubeadm-security` or after Kubernetes 1.36, or `None` in format version 1.
     pub version: Option<u32>,
     #[serde(default)]
     pub name: String,
@@ -139,8 +137,7 @@ impl Cluster {
         ensure!(is_trusted, "the cluster in {shown} belongs to user ID {owner}; run the command as that user");
         let corrupt = || format!("{} is not a valid cluster record; restore it, or use another --dir", path.display());
         let record: serde_json::Value = serde_json::from_str(&text).with_context(corrupt)?;
-        let is_known =
-            record["version"].as_u64() <= Some(FORMAT_VERSION.into()) || record["version"] == ENCRYPTED_FORMAT_VERSION;
+        let is_known = record["version"].as_u64().is_none_or(format::is_known);
         ensure!(is_known, "the cluster in {shown} was written by a newer release; upgrade Coxswain");
         let mut cluster: Self = serde_json::from_value(record).with_context(corrupt)?;
         ensure!(cluster.index < MAX_CLUSTERS && cluster.nodes <= MAX_NODES, corrupt());
@@ -184,11 +181,6 @@ impl Cluster {
     /// Whether the directory is still in format version 1.
     pub fn is_legacy(&self) -> bool {
         self.version.is_none()
-    }
-
-    /// Whether the cluster was created with `--kubeadm-security`, so that its Secrets are encrypted.
-    pub(crate) fn has_kubeadm_security(&self) -> bool {
-        self.version == Some(ENCRYPTED_FORMAT_VERSION)
     }
 
     /// False for a control-plane-only cluster.

@@ -165,6 +165,7 @@ mod tests {
             ("nodez: 2", "unknown field `nodez`"),
             ("nodes:\u{a0}2", "line 1 has a non-breaking space"),
             ("disable: [coredns]", "unknown variant `coredns`"),
+            ("kubernetesVersion: 1.35", "supports 1.36 and 1.37"),
             ("nodes: 0", "must be 1 to 100"),
             ("nodes: 1\n---\nnodes: 2", "2 YAML documents"),
             ("nodeSubnet: 10.0.0.0/8", "must be a /24"),

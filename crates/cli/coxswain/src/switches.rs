@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use features::Version;
 use host_setup::files;
 use host_setup::ingress::DEFAULT_IMAGE;
 
@@ -36,6 +37,8 @@ pub struct Requested {
     pub ingress_image: Option<String>,
     /// Not one of the [`Switches`]: the record's version holds it, because earlier releases must not ignore it.
     pub kubeadm_security: Option<bool>,
+    /// The record's version holds this too.
+    pub kubernetes_version: Option<Version>,
 }
 
 impl Switches {

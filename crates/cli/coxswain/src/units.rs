@@ -5,6 +5,7 @@
 #[cfg(test)]
 mod golden;
 
+use features::Version;
 use host_setup::daemon_flags;
 
 use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
@@ -32,6 +33,12 @@ fn no_proxy(cluster: &Cluster) -> String {
 
 fn node_unit(cluster: &Cluster, node: &Node, name: &str) -> Unit {
     Unit::new(node.unit(name), cluster.bin.join(name)).at(Place::Node(node.clone()))
+}
+
+/// Adds the cluster's Kubernetes version. Version 1.36 is the daemons' default, and needs no flag.
+fn versioned(cluster: &Cluster, unit: Unit) -> Unit {
+    let version = cluster.kubernetes_version();
+    if version == Version::default() { unit } else { unit.flag("emulated-version", version.to_string()) }
 }
 
 /// A unit that runs an internal subcommand of `coxswain`.
@@ -117,17 +124,17 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
     let (urls, security) = (store_urls(cluster), security::settings(cluster));
     let flags =
         cluster.flags().apiserver(cluster.ports().apiserver, daemon_flags::Store::Own(&urls), security.as_ref());
-    host_unit(cluster, "kube-apiserver").flags(flags)
+    versioned(cluster, host_unit(cluster, "kube-apiserver")).flags(flags)
 }
 
 pub fn controller_manager(cluster: &Cluster) -> Unit {
-    host_unit(cluster, "kube-controller-manager")
+    versioned(cluster, host_unit(cluster, "kube-controller-manager"))
         .flags(cluster.flags().controller_manager())
         .flag("secure-port", cluster.ports().controller_manager.to_string())
 }
 
 pub fn scheduler(cluster: &Cluster) -> Unit {
-    host_unit(cluster, "kube-scheduler")
+    versioned(cluster, host_unit(cluster, "kube-scheduler"))
         .flags(cluster.flags().scheduler())
         .flag("secure-port", cluster.ports().scheduler.to_string())
         .flag("record-decisions-dir", cluster.dir.join("decisions"))
@@ -159,13 +166,14 @@ fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
 }
 
 pub fn kubelet(cluster: &Cluster, node: &Node, layout: &Layout) -> Unit {
-    node_unit(cluster, node, "kubelet")
+    versioned(cluster, node_unit(cluster, node, "kubelet"))
         .flags(cluster.flags().kubelet(&node.name, &cluster.node_ips(node), &node.dir.join("kubelet.yaml")))
         .flag("root-dir", &layout.kubelet)
 }
 
 pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
-    let unit = node_unit(cluster, node, "kube-proxy").flags(cluster.flags().proxy(&node.name, node.address.into()));
+    let unit = versioned(cluster, node_unit(cluster, node, "kube-proxy"))
+        .flags(cluster.flags().proxy(&node.name, node.address.into()));
     match std::env::var_os("COXSWAIN_PROXY_MODE") {
         Some(mode) => unit.flag("proxy-mode", mode),
         None => unit,

@@ -5,11 +5,12 @@ mod compat;
 use std::path::Path;
 
 use anyhow::{anyhow, bail, ensure};
+use features::Version;
 
 #[allow(deprecated)]
 pub use self::compat::{run, run_with};
 use crate::catalog::{Catalog, Selector};
-use crate::cluster::{Cluster, ENCRYPTED_FORMAT_VERSION, FORMAT_VERSION, Store};
+use crate::cluster::{Cluster, Store, format};
 use crate::config::{BuiltIn, Config, File, NodeSettings, Proxy, UpArgs};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
@@ -67,7 +68,9 @@ fn create_or_resume(
         eprintln!("warning: --port replaces the file's ports; to keep this one, add --port {port}");
     }
     let kubeadm_security = requested.kubeadm_security.or(file.as_ref().and_then(|file| file.switches.kubeadm_security));
-    let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config, kubeadm_security)?;
+    let in_file = |file: &File| file.switches.kubernetes_version.or(file.image_version.filter(|_| previous.is_none()));
+    let version = requested.kubernetes_version.or(file.as_ref().and_then(in_file));
+    let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config, kubeadm_security, version)?;
     if selector.name.is_none() && file.iter().flat_map(|file| &file.name).any(|name| *name != cluster.name) {
         eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
     }
@@ -141,13 +144,15 @@ fn plan(
     dir: &Path,
     mut config: Config,
     kubeadm_security: Option<bool>,
+    version: Option<Version>,
 ) -> anyhow::Result<Cluster> {
     let store = config.store.take().and_then(|store| store.parse::<Store>().ok());
     let (node_subnet, pod_subnet) = (config.node_subnet.take(), config.pod_subnet.take());
     let (control_plane_only, nodes) = (config.control_plane_only.take(), config.nodes.take());
     let dual_stack = config.dual_stack.take();
+    let new_format = format::number(version.unwrap_or(Version::LATEST), kubeadm_security == Some(true))?;
     let mut cluster = previous.cloned().unwrap_or_else(|| Cluster {
-        version: Some(if kubeadm_security == Some(true) { ENCRYPTED_FORMAT_VERSION } else { FORMAT_VERSION }),
+        version: Some(new_format),
         name: name.to_owned(),
         nodes: (control_plane_only != Some(true)).into(),
         store: store.unwrap_or_default(),
@@ -167,6 +172,7 @@ fn plan(
         ("change --pod-subnet", pod_subnet.is_some_and(|net| net != cluster.pod_cidr())),
         ("change --dual-stack", dual_stack == Some(!cluster.dual_stack)),
         ("change --kubeadm-security", kubeadm_security == Some(!cluster.has_kubeadm_security())),
+        ("change --kubernetes-version", version.is_some_and(|version| version != cluster.kubernetes_version())),
         ("lower --hollow-nodes", hollow_nodes < cluster.hollow_nodes),
     ];
     if let Some((change, _)) = impossible.into_iter().find(|(_, is_requested)| *is_requested) {
@@ -343,9 +349,10 @@ pub(crate) fn undo(result: anyhow::Result<()>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::FORMAT_VERSION;
 
     fn planned(previous: Option<&Cluster>, json: &str) -> Result<Cluster, String> {
-        plan(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid"), None)
+        plan(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid"), None, None)
             .map_err(|e| e.to_string())
     }
 
@@ -362,7 +369,9 @@ mod tests {
 
     #[test]
     fn kubeadm_security_is_fixed_at_creation() -> anyhow::Result<()> {
-        let plan = |previous: Option<&Cluster>, flag| plan(previous, "dev", "/d".as_ref(), Config::default(), flag);
+        let plan = |previous: Option<&Cluster>, flag| {
+            plan(previous, "dev", "/d".as_ref(), Config::default(), flag, Some(Version::V1_36))
+        };
         assert_eq!(plan(None, None)?.version, Some(FORMAT_VERSION));
         for is_on in [false, true] {
             let first = plan(None, Some(is_on))?;
@@ -371,6 +380,20 @@ mod tests {
             assert_eq!([&plan(Some(&first), None)?, &plan(Some(&first), Some(is_on))?], [&first; 2]);
             let changed = plan(Some(&first), Some(!is_on));
             assert!(changed.is_err_and(|error| error.to_string().contains("cannot change --kubeadm-security")));
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_new_cluster_gets_the_latest_version_and_keeps_it() -> anyhow::Result<()> {
+        let plan =
+            |previous: Option<&Cluster>, flag| plan(previous, "dev", "/d".as_ref(), Config::default(), None, flag);
+        assert_eq!(plan(None, None)?.kubernetes_version(), Version::LATEST);
+        for (version, other) in [(Version::V1_36, Version::V1_37), (Version::V1_37, Version::V1_36)] {
+            let first = plan(None, Some(version))?;
+            assert_eq!(first.kubernetes_version(), version);
+            assert_eq!([&plan(Some(&first), None)?, &plan(Some(&first), Some(version))?], [&first; 2]);
+            assert!(plan(Some(&first), Some(other)).is_err());
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
+use features::Version;
 use ipnet::Ipv4Net;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -21,6 +22,8 @@ pub struct File {
     pub switches: Requested,
     pub nodes: NodeSettings,
     pub name: Option<String>,
+    /// The oldest supported version among a kind config's node images. It applies only to a new cluster.
+    pub image_version: Option<Version>,
     /// The settings that cannot be honored, each as `PATH: REASON`.
     pub ignored: Vec<String>,
 }
@@ -47,6 +50,7 @@ struct Native {
     ingress: Option<bool>,
     ingress_image: Option<String>,
     kubeadm_security: Option<bool>,
+    kubernetes_version: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -91,12 +95,14 @@ impl Native {
         let no_proxy = Some(self.disable.contains(&Disable::Proxy));
         let image = self.ingress_image.as_deref().map(host_setup::ingress::parse_image).transpose();
         let ingress_image = image.map_err(|rule| anyhow!("ingressImage {rule}"))?;
+        let version = self.kubernetes_version.map(|version| version.parse::<Version>()).transpose();
         let switches = Requested {
             no_proxy,
             dns_pods: None,
             ingress: Some(self.ingress == Some(true)),
             ingress_image,
             kubeadm_security: self.kubeadm_security,
+            kubernetes_version: version.map_err(|error| anyhow!("kubernetesVersion: {error}"))?,
         };
         let config = Config {
             api_version: None,

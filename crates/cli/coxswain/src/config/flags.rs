@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use features::Version;
 use host_setup::ingress::parse_image;
 use ipnet::Ipv4Net;
 
@@ -86,6 +87,9 @@ pub struct UpArgs {
     /// and accept bootstrap tokens. Fixed at creation
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub kubeadm_security: Option<bool>,
+    /// Kubernetes version of a new cluster: 1.36 or 1.37. An existing cluster keeps its version [default: 1.37]
+    #[arg(long, value_name = "VERSION", overrides_with = "kubernetes_version")]
+    pub kubernetes_version: Option<Version>,
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String), &'static str> {
@@ -113,6 +117,7 @@ impl UpArgs {
             ingress: self.ingress,
             ingress_image: self.ingress_image.clone(),
             kubeadm_security: self.kubeadm_security,
+            kubernetes_version: self.kubernetes_version,
         }
     }
 
@@ -193,6 +198,9 @@ mod tests {
         assert_eq!(["ingress: true", ""].map(|text| parse(text).switches.ingress), [true, false].map(Some));
         assert_eq!(parse("ingressImage: a.test/traefik:1").switches.ingress_image.as_deref(), Some("a.test/traefik:1"));
         assert_eq!(["kubeadmSecurity: true", ""].map(|text| parse(text).switches.kubeadm_security), [Some(true), None]);
+        let versions = ["kubernetesVersion: 1.36", "kubernetesVersion: v1.37.1", ""];
+        let expected = [Some(Version::V1_36), Some(Version::V1_37), None];
+        assert_eq!(versions.map(|text| parse(text).switches.kubernetes_version), expected);
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use features::Version;
 use ipnet::IpNet;
 
 use self::schema::{Cluster, Networking, Node, PortMapping, Role};
@@ -99,7 +100,13 @@ fn node(out: &mut Translation, cluster: &Cluster, index: usize, is_first: bool, 
             node.kubelet_args.push(format!("--register-with-taints={CONTROL_PLANE}:NoSchedule"));
         }
     }
-    out.ignore_if(given.image.is_some(), &format!("{at}.image"), &format!("nodes run {}", daemon::VERSION));
+    let version = given.image.as_deref().and_then(image_version);
+    out.file.image_version = out.file.image_version.into_iter().chain(version).min();
+    let reason = match version {
+        Some(_) => "nodes run Coxswain; the tag only selects the Kubernetes version of a new cluster",
+        None => "nodes run Coxswain; choose its Kubernetes version with --kubernetes-version",
+    };
+    out.ignore_if(given.image.is_some(), &format!("{at}.image"), reason);
     let json_patches = format!("{at}.kubeadmConfigPatchesJSON6902");
     out.ignore_if(!given.kubeadm_json_patches.is_empty(), &json_patches, NO_JSON_PATCHES);
     for (index, mapping) in given.extra_port_mappings.iter().enumerate() {
@@ -119,6 +126,11 @@ fn node(out: &mut Translation, cluster: &Cluster, index: usize, is_first: bool, 
     }
     out.file.nodes.nodes.insert(name, node);
     Ok(())
+}
+
+/// Returns the version in an image name such as `kindest/node:v1.36.1@sha256:...`, if it is supported.
+fn image_version(image: &str) -> Option<Version> {
+    image.split('@').next()?.rsplit_once(':')?.1.parse().ok()
 }
 
 fn port(out: &mut Translation, path: &str, given: &PortMapping, node: &str) -> anyhow::Result<()> {

@@ -48,7 +48,7 @@ fn translated(body: &str) -> anyhow::Result<File> {
 
 #[test]
 fn supported_settings_reach_the_right_node_and_program() -> anyhow::Result<()> {
-    let File { config, switches, nodes, name, ignored } = translated(SUPPORTED)?;
+    let File { config, switches, nodes, name, ignored, .. } = translated(SUPPORTED)?;
     assert_eq!((ignored, name.as_deref(), switches.no_proxy), (vec![], Some("dev"), Some(true)));
     let expected = json!({
         "nodes": 2, "dualStack": true, "podSubnet": "10.50.0.0/16", "disable": ["podnet"],
@@ -143,4 +143,10 @@ fn damaged_files_are_refused_or_survive_being_saved() -> anyhow::Result<()> {
     }
     assert!(accepted > 10, "{accepted}");
     Ok(())
+}
+
+#[test]
+fn an_image_tag_names_a_supported_version() {
+    let images = ["kindest/node:v1.36.1@sha256:ab", "a:5000/node:v1.37.0", "kindest/node:v1.30.0", "a:5000/node"];
+    assert_eq!(images.map(image_version), [Some(Version::V1_36), Some(Version::V1_37), None, None]);
 }
