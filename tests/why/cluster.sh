@@ -19,7 +19,7 @@ END
 }
 
 echo 'nameserver 127.0.0.53' >resolv.conf && mount --bind resolv.conf /etc/resolv.conf
-coxswain up --nodes 2 >&2
+coxswain up --nodes 2 ${upstream:+--kubernetes-version=1.36} >&2
 coxswain kubeconfig >"$KUBECONFIG"
 mkdir image && tar -xf "$shared/docker.tar" -C image
 sed -i 's/"nginx:debian"/&, "busybox:1.36"/' image/manifest.json

@@ -26,7 +26,8 @@ exec "${0%/*}/upstream-kubelet" "$@"
 END
 chmod 755 programs/kubelet
 PATH="$work/programs:$PATH"
-start_cluster --nodes 2 --node-subnet 172.30.188.0/24 --pod-subnet 10.188.0.0/16 --extra-arg kube-proxy=--conntrack-max-per-core=0
+start_cluster --kubernetes-version 1.36 --nodes 2 \
+    --node-subnet 172.30.188.0/24 --pod-subnet 10.188.0.0/16 --extra-arg kube-proxy=--conntrack-max-per-core=0
 version="$(upstream-kubelet --version | cut -d ' ' -f 2)"
 prints "$version $version" kubectl get nodes -o 'jsonpath={..kubeletVersion}'
 prints "git_version=\"$version\"" get 172.30.188.11:10249/metrics

@@ -89,6 +89,7 @@ open_cluster() {
     start_plugins claims volumes
     coxswain up --dir "$cluster"
     [[ $(cat "$cluster"/pki/{ca,front-proxy-ca,etcd/ca,sa}.key) == "$keys" ]]
+    prints '"v1.36.0' kubectl get --raw /version
     has_objects
     prints yes kubectl auth can-i get configmap/settings --as system:serviceaccount:default:reader
     refuses 'already allocated' kubectl create service nodeport second --tcp=80 --node-port=30080

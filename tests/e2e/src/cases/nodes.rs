@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, PATIENCE, contains, eventually};
 
 pub fn nodes_report_what_they_are(c: &Cluster) -> anyhow::Result<()> {
     let table = c.k("get nodes -o wide")?;
-    contains(&table, &["node-1", "node-2", "Ready", "v1.36", "containerd://", "INTERNAL-IP"])?;
+    contains(&table, &["node-1", "node-2", "Ready", "v1.37", "containerd://", "INTERNAL-IP"])?;
     let cpus = std::fs::read_to_string("/proc/cpuinfo")?
         .lines()
         .filter(|line| line.starts_with("processor"))

@@ -68,7 +68,7 @@ pub fn explain_api_resources_and_events(c: &Cluster) -> anyhow::Result<()> {
         contains(row, &[name, short, group, kind])?;
     }
     contains(&c.k("api-versions")?, &["apps/v1", "batch/v1", "rbac.authorization.k8s.io/v1", "v1"])?;
-    contains(&c.k("version")?, &["Server Version: v1.36"])?;
+    contains(&c.k("version")?, &["Server Version: v1.37"])?;
     contains(&c.k("get events -A")?, &["LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE", "Normal"])?;
     contains(&c.k("cluster-info")?, &["is running at"])
 }
