@@ -46,10 +46,10 @@ manifest kube-controller-manager '--controllers=*,selinux-warning-controller'
 manifest kube-scheduler --config=audit.json
 manifest etcd --auto-tls --data-dir=unused
 if "$ours/kubeadm" migrate check --kubeconfig "$KUBECONFIG" --manifests . | tee report.txt; then fail 'it found no blocker'; fi
-for finding in 'Blocker. kube-apiserver: .*'{'gate ClusterTrustBundle','gate ContainerStopSignals',runtime-config} \
-    'Blocker. '{'kube-controller-manager: .*selinux','kube-scheduler: .*audit.json',clustertrustbundles} \
+for finding in 'Blocker. kube-apiserver: .*gate ContainerStopSignals' \
+    'Blocker. '{'kube-controller-manager: .*selinux','kube-scheduler: .*audit.json'} \
     'Blocker. '{'PodTemplate default/signal: .*stopSignal','PersistentVolume disk: fc'} \
-    'Warning. '{'kube-apiserver: .*--profiling','etcd: .*--auto-tls'} 'Blockers: 8,'; do
+    'Warning. '{'kube-apiserver: .*--profiling','etcd: .*--auto-tls'} 'Blockers: 5,'; do
     grep -q "$finding" report.txt || fail "the report lacks: $finding"
 done
 [[ ! -e audit.log && ! -e unused ]] || fail 'the check wrote a file'

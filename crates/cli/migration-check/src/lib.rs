@@ -10,6 +10,7 @@ mod flags;
 mod kubelets;
 mod objects;
 mod resources;
+mod versions;
 
 use std::path::Path;
 
@@ -23,7 +24,7 @@ pub use self::finding::{Finding, Severity};
 
 /// Runs every check, and returns the findings with the blockers first. `programs` holds Coxswain's daemons.
 pub fn check(kubeconfig: &Path, manifests: &Path, programs: &Path) -> anyhow::Result<Vec<Finding>> {
-    let api_server = static_pod("kube-apiserver", manifests)?.with_context(|| {
+    let mut api_server = static_pod("kube-apiserver", manifests)?.with_context(|| {
         format!(
             "{} has no kube-apiserver.yaml: run this on a control-plane node, or set --manifests",
             manifests.display()
@@ -36,15 +37,23 @@ pub fn check(kubeconfig: &Path, manifests: &Path, programs: &Path) -> anyhow::Re
         let status = json!({"addresses": addresses, "daemonEndpoints": ports});
         nodes.push(json!({"metadata": {"name": api::meta::name(node)}, "status": status}));
     })?;
-    let of_static_pod = |name| static_pod(name, manifests)?.map(|it| flags::check(&it, programs)).transpose();
+    let needed = match versions::needed(&api.get("/version")?) {
+        Ok(version) => version,
+        Err(finding) => return Ok(vec![finding]),
+    };
+    let of_daemon = |component: &mut Component| {
+        let version = if component.name == "etcd" { None } else { versions::require(component, needed) };
+        anyhow::Ok(Vec::from_iter(version.into_iter().chain(flags::check(component, programs)?)))
+    };
+    let of_static_pod = |name| static_pod(name, manifests)?.as_mut().map(of_daemon).transpose();
     let results = [
-        ("kube-apiserver", flags::check(&api_server, programs).map(Some)),
+        ("kube-apiserver", of_daemon(&mut api_server).map(Some)),
         ("kube-controller-manager", of_static_pod("kube-controller-manager")),
         ("kube-scheduler", of_static_pod("kube-scheduler")),
         ("kube-proxy", check_proxy(&api, programs)),
         ("etcd", of_static_pod("etcd")),
         ("kubelets", kubelets::check(&nodes, &api_server).map(Some)),
-        ("objects", resources::check(&api).map(Some)),
+        ("objects", resources::check(&api, versions::features(&api_server)).map(Some)),
     ];
     let mut findings = Vec::new();
     for (subject, result) in results {

@@ -3,6 +3,7 @@
 use api::meta;
 use api::table::Resource;
 use apiserver_storage::gated_fields::GatedFields;
+use features::{Features, Gate};
 use host_setup::rest::each;
 use serde_json::Value;
 
@@ -39,10 +40,10 @@ const REMOVED: [&str; 9] =
 
 /// Returns whether the objects of a kind need to be read.
 pub fn is_checked(row: &Resource) -> bool {
-    KINDS.iter().any(|(kind, _)| *kind == &*row.kind)
+    KINDS.iter().any(|(kind, _)| *kind == &*row.kind) || features::fields::can_contain(&row.kind)
 }
 
-pub fn check(row: &Resource, object: &Value) -> Vec<Finding> {
+pub fn check(features: Features, row: &Resource, object: &Value) -> Vec<Finding> {
     let subject = match meta::namespace(object) {
         "" => format!("{} {}", row.kind, meta::name(object)),
         namespace => format!("{} {namespace}/{}", row.kind, meta::name(object)),
@@ -52,8 +53,8 @@ pub fn check(row: &Resource, object: &Value) -> Vec<Finding> {
     // An old revision of a Deployment matters only after a rollback.
     let severity = if &*row.kind == "ReplicaSet" && object["spec"]["replicas"] == 0 { Warning } else { Blocker };
     let mut findings = Vec::new();
-    for field in gated_fields(row, object, pod) {
-        let problem = format!("{field} needs a feature gate that is not implemented");
+    for field in gated_fields(features, row, object, pod) {
+        let problem = format!("{field} needs a feature gate that is off or not implemented");
         findings.push(severity.finding(&subject, problem, "remove the field; new objects could not have it"));
     }
     let persistent = (&*row.kind == "PersistentVolume").then_some(&object["spec"]);
@@ -74,21 +75,21 @@ pub fn check(row: &Resource, object: &Value) -> Vec<Finding> {
     findings
 }
 
-fn gated_fields(row: &Resource, object: &Value, pod: &Value) -> Vec<String> {
+fn gated_fields(features: Features, row: &Resource, object: &Value, pod: &Value) -> Vec<String> {
     let spec = &object["spec"];
     let compares = |toleration: &Value| matches!(toleration["operator"].as_str(), Some("Gt" | "Lt"));
     let maps_resources = |device: &Value| !device["nodeAllocatableResourceMappings"].is_null();
     let others = [
         ("a toleration with Gt or Lt", each(&pod["tolerations"]).any(compares)),
         ("hostUsers: false with hostNetwork", pod["hostUsers"] == false && pod["hostNetwork"] == true),
-        ("spec.minReplicas: 0", spec["minReplicas"] == 0),
+        ("spec.minReplicas: 0", spec["minReplicas"] == 0 && !features.is_on(Gate::HPAScaleToZero)),
         ("spec.dataSourceRef.namespace", spec["dataSourceRef"]["namespace"].as_str().is_some_and(|it| !it.is_empty())),
         ("spec.strategy", &*row.kind == "Lease" && spec["strategy"].is_string()),
         ("nodeAllocatableResourceMappings", each(&spec["devices"]).any(maps_resources)),
     ];
     let others = others.into_iter().filter(|(_, is_used)| *is_used).map(|(field, _)| field.to_owned());
     let dotted = |pointer: &str| pointer.trim_start_matches('/').replace('/', ".");
-    GatedFields::of(row, object).pointers().map(dotted).chain(others).collect()
+    GatedFields::with(features, row, object).pointers().map(dotted).chain(others).collect()
 }
 
 #[cfg(test)]
@@ -96,6 +97,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_fields_of_1_37_are_accepted_at_that_version() {
+        let volume = json!({"projected": {"sources": [{"podCertificate": {"signerName": "example.com/a"}}]}});
+        for (kind, spec) in
+            [("Pod", json!({"volumes": [volume]})), ("HorizontalPodAutoscaler", json!({"minReplicas": 0}))]
+        {
+            let row = api::resources::all().into_iter().find(|row| &*row.kind == kind).expect(kind);
+            let count = |version| check(Features::of(version), &row, &json!({"spec": spec})).len();
+            assert_eq!([features::Version::V1_36, features::Version::V1_37].map(count), [1, 0], "{kind}");
+        }
+    }
 
     #[test]
     fn gated_fields_and_volume_types_are_found() {
@@ -113,12 +126,12 @@ mod tests {
             ("HorizontalPodAutoscaler", json!({"minReplicas": 0}), Blocker, "spec.minReplicas"),
         ] {
             let row = rows.iter().find(|row| &*row.kind == kind && is_checked(row)).expect(kind);
-            let found = check(row, &json!({"metadata": {"name": "a"}, "spec": spec}));
+            let found = check(Features::DEFAULT, row, &json!({"metadata": {"name": "a"}, "spec": spec}));
             assert!(
                 matches!(&found[..], [it] if it.severity == severity && it.problem.starts_with(problem)),
                 "{found:?}"
             );
-            assert!(check(row, &json!({"spec": {}})).is_empty());
+            assert!(check(Features::DEFAULT, row, &json!({"spec": {}})).is_empty());
         }
     }
 }

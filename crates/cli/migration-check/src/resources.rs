@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::{meta, resources};
+use features::Features;
 use host_setup::rest::{Api, each};
 use serde_json::Value;
 
@@ -25,8 +26,9 @@ pub fn for_each(api: &Api, path: &str, mut visit: impl FnMut(&Value)) -> anyhow:
     }
 }
 
-pub fn check(api: &Api) -> anyhow::Result<Vec<Finding>> {
-    let rows = [resources::all(), resources::workloads(), resources::beta_devices()].concat();
+pub fn check(api: &Api, features: Features) -> anyhow::Result<Vec<Finding>> {
+    let gated = [resources::gated(features), resources::gated_betas(features)].concat();
+    let rows = [resources::all(), resources::workloads(), resources::beta_devices(), gated].concat();
     let (mut findings, mut seen) = (Vec::new(), BTreeSet::new());
     for (group, version) in built_in_versions(api)? {
         let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
@@ -37,7 +39,7 @@ pub fn check(api: &Api) -> anyhow::Result<Vec<Finding>> {
             let versions = Vec::from_iter(rows.iter().filter(|row| *row.group == *group && *row.plural == *plural));
             if let Some(row) = versions.iter().find(|row| *row.version == *version) {
                 if seen.insert(row.kind.to_string()) && objects::is_checked(row) {
-                    for_each(api, &path, |object| findings.extend(objects::check(row, object)))?;
+                    for_each(api, &path, |object| findings.extend(objects::check(features, row, object)))?;
                 }
             } else if versions.is_empty() && !api.list(&format!("{path}?limit=1"))?.is_empty() {
                 let problem = "the kind is not implemented; its objects would stay in etcd without being served";
