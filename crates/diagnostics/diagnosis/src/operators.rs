@@ -1,8 +1,10 @@
 //! The table of popular operators, whose rows `operators.txt` describes.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use cluster_view::object::Object as _;
+use features::{Features, Version};
 use serde_json::Value;
 
 /// The columns after the API group. Absent ones are empty.
@@ -33,7 +35,11 @@ pub fn is_deployer(group: &str, kind: &str) -> bool {
 }
 
 pub fn is_built_in(group: &str) -> bool {
-    api::resources::all().iter().any(|resource| resource.group == group)
+    static GROUPS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+        let rows = [api::resources::all(), api::resources::gated(Features::of(Version::LATEST))].concat();
+        rows.iter().map(|row| row.group.to_string()).collect()
+    });
+    GROUPS.contains(group)
 }
 
 /// Whether two API groups belong to one project, as `cert-manager.io` and `acme.cert-manager.io` do.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use daemon::gates::{self, Gates};
+use features::{Features, Version};
 use serde_json::Value;
 
 use crate::config::File;
@@ -14,7 +15,12 @@ pub type CheckFlag = fn(program: &str, flag: &str) -> Result<(), String>;
 /// The programs that have feature gates.
 pub const GATED: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"];
 /// The API versions that the API server can enable.
-const OPTIONAL_APIS: [&str; 2] = ["resource.k8s.io/v1beta2", "scheduling.k8s.io/v1alpha2"];
+const OPTIONAL_APIS: [&str; 4] = [
+    "certificates.k8s.io/v1beta1",
+    "resource.k8s.io/v1beta2",
+    "scheduling.k8s.io/v1alpha2",
+    "storagemigration.k8s.io/v1beta1",
+];
 pub const NOT_MOUNTED: &str = "the file must come from the extraMounts of the first control-plane node";
 
 pub struct Translation {
@@ -85,14 +91,15 @@ impl Translation {
         let (name, value) = entry.split_once('=').unwrap_or((entry, "true"));
         let is_on = gosyntax::boolean(value).unwrap_or(true);
         let is_part_of = |version: &str| Path::new(name).starts_with(version);
+        let stable = [api::resources::all(), api::resources::gated(Features::of(Version::LATEST))].concat();
         let is_served = matches!(name, "api/all" | "api/ga" | "api/v1")
-            || api::resources::all().iter().any(|resource| is_part_of(&resource.api_version()));
+            || stable.iter().any(|resource| is_part_of(&resource.api_version()));
         let is_optional = OPTIONAL_APIS.into_iter().any(is_part_of);
         let enables_many = is_on && matches!(name, "api/all" | "api/alpha" | "api/beta");
         if is_optional || enables_many {
             append(self.args("kube-apiserver"), "runtime-config", entry);
         }
-        let reason = format!("the only optional APIs are {}", OPTIONAL_APIS.join(" and "));
+        let reason = format!("the only optional APIs are {}", OPTIONAL_APIS.join(", "));
         self.ignore_if(enables_many || !is_optional && is_on != is_served, path, &reason);
     }
 
