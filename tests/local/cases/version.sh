@@ -9,6 +9,7 @@ for program in "$shared"/lib/coxswain/{coxswain,hollow,kube*}; do
     prints " v1.36.0+coxswain.$release.${commit::12}" "$program" --version
 done
 prints "${commit::12}" coxswain version
+prints 'Kubernetes: 1.36, 1.37' coxswain version
 
 # Upstream's kubeadm accepts only this word and one semantic version.
 [[ $("$shared/lib/coxswain/kubelet" --version) =~ ^Kubernetes\ v1\.36\.0\+[-0-9a-z]+(\.[-0-9a-z]+)*$ ]]

@@ -96,6 +96,7 @@ fn kubeadm_config(cluster: &Cluster) -> Value {
         "apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration", "clusterName": cluster.name,
         "networking": {"dnsDomain": DOMAIN, "podSubnet": cluster.pod_cidrs(), "serviceSubnet": cluster.service_cidrs()},
     }));
+    let configuration = host_setup::stored_config::with_version(&configuration, cluster.kubernetes_version());
     json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kubeadm-config", "namespace": "kube-system"},
         "data": {"ClusterConfiguration": configuration},

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
+use features::Version;
 use inspect::{Verdict, history};
 use serde_json::{Value, json};
 
@@ -16,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::status::{self, State, Status};
 use crate::{
     api_commands, config, down, forward, host, image_list, images, kubeconfig, log_export, node_root, nodes, publish,
-    supervisor, up,
+    supervisor, up, upgrade,
 };
 
 /// The exit code of `status` for a cluster that is not fully running. `systemctl status` uses the same.
@@ -75,6 +76,10 @@ enum Command {
         #[command(flatten)]
         grace: down::Grace,
     },
+    /// Move a running cluster to another Kubernetes version, or back, without restarting its pods
+    ///
+    /// It first lists the workloads that the move could break. A move that would lose objects or fields is refused.
+    Upgrade(upgrade::Args),
     /// List the current user's clusters
     #[command(visible_alias = "ls")]
     List,
@@ -130,7 +135,7 @@ enum Command {
         #[command(flatten)]
         grace: down::Grace,
     },
-    /// Print the release and commit of this program
+    /// Print the release and commit of this program, and the Kubernetes versions that it can run
     Version,
     /// Print a shell completion script
     Completion {
@@ -264,6 +269,11 @@ impl Cli {
                 let result = json!({"dir": dir, "stopped": found, "wiped": found && wipe, "warnings": warnings});
                 output.print(&result, "")?;
             }
+            Command::Upgrade(args) => {
+                let cluster = upgrade::run(&selector, &args)?;
+                let text = format!("Cluster {} is at Kubernetes {}.\n", cluster.name, cluster.kubernetes_version());
+                output.print(&json!(Status::of(&cluster)), &text)?;
+            }
             Command::List => {
                 let all: Vec<Status> = Catalog::open()?.clusters().iter().map(Status::of).collect();
                 output.print(&json!(all), &status::summary(&all))?;
@@ -336,12 +346,7 @@ impl Cli {
             // JSON is also valid YAML.
             Command::Dashboard(dashboard) => dashboard.exec(&selector, !matches!(output, Format::Text))?,
             Command::Container { up, grace } => crate::container::run(&selector, *up, grace)?,
-            Command::Version => {
-                use daemon::build_info::{RELEASE, commit, version};
-                let json = json!({"version": version(), "release": RELEASE, "commit": commit()});
-                let commit = commit().unwrap_or("unknown (not a packaged build)");
-                output.print(&json, &format!("coxswain {}\nRelease: {RELEASE}\nCommit: {commit}\n", version()))?;
-            }
+            Command::Version => print_version(output)?,
             Command::Completion { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Self::visible(), "coxswain", &mut script);
@@ -397,6 +402,16 @@ impl Format {
             Self::Yaml => history::Format::Yaml,
         }
     }
+}
+
+fn print_version(output: Format) -> anyhow::Result<()> {
+    use daemon::build_info::{RELEASE, commit, version};
+    let served = Vec::from_iter(Version::ALL.iter().map(Version::to_string));
+    let json = json!({"version": version(), "release": RELEASE, "commit": commit(), "kubernetesVersions": served});
+    let commit = commit().unwrap_or("unknown (not a packaged build)");
+    let served = format!("{} (new clusters get {})", served.join(", "), Version::LATEST);
+    output
+        .print(&json, &format!("coxswain {}\nRelease: {RELEASE}\nCommit: {commit}\nKubernetes: {served}\n", version()))
 }
 
 fn write_stdout(bytes: &[u8]) -> anyhow::Result<()> {

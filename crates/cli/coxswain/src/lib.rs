@@ -63,4 +63,5 @@ mod topology;
 pub mod unit;
 pub mod units;
 pub mod up;
+mod upgrade;
 mod volumes;

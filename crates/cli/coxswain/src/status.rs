@@ -8,12 +8,13 @@ use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::config::Port;
-use crate::{deferred, unit, units};
+use crate::{deferred, unit, units, upgrade};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum State {
     Running,
-    /// A component has crashed, the API server does not answer, a running node is not Ready, or writes are deferred.
+    /// A component has crashed, the API server does not answer, a running node is not Ready, writes are deferred, or an
+    /// upgrade was interrupted.
     Degraded,
     Stopped,
 }
@@ -27,6 +28,9 @@ pub struct Status {
     dir: PathBuf,
     server: String,
     kubeconfig: PathBuf,
+    kubernetes_version: String,
+    /// Whether some daemons run at another Kubernetes version.
+    has_unfinished_upgrade: bool,
     control_plane_only: bool,
     hollow_nodes: u16,
     ingress: bool,
@@ -79,9 +83,10 @@ impl Status {
         });
         let nodes_work = nodes.iter().all(|node| matches!(node.state, "Ready" | "Stopped"));
         let is_healthy = crashed.is_empty() && objects.is_some() && nodes_work && crate::start::has_finished(cluster);
+        let has_unfinished_upgrade = is_running && crashed.is_empty() && upgrade::is_unfinished(cluster);
         Self {
             name: cluster.name.clone(),
-            state: match (is_running, is_healthy) {
+            state: match (is_running, is_healthy && !has_unfinished_upgrade) {
                 (false, _) => State::Stopped,
                 (true, true) => State::Running,
                 (true, false) => State::Degraded,
@@ -89,6 +94,8 @@ impl Status {
             dir: cluster.dir.clone(),
             server: cluster.server(),
             kubeconfig: cluster.kubeconfig(),
+            kubernetes_version: cluster.kubernetes_version().to_string(),
+            has_unfinished_upgrade,
             control_plane_only: !cluster.has_nodes(),
             hollow_nodes: cluster.hollow_nodes,
             ingress: cluster.has_ingress(),
@@ -115,8 +122,10 @@ impl Status {
             "Admission has refused updates, which are being retried. For the reason, run: coxswain logs supervisor\n";
         let note = self.has_deferred_updates.then(|| note.to_owned());
         let security = self.kubeadm_security.then(|| "This cluster was created with --kubeadm-security.\n".to_owned());
-        Vec::from_iter(tables.into_iter().filter(|table| table.lines().count() > 1).chain(security).chain(note))
-            .join("\n")
+        let unfinished = if self.has_unfinished_upgrade { " (unfinished: run `coxswain upgrade` again)" } else { "" };
+        let version = format!("Kubernetes version: {}{unfinished}\n", self.kubernetes_version);
+        let tables = tables.into_iter().filter(|table| table.lines().count() > 1);
+        Vec::from_iter(tables.chain([version]).chain(security).chain(note)).join("\n")
     }
 }
 

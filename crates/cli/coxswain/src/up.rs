@@ -150,7 +150,9 @@ fn plan(
     let (node_subnet, pod_subnet) = (config.node_subnet.take(), config.pod_subnet.take());
     let (control_plane_only, nodes) = (config.control_plane_only.take(), config.nodes.take());
     let dual_stack = config.dual_stack.take();
-    let new_format = format::number(version.unwrap_or(Version::LATEST), kubeadm_security == Some(true))?;
+    // The other daemons must not be newer than the API server.
+    let pinned = config.extra_args.get("kube-apiserver").and_then(|args| version_move::of_arguments(args));
+    let new_format = format::number(version.or(pinned).unwrap_or(Version::LATEST), kubeadm_security == Some(true))?;
     let mut cluster = previous.cloned().unwrap_or_else(|| Cluster {
         version: Some(new_format),
         name: name.to_owned(),
@@ -172,12 +174,15 @@ fn plan(
         ("change --pod-subnet", pod_subnet.is_some_and(|net| net != cluster.pod_cidr())),
         ("change --dual-stack", dual_stack == Some(!cluster.dual_stack)),
         ("change --kubeadm-security", kubeadm_security == Some(!cluster.has_kubeadm_security())),
-        ("change --kubernetes-version", version.is_some_and(|version| version != cluster.kubernetes_version())),
         ("lower --hollow-nodes", hollow_nodes < cluster.hollow_nodes),
     ];
     if let Some((change, _)) = impossible.into_iter().find(|(_, is_requested)| *is_requested) {
         let wipe = cluster.command("down --wipe");
         bail!("cannot {change} of the existing cluster {name}; use another --name, or delete it with `{wipe}`");
+    }
+    if let Some(other) = version.filter(|version| *version != cluster.kubernetes_version()) {
+        let (current, upgrade) = (cluster.kubernetes_version(), cluster.command(&format!("upgrade {other}")));
+        bail!("cluster {name} is at Kubernetes {current}; start it with that version, then move it with `{upgrade}`");
     }
     if cluster.has_nodes() {
         ensure!(hollow_nodes == 0, "--hollow-nodes needs a cluster that was created with --control-plane-only");
@@ -389,11 +394,13 @@ mod tests {
         let plan =
             |previous: Option<&Cluster>, flag| plan(previous, "dev", "/d".as_ref(), Config::default(), None, flag);
         assert_eq!(plan(None, None)?.kubernetes_version(), Version::LATEST);
+        let pinned = planned(None, r#"{"extraArgs": {"kube-apiserver": ["--emulated-version=1.36"]}}"#);
+        assert_eq!(pinned.map(|cluster| cluster.kubernetes_version()), Ok(Version::V1_36));
         for (version, other) in [(Version::V1_36, Version::V1_37), (Version::V1_37, Version::V1_36)] {
             let first = plan(None, Some(version))?;
             assert_eq!(first.kubernetes_version(), version);
             assert_eq!([&plan(Some(&first), None)?, &plan(Some(&first), Some(version))?], [&first; 2]);
-            assert!(plan(Some(&first), Some(other)).is_err());
+            assert!(plan(Some(&first), Some(other)).is_err_and(|error| error.to_string().contains("coxswain upgrade")));
         }
         Ok(())
     }

@@ -87,7 +87,7 @@ pub struct UpArgs {
     /// and accept bootstrap tokens. Fixed at creation
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub kubeadm_security: Option<bool>,
-    /// Kubernetes version of a new cluster: 1.36 or 1.37. An existing cluster keeps its version [default: 1.37]
+    /// Kubernetes version of a new cluster: 1.36 or 1.37. To change it later, use `coxswain upgrade` [default: 1.37]
     #[arg(long, value_name = "VERSION", overrides_with = "kubernetes_version")]
     pub kubernetes_version: Option<Version>,
 }
