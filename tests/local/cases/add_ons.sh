@@ -27,11 +27,13 @@ kubectl create service loadbalancer taken --tcp=80
 kubectl patch service taken --subresource=status -p '{"status": {"loadBalancer": {"ingress": [{"hostname": "lb.test"}]}}}'
 kubectl apply --dry-run=server -f "$chart/templates"
 prints kube-metrics metrics_backend
+kubectl get apiservice v1.metrics.k8s.io
 kubectl apply --server-side -f "$chart/templates"
 eventually prints 'is-default-class: "false"' kubectl get storageclass local -o yaml
 kubectl -n kube-system get endpointslice kube-dns
 kubectl -n kube-system run other-dns --image=nginx:debian
 eventually is_replaced
+eventually refuses NotFound kubectl get apiservice v1.metrics.k8s.io
 kubectl delete storageclass local
 
 coxswain down && coxswain up

@@ -35,6 +35,7 @@ is_at 1.36 2
 
 coxswain upgrade 1.37 --yes
 is_at 1.37 5
+eventually kubectl get --raw /apis/metrics.k8s.io/v1/nodes
 coxswain node add
 prints v1.37.0 kubectl get node node-2
 coxswain node stop node-2
@@ -47,5 +48,6 @@ kubectl delete clustertrustbundle roots
 
 coxswain upgrade 1.36
 is_at 1.36 2
+refuses NotFound kubectl get apiservice v1.metrics.k8s.io
 eventually kubectl exec web -- true
 [[ $(containers) == "$before" ]]
