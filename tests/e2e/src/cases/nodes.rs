@@ -63,18 +63,21 @@ pub fn containers_and_probes_are_counted(c: &Cluster) -> anyhow::Result<()> {
     c.k("wait pod/counted --for=condition=Ready --timeout=60s")?;
     let page = |name: &str| c.k(&format!("get --raw /api/v1/nodes/node-1/proxy/metrics/{name}"));
     let whose = r#"{container="shell",namespace="default",pod="counted""#;
+    let cadvisor = page("cadvisor")?;
+    // The labels are sorted, so the container's ID and image are between its name and its pod's.
+    let is_of_pod = |line: &&str| line.contains(r#"namespace="default",pod="counted""#) && line.contains(",image=\"");
     contains(
-        &page("cadvisor")?,
+        &Vec::from_iter(cadvisor.lines().filter(is_of_pod)).join("\n"),
         &[
-            &format!("container_memory_working_set_bytes{whose},image=\""),
-            &format!("container_cpu_cfs_throttled_periods_total{whose}"),
-            r#"container_network_transmit_bytes_total{container="",namespace="default",pod="counted""#,
-            &format!("container_memory_cache{whose}"),
-            &format!("container_memory_swap{whose}"),
-            &format!("container_spec_cpu_quota{whose}"),
-            "machine_cpu_cores",
+            r#"container_memory_working_set_bytes{container="shell","#,
+            r#"container_cpu_cfs_throttled_periods_total{container="shell","#,
+            r#"container_network_transmit_bytes_total{container="","#,
+            r#"container_memory_cache{container="shell","#,
+            r#"container_memory_swap{container="shell","#,
+            r#"container_spec_cpu_quota{container="shell","#,
         ],
     )?;
+    contains(&cadvisor, &["machine_cpu_cores"])?;
     contains(&page("resource")?, &["resource_scrape_error 0", &format!("container_swap_usage_bytes{whose}")])?;
     contains(
         &page("probes")?,
