@@ -129,7 +129,8 @@ fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldV
 }
 
 fn from_json(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
-    let (mut object, warnings) = form.decode_json(bytes, validation).map_err(|error| refusal(form.row, bytes, error))?;
+    let (mut object, warnings) =
+        form.decode_json(bytes, validation).map_err(|error| refusal(form.row, bytes, error))?;
     warnings.into_iter().for_each(|w| request.warn(w));
     // Decoding drops empty lists, but this one clears the field managers. Upstream drops it from custom resources too.
     let is_update = request.info.verb == "update" && request.info.subresource.is_empty();
