@@ -120,5 +120,7 @@ pub fn built_ins_yield_to_add_ons_across_upgrades(h: &Hosts) -> anyhow::Result<(
         h.refused("cp-1", leftover)?;
     }
     h.sh("cp-1", &format!("kubeadm upgrade rollback; {IS_REPLACED}"))?;
+    // The stand-ins serve nothing, which `kubeadm doctor` would report.
+    h.sh("cp-1", "kubectl delete -f /mnt/shared/add-ons.yaml; kubeadm init phase addon")?;
     h.awaits("cp-1", "kubeadm doctor").map(drop)
 }
