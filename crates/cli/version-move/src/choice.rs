@@ -11,6 +11,12 @@ pub fn requested(text: Option<&str>) -> anyhow::Result<Option<Version>> {
     text.map_or(Ok(None), named).map_err(anyhow::Error::msg)
 }
 
+/// Like [`requested`], for `kubeadm upgrade`. Scripts pass the output of `kubeadm version` to mean this release. That
+/// is the same for every cluster, so it requests no move.
+pub fn requested_move(text: Option<&str>) -> anyhow::Result<Option<Version>> {
+    requested(text.filter(|text| !text.starts_with(daemon::VERSION)))
+}
+
 /// Returns the versions of `kubeadm init`: the `requested` one, or else those of an `existing` cluster, or the latest.
 pub fn for_init(
     requested: Option<Version>,
@@ -64,6 +70,12 @@ mod tests {
         ] {
             assert_eq!(for_init(requested, existing.map(Versions::all), settings).ok(), expected.map(Versions::all));
         }
+    }
+
+    #[test]
+    fn the_version_that_kubeadm_prints_moves_no_cluster() {
+        let moves = [daemon::VERSION, "v1.36.0", "v1.37"].map(|text| requested_move(Some(text)).expect("a version"));
+        assert_eq!(moves, [None, Some(V1_36), Some(V1_37)]);
     }
 
     #[test]

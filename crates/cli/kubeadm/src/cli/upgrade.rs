@@ -94,7 +94,7 @@ impl Target {
     ) -> anyhow::Result<(Host, Option<[Version; 2]>, UpgradeOptions, Timeouts)> {
         let (new, run) = self.host(now)?;
         let (timeouts, options) = (run.upgrading.timeouts.clone(), section(run.upgrading));
-        let requested = choice::requested(self.version.as_deref().or(options.kubernetes_version.as_deref()))?;
+        let requested = choice::requested_move(self.version.as_deref().or(options.kubernetes_version.as_deref()))?;
         let is_needed = !self.ignore_stored_config || requested.is_some();
         let stored = is_needed.then(|| version_move::stored::of(&stored_config(now)?)).transpose()?;
         let target =
