@@ -57,7 +57,7 @@ fn observe(host: &dyn Host) -> anyhow::Result<Peers> {
         (name, answer.ok().and_then(|answer| answer["gitVersion"].as_str()?.parse().ok()))
     };
     Ok(Peers {
-        api_servers: system::in_parallel(host.api_servers(&api)?.into_iter(), probe).into_iter().collect(),
+        api_servers: system::in_parallel(host.api_servers(&api)?, probe).into_iter().collect(),
         kubelets: host.api_server().map(|_| kubelets(&api)).transpose()?.unwrap_or_default(),
     })
 }
