@@ -46,6 +46,12 @@ def is_in_scope(name: str, wide: bool) -> bool:
     return is_conformance(name) or (wide and not re.search(off, name))
 
 
+def needs_only(name: str, turned_on: set[str], off: set[str]) -> bool:
+    """Whether a spec names a gate in `turned_on`, and none that stays `off`."""
+    gates = set(re.findall(r"\[FeatureGate:(\w+)\]", name))
+    return bool(gates & turned_on) and not gates & off
+
+
 def parse_skips(text: str) -> list[Skip]:
     """Parses the format that skips.txt describes. Raises ValueError with the line number."""
     skips, heading = [], None

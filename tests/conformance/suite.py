@@ -29,6 +29,9 @@ The exit status is 1 if a spec failed, 2 for other errors, and 3 if selected spe
 # The capabilities that the skip list can name, with their bit numbers.
 CAPABILITIES = {"CAP_SYS_RESOURCE": 24}
 SUITE_VERSION = "1.36"
+SHARED = Path(__file__).parents[2] / "crates/shared"
+# The suite reaches the kinds that became stable after its version through these APIs.
+BETA_APIS = "certificates.k8s.io/v1beta1=true,resource.k8s.io/v1beta2=true"
 
 
 def regex(text: str) -> re.Pattern[str]:
@@ -87,6 +90,8 @@ def parse_arguments() -> argparse.Namespace:
     if args.wide:
         # As in upstream's test clusters.
         args.extra_arg.insert(0, "kube-controller-manager=--terminated-pod-gc-threshold=100")
+        if args.kubernetes_version != SUITE_VERSION:
+            args.extra_arg.insert(0, f"kube-apiserver=--runtime-config={BETA_APIS}")
     return args
 
 
@@ -104,12 +109,23 @@ def has_capability(name: str) -> bool:
     return bool(int(bounding_set, 16) >> CAPABILITIES[name] & 1)
 
 
+def gates_at(version: str) -> tuple[set[str], set[str]]:
+    """Returns the gates that are off in the suite's version and on in `version`, and those that stay off."""
+    rows = re.findall(r"^    (\w+): (?:OFF|ON_IN_1_(\d+)),", (SHARED / "features/src/gate.rs").read_text(), re.M)
+    turned_on = {gate for gate, minor in rows if minor and int(minor) <= int(version.split(".")[1])}
+    fixed = (SHARED / "daemon/data/feature-gates.txt").read_text().partition("[off]")[2].partition("[ignored]")[0]
+    return turned_on, ({gate for gate, _ in rows} - turned_on) | set(re.sub("#.*", "", fixed).split())
+
+
 def select(args: argparse.Namespace, skips: list[specs.Skip]) -> tuple[list[specs.Spec], dict[str, str]]:
     """Returns the selected specs, and the reasons for those among them that the skip list excludes."""
 
+    gates = gates_at(args.kubernetes_version)
+
     def is_selected(name: str) -> bool:
         is_skipped = args.skip and args.skip.search(name)
-        return specs.is_in_scope(name, args.wide) and bool(args.focus.search(name)) and not is_skipped
+        is_in_scope = specs.is_in_scope(name, args.wide) or (args.wide and specs.needs_only(name, *gates))
+        return is_in_scope and bool(args.focus.search(name)) and not is_skipped
 
     def is_available(name: str) -> bool:
         if name in CAPABILITIES:

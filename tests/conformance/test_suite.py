@@ -103,6 +103,12 @@ class RunnerTest(unittest.TestCase):
             self.assertIn(f"--kubernetes-version={version}", run.call_args.args[0])
             self.assertEqual(suite.run_settings(args, "v1.36.0").get("cluster", "1.36"), version)
 
+    def test_a_later_version_adds_the_specs_of_its_gates(self) -> None:
+        rules = "[FeatureGate:DRADeviceTaints] [FeatureGate:DRADeviceTaintRules]"
+        names = [rules, f"{rules} [FeatureGate:GenericWorkload]", "[FeatureGate:EmptyDirVolumeMode]"]
+        for version, expected in [("1.36", [False, False, False]), ("1.37", [True, False, False])]:
+            self.assertEqual([specs.needs_only(name, *suite.gates_at(version)) for name in names], expected)
+
     def test_merge_adds_new_results_and_never_hides_a_failure(self) -> None:
         other, passed, failed = self.dir / "other.json", Result("passed"), Result("failed")
         journal = Journal(self.dir / "results.json", {}, False)
