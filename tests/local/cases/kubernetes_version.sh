@@ -49,5 +49,6 @@ kubectl delete clustertrustbundle roots
 coxswain upgrade 1.36
 is_at 1.36 2
 refuses NotFound kubectl get apiservice v1.metrics.k8s.io
+refuses NotFound kubectl get clusterrolebinding system:controller:storage-version-migrator-controller
 eventually kubectl exec web -- true
 [[ $(containers) == "$before" ]]

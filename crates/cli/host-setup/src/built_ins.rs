@@ -15,6 +15,8 @@ const DNS_SLICES: &str = "labelSelector=kubernetes.io/service-name%3Dkube-dns";
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
 const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 const METRICS_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1beta1.metrics.k8s.io";
+const MIGRATOR_BINDING: &str =
+    "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/system:controller:storage-version-migrator-controller";
 const METRICS_V1_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1.metrics.k8s.io";
 /// Earlier releases created this role, whose name metrics-server and prometheus-adapter use too.
 const OLD_READER: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregated-metrics-reader";
@@ -66,6 +68,10 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
     }
     if live_v1.as_ref().is_some_and(is_built_in_api) && (disabled.metrics || version < Version::V1_37) {
         obsolete.push(METRICS_V1_API.to_owned());
+    }
+    // After a move back to 1.36, nothing needs this permission to list and patch every resource.
+    if api.find(MIGRATOR_BINDING)?.is_some() && api.find("/apis/storagemigration.k8s.io")?.is_none() {
+        obsolete.push(MIGRATOR_BINDING.to_owned());
     }
     if disabled.metrics {
         obsolete.extend(owns_metrics_api.then(|| METRICS_API.to_owned()));

@@ -13,10 +13,11 @@ use crate::versions::KUBELET;
 const PAGE: usize = 250;
 const WEBHOOKS: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
 /// The kinds that the checks of single gates read, in the order that [`Sharing`] needs.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 11] = [
     "CSIDriver",
     "PersistentVolume",
     "Pod",
+    "ControllerRevision",
     "HorizontalPodAutoscaler",
     "ClusterTrustBundle",
     "DeviceTaintRule",
@@ -123,6 +124,8 @@ impl<'a> Survey<'a> {
             "" => format!("{kind} {}", meta::name(object)),
             namespace => format!("{kind} {namespace}/{}", meta::name(object)),
         };
+        // A revision's data has the template of a DaemonSet or StatefulSet, which an undo would restore.
+        let (kind, object) = if kind == "ControllerRevision" { ("DaemonSet", &object["data"]) } else { (kind, object) };
         self.check_fields(kind, object, &name);
         let template = POD_SPECS.iter().find_map(|pointer| object.pointer(pointer));
         if let Some(spec) = template.or(object.get("spec").filter(|_| kind == "Pod")) {
@@ -164,7 +167,11 @@ impl<'a> Survey<'a> {
             let Some(gate) = Gate::named(field.gate) else { continue };
             let object = format!("{name}: {}", field.path());
             self.risk(gate, "These fields have been ignored, and will take effect. Remove them", object.clone());
-            self.lose(gate, "These fields would stop working. Remove them or delete the objects", object);
+            let problem = "These fields would stop working. Remove them or delete the objects";
+            if gate == Gate::ClusterTrustBundleProjection {
+                self.lose(Gate::ClusterTrustBundle, problem, object.clone());
+            }
+            self.lose(gate, problem, object);
         }
     }
 
@@ -240,6 +247,7 @@ mod tests {
             ("Pod", pod.clone(), "Pod a: spec.volumes[0].projected.sources[0].podCertificate"),
             ("CronJob", json!({"spec": {"jobTemplate": {"spec": {"template": pod}}}}), "PodCertificateRequest=true"),
             ("Deployment", json!({"spec": {"template": policy}}), "MountOption"),
+            ("ControllerRevision", json!({"data": {"spec": {"template": pod}}}), "ControllerRevision a: spec.template"),
             ("CSIDriver", json!({"spec": {"preventPodSchedulingIfMissing": true}}), "CSIDriver a"),
             ("HorizontalPodAutoscaler", json!({"spec": {"minReplicas": 0}}), "minReplicas"),
             ("HorizontalPodAutoscaler", condition("ScaledToZero"), "scale up"),
@@ -254,6 +262,14 @@ mod tests {
             assert!(survey(kept, [V1_37, V1_36], kind, object.clone()).losses.is_empty(), "{kind}");
             assert!(survey(Settings::default(), [V1_36, V1_37], kind, object).losses.is_empty(), "{kind}");
         }
+    }
+
+    #[test]
+    fn a_projected_trust_bundle_also_needs_the_gate_of_its_kind() {
+        let pod = json!({"spec": {"volumes": [{"projected": {"sources": [{"clusterTrustBundle": {}}]}}]}});
+        let kept = settings(&DAEMONS, "--feature-gates=ClusterTrustBundleProjection=true", Value::Null);
+        let error = survey(kept, [V1_37, V1_36], "Pod", pod).check_losses().expect_err("refused").to_string();
+        assert!(error.contains("ClusterTrustBundle=true for kube-apiserver, kube-controller-manager"), "{error}");
     }
 
     #[test]

@@ -80,7 +80,9 @@ pub fn users(gate: Gate) -> &'static [&'static str] {
     match gate {
         Gate::ClusterTrustBundleProjection | Gate::PodCertificateRequest | Gate::SELinuxMount => &[API_SERVER, KUBELET],
         Gate::DRADeviceTaintRules => &[API_SERVER, CONTROLLER_MANAGER, SCHEDULER],
-        Gate::HPAScaleToZero | Gate::StorageVersionMigrator => &[API_SERVER, CONTROLLER_MANAGER],
+        Gate::ClusterTrustBundle | Gate::HPAScaleToZero | Gate::StorageVersionMigrator => {
+            &[API_SERVER, CONTROLLER_MANAGER]
+        }
         Gate::VolumeLimitScaling => &[API_SERVER, SCHEDULER],
         Gate::MemoryQoS => &[KUBELET],
         _ => &[API_SERVER],

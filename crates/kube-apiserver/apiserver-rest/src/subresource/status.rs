@@ -34,11 +34,16 @@ pub async fn resize(call: &Call<'_>) -> Result<Reply, ApiError> {
         .await
 }
 
+/// A pod that was created without the pod-level defaults does not get them, because they could change its QoS class.
 fn resized_with_defaults(old: &Value, new: &Value) -> Value {
     let mut out = resized(old, new);
     pod_level_resources::keep_if_omitted(&mut out, old);
     // `check_resize` reports a pod that cannot be decoded.
-    let _ = pod_level_resources::apply_defaults(&mut out);
+    let mut defaulted = old.clone();
+    let _ = pod_level_resources::apply_defaults(&mut defaulted);
+    if defaulted["spec"]["resources"] == old["spec"]["resources"] {
+        let _ = pod_level_resources::apply_defaults(&mut out);
+    }
     out
 }
 

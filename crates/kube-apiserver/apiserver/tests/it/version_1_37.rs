@@ -104,6 +104,7 @@ async fn pod_level_limits_default_to_those_of_the_containers() {
     let (label, omitted) = (json!({"metadata": {"labels": {"a": "b"}}}), json!({"spec": {"resources": null}}));
     for (server, path, patch, expected) in [
         (&new, "old", &label, &requests),
+        (&new, "old/resize", &label, &requests),
         (&old, "new", &label, &defaulted),
         (&new, "new", &omitted, &defaulted),
         (&new, "new/resize", &omitted, &defaulted),

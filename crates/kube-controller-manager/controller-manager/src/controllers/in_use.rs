@@ -68,7 +68,11 @@ impl Controller for Claims {
         };
         let pods = self.pods.get(&key.to_string());
         let plan = in_use::claim(&claim, &pods, now);
-        if self.sets_unused && plan.is_empty() { unused::plan(&claim, &pods, now) } else { plan }
+        match (plan.is_empty(), self.sets_unused) {
+            (false, _) => plan,
+            (true, true) => unused::plan(&claim, &pods, now),
+            (true, false) => unused::remove(&claim),
+        }
     }
 
     fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {

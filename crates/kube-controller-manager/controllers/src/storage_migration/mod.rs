@@ -135,7 +135,7 @@ pub fn not_served(migration: &Migration, crd: Option<&Value>, now: Timestamp) ->
     if after_seconds(migration.created(), DISCOVERY_SECONDS) > now {
         return Plan { requeue_after: Some(Duration::from_secs(2)), ..Plan::default() };
     }
-    fail(migration, crd, "resource does not exist in discovery", now)
+    fail(migration, crd, "resource does not exist in discovery: check the group and plural name in spec.resource", now)
 }
 
 /// Writes the CRD first, so that its `storedVersions` are final when the migration shows its outcome.

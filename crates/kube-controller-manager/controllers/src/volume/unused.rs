@@ -11,6 +11,8 @@ use crate::plan::{Op, Plan};
 use crate::pods;
 
 const UNUSED: &str = "Unused";
+const IN_USE: &str = "PodUsingPVC";
+const NOT_IN_USE: &str = "NoPodsUsingPVC";
 
 /// Sets the condition from the pods that name the PVC. A PVC gets it once it is bound, to avoid conflicts with the binder.
 pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
@@ -18,8 +20,8 @@ pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) ->
     let Some(old) = claim.status.as_ref().filter(|_| !claim.deleting()) else { return plan };
     let known = old.conditions.iter().flatten().find(|condition| condition.type_ == UNUSED);
     let (status, reason, message) = match pods.iter().any(|pod| references(pod, claim)) {
-        true => ("False", "PodUsingPVC", "A pod is currently referencing this PVC"),
-        false => ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC"),
+        true => ("False", IN_USE, "A pod is currently referencing this PVC"),
+        false => ("True", NOT_IN_USE, "No pods are currently referencing this PVC"),
     };
     if known.map_or(old.phase.as_deref() != Some("Bound"), |known| known.status == status) {
         return plan;
@@ -36,6 +38,20 @@ pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) ->
         last_probe_time: None,
     });
     plan.push(Op::update_status(&shown));
+    plan
+}
+
+/// Removes the condition while its gate is off. Otherwise a PVC that is used again would stay marked as unused.
+pub fn remove(claim: &PersistentVolumeClaim) -> Plan {
+    let is_ours = |condition: &PersistentVolumeClaimCondition| {
+        condition.type_ == UNUSED && matches!(condition.reason.as_deref(), Some(IN_USE | NOT_IN_USE))
+    };
+    let mut plan = Plan::default();
+    if claim.status.iter().flat_map(|status| status.conditions.iter().flatten()).any(is_ours) {
+        let mut shown = claim.clone();
+        shown.status.get_or_insert_default().conditions.get_or_insert_default().retain(|it| !is_ours(it));
+        plan.push(Op::update_status(&shown));
+    }
     plan
 }
 
@@ -61,6 +77,15 @@ mod tests {
         let status = status(&plan(&claim, &Vec::from_iter(pod_phases.iter().map(pod)), at(0)))?;
         let shown = |it: &Value| format!("{}={}", it["type"], it["status"]).replace('"', "");
         Some(Vec::from_iter(status["conditions"].as_array()?.iter().map(shown)).join(" "))
+    }
+
+    #[test]
+    fn without_the_gate_the_condition_is_removed() {
+        let written = |conditions| status(&remove(&object(json!({"status": {"conditions": conditions}}))));
+        let resizing = json!({"type": "Resizing", "status": "True"});
+        let unused = json!({"type": "Unused", "status": "True", "reason": NOT_IN_USE});
+        assert_eq!(written(json!([unused, resizing])), Some(json!({"conditions": [resizing]})));
+        assert_eq!(written(json!([resizing, {"type": "Unused", "status": "True", "reason": "Other"}])), None);
     }
 
     #[test]
