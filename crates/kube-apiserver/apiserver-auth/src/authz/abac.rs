@@ -34,7 +34,12 @@ impl Policies {
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let lines = text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
+        let lines = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim)
+            .zip(1..)
+            .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
         let policies = lines.map(|(line, number)| Policy::parse(line).with_context(|| format!("line {number}")));
         policies.collect::<anyhow::Result<_>>().map(Self)
     }
