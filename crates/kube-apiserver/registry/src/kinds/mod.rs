@@ -145,7 +145,7 @@ pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str)
 fn variant(features: Features, row: &Row) -> &'static dyn Erased {
     match row.kind {
         "CSIDriver" if features.is_on(features::Gate::VolumeLimitScaling) => &Ratchet(csi_driver::WithLimitScaling),
-        "HorizontalPodAutoscaler" => horizontal_pod_autoscaler::variant(features),
+        "HorizontalPodAutoscaler" if row.version == "v2" => horizontal_pod_autoscaler::variant(features),
         _ => row.strategy,
     }
 }
