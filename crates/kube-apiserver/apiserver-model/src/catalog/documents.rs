@@ -84,8 +84,9 @@ impl Documents {
                 .map(|(group, version)| (openapi::document_path(group, version), self.of(catalog, group, version)))
                 .collect();
             let release = release(catalog.features.version());
-            let version = Release(&release).v3_version(Schemas::builtin(), &catalog.table);
-            all.insert("version".to_owned(), Document::new(version));
+            let make = || (Vec::new(), Document::new(Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
+            let version = self.made.lock().entry("version".to_owned()).or_insert_with(make).1.clone();
+            all.insert("version".to_owned(), version);
             let index = openapi::v3_index_of_paths(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
             (Document::new(index), all)
         })
