@@ -310,8 +310,9 @@ impl Chain {
             // A stream is in nobody's media type.
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
             Err(error) => {
-                // A Status has every encoding, even if the requested object does not.
+                // A Status has every encoding, even if the requested object does not. It is never a Table.
                 let for_status = Accept::parse(&request.headers, &request.query, Offer::default());
+                let for_status = for_status.ok().filter(|accept| accept.shape == Accept::default().shape);
                 request.accept.encoding = for_status.unwrap_or_default().encoding;
                 return Err(error);
             }

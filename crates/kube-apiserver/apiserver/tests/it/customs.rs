@@ -378,6 +378,9 @@ async fn wrong_kinds_scopes_and_media_types_are_refused() {
             c.exchange(http::Method::GET, &format!("{TABS}{query}"), &[("accept", accept)], Vec::new()).await;
         assert_eq!((code, headers["content-type"].to_str().ok()), (406, Some(accept)));
     }
+    let table = [("accept", "application/yaml;as=Table;g=meta.k8s.io;v=v1")];
+    let (code, headers, _) = c.exchange(http::Method::GET, &format!("{TABS}?watch=1"), &table, Vec::new()).await;
+    assert_eq!((code, headers["content-type"].to_str().ok()), (406, Some("application/json")));
     let (_, listed) = c.get("/apis/stable.example.com/v1").await;
     assert_eq!([1, 2].map(|at| &listed["resources"][at]["name"]), ["crontabs/status", "crontabs/scale"]);
 }
