@@ -10,12 +10,16 @@ use podsync::conditions::PASSING;
 use podsync::pod as spec;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::clock;
 use crate::entry::{Entry, OWN_CONDITIONS};
 
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MOST: Duration = Duration::from_secs(10);
+/// How long after a spec change a loss of readiness is held back. A container that is replaced faster leaves its pod
+/// Ready, as clients of upstream's kubelet expect.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(1);
 
 /// The object that shows this pod at the API server, if there is one.
 pub fn shown(entry: &Entry) -> Option<Arc<Pod>> {
@@ -23,12 +27,38 @@ pub fn shown(entry: &Entry) -> Option<Arc<Pod>> {
     if spec::is_static(&desired.pod) { desired.mirror } else { Some(desired.pod) }
 }
 
-/// Runs as long as the sender lives.
+/// Remembers when the spec of a Ready pod changed.
+#[derive(Default)]
+struct Replacement {
+    /// The generation that the previous status observed, if that status was Ready.
+    ready_at: Option<i64>,
+    deadline: Option<Instant>,
+}
+
+impl Replacement {
+    /// Returns the time until which this status waits for a newer one.
+    fn delay(&mut self, status: &PodStatus, now: Instant) -> Option<Instant> {
+        let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
+        if self.ready_at.is_some_and(|old| status.observed_generation > Some(old)) {
+            self.deadline = Some(now + REPLACEMENT_TIME);
+        }
+        self.ready_at = status.observed_generation.filter(|_| is_ready);
+        self.deadline.filter(|deadline| !is_ready && *deadline > now && status.phase.as_deref() == Some("Running"))
+    }
+}
+
+/// Writes each new status, and retries until it is stored or replaced. Runs as long as the sender lives.
 pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Receiver<Option<PodStatus>>) {
-    let mut pause = RETRY_FIRST;
+    let (mut pause, mut replacement) = (RETRY_FIRST, Replacement::default());
     while states.changed().await.is_ok() {
         loop {
             let Some(status) = states.borrow_and_update().clone() else { break };
+            let delay = replacement.delay(&status, Instant::now());
+            if let Some(deadline) = delay.filter(|_| entry.desired().pod.metadata.deletion_timestamp.is_none())
+                && matches!(tokio::time::timeout_at(deadline, states.changed()).await, Ok(Ok(())))
+            {
+                continue;
+            }
             match write(deps.api(), &entry, &status).await {
                 Ok(()) => break,
                 Err(error) => {
@@ -274,5 +304,28 @@ mod tests {
         let over = json!({"$patch": "delete", "type": "PodResizeInProgress"});
         assert!(body["status"]["conditions"].as_array().is_some_and(|all| all.contains(&over)), "{body}");
         assert!(body["status"].as_object().is_some_and(|s| s.get("reason").is_some_and(Value::is_null)));
+    }
+
+    #[test]
+    fn only_readiness_lost_just_after_a_spec_change_is_held_back() {
+        let (start, mut replacement) = (Instant::now(), Replacement::default());
+        let at = |millis| start + Duration::from_millis(millis);
+        for (millis, generation, ready, expected) in [
+            (0, 1, "False", None),
+            (10, 1, "True", None),
+            (20, 1, "False", None),
+            (30, 1, "True", None),
+            (100, 2, "True", None),
+            (200, 2, "False", Some(1100)),
+            (1100, 2, "False", None),
+            (1200, 3, "False", None),
+            (1300, 3, "True", None),
+            (2000, 4, "False", Some(3000)),
+        ] {
+            let conditions = json!([{"type": "Ready", "status": ready}]);
+            let status = json!({"phase": "Running", "observedGeneration": generation, "conditions": conditions});
+            let status = serde_json::from_value(status).expect("a status");
+            assert_eq!(replacement.delay(&status, at(millis)), expected.map(at), "{millis}");
+        }
     }
 }
