@@ -129,6 +129,8 @@ def main(release, current, selected):
         return f"the release has no library named {', '.join(unknown)}"
     cache = release.parent / f"rustdoc-{hashlib.sha256(subprocess.check_output(['rustdoc', '-V'])).hexdigest()[:8]}"
     new_crates = {library(new)["name"]: new for name, new in new_libraries.items() if name not in old_libraries}
+    # A new file is compiled only if a build script or one of these files changes to name it.
+    protos = [file.relative_to(release) for file in (release / "proto").rglob("*") if file.is_file()]
     failed, checked = [], 0
     for name in selected or old_libraries:
         old, new = old_libraries[name], new_libraries.get(name)
@@ -137,7 +139,7 @@ def main(release, current, selected):
             continue
         directories = directory(old), directory(new)
         regenerated = build_script(old) != build_script(new)
-        regenerated |= new["id"] in build.out_dirs and differ(release, current, "proto")
+        regenerated |= new["id"] in build.out_dirs and differ(release, current, *protos)
         if not regenerated and not differ(*directories, "src", "Cargo.toml"):
             continue
         print(f"comparing {name}", flush=True)
