@@ -1,5 +1,7 @@
 //! Discovery documents, made from the resource table.
 
+use std::collections::BTreeMap;
+
 use api::table::{Resource, Scope, Sub, Table, Verbs};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -17,7 +19,7 @@ pub fn core_versions(server_address: &str) -> Value {
 
 /// `/apis`: APIGroupList.
 pub fn groups(table: &Table) -> Value {
-    let groups: Vec<Value> = group_names(table).into_iter().map(|name| group_body(table, name)).collect();
+    let groups: Vec<Value> = grouped(table, false).iter().map(|(name, versions)| group_body(name, versions)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
@@ -68,8 +70,8 @@ impl Aggregated {
 
 /// APIGroupDiscoveryList of `/api` (`legacy`) or of `/apis`.
 pub fn aggregated(table: &Table, legacy: bool, shape: Aggregated) -> Value {
-    let names = if legacy { vec![""] } else { group_names(table) };
-    let items: Vec<Value> = names.into_iter().map(|name| aggregated_group(table, name)).collect();
+    let items: Vec<Value> =
+        grouped(table, legacy).iter().map(|(name, versions)| aggregated_group(name, versions)).collect();
     json!({
         "kind": "APIGroupDiscoveryList",
         "apiVersion": format!("apidiscovery.k8s.io/{}", shape.version()),
@@ -94,19 +96,27 @@ fn stored_as(row: &Resource) -> (&str, &str) {
     }
 }
 
-/// Without the legacy group, in the order of the table.
-fn group_names(table: &Table) -> Vec<&str> {
-    let mut names: Vec<&str> = Vec::new();
-    for (group, _) in table.group_versions() {
-        if !group.is_empty() && !names.contains(&group) {
-            names.push(group);
-        }
-    }
-    names
-}
+/// A version of a group, with its resources.
+type Version<'a> = (&'a str, Vec<&'a Resource>);
 
-fn versions<'a>(table: &'a Table, group: &str) -> Vec<&'a str> {
-    table.group_versions().into_iter().filter(|(g, _)| *g == group).map(|(_, version)| version).collect()
+/// Returns the legacy group or all others. Groups, versions and resources are in the order of the table.
+fn grouped(table: &Table, legacy: bool) -> Vec<(&str, Vec<Version<'_>>)> {
+    let mut groups: Vec<(&str, Vec<Version<'_>>)> = if legacy { vec![("", Vec::new())] } else { Vec::new() };
+    let (mut group_positions, mut version_positions) = (BTreeMap::from([("", 0)]), BTreeMap::new());
+    for row in table.rows().iter().filter(|row| row.group.is_empty() == legacy) {
+        let (group, version) = (&*row.group, &*row.version);
+        let at = *group_positions.entry(group).or_insert_with(|| {
+            groups.push((group, Vec::new()));
+            groups.len() - 1
+        });
+        let versions = &mut groups[at].1;
+        let at = *version_positions.entry((group, version)).or_insert_with(|| {
+            versions.push((version, Vec::new()));
+            versions.len() - 1
+        });
+        versions[at].1.push(row);
+    }
+    groups
 }
 
 fn group_version(group: &str, version: &str) -> String {
@@ -114,9 +124,8 @@ fn group_version(group: &str, version: &str) -> String {
 }
 
 /// The first version of a group in the table is the preferred one.
-fn group_body(table: &Table, group: &str) -> Value {
-    let version = |v: &&str| json!({"groupVersion": group_version(group, v), "version": v});
-    let versions = versions(table, group);
+fn group_body(group: &str, versions: &[Version<'_>]) -> Value {
+    let version = |(v, _): &Version<'_>| json!({"groupVersion": group_version(group, v), "version": v});
     json!({
         "name": group,
         "versions": versions.iter().map(version).collect::<Vec<_>>(),
@@ -167,9 +176,9 @@ fn add_names(entry: &mut Map<String, Value>, row: &Resource) {
     }
 }
 
-fn aggregated_group(table: &Table, group: &str) -> Value {
-    let version = |version: &str| {
-        let mut resources: Vec<Value> = table.of(group, version).map(|row| aggregated_resource(row)).collect();
+fn aggregated_group(group: &str, versions: &[Version<'_>]) -> Value {
+    let version = |(version, rows): &Version<'_>| {
+        let mut resources: Vec<Value> = rows.iter().map(|row| aggregated_resource(row)).collect();
         resources.sort_by(|a, b| a["resource"].as_str().cmp(&b["resource"].as_str()));
         json!({"version": version, "resources": resources, "freshness": "Current"})
     };
@@ -178,7 +187,7 @@ fn aggregated_group(table: &Table, group: &str) -> Value {
         metadata.insert("name".into(), group.into());
     }
     metadata.insert("creationTimestamp".into(), Value::Null);
-    json!({"metadata": metadata, "versions": versions(table, group).into_iter().map(version).collect::<Vec<_>>()})
+    json!({"metadata": metadata, "versions": versions.iter().map(version).collect::<Vec<_>>()})
 }
 
 fn aggregated_resource(row: &Resource) -> Value {
