@@ -20,6 +20,9 @@ pub mod structural;
 mod typed;
 mod unratcheted;
 
+use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::ErrorList;
@@ -27,11 +30,11 @@ use api::field::{Error, Kind, Path};
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 use serde_json::Value;
 
-use crate::cel::Variables;
 use crate::decode::{self, DecodeError, FieldValidation};
 use crate::node::{Gvk, Node};
 pub use defaults::TooManyDefaults;
-use place::Place;
+use place::{Place, Shared};
+use rules::Effort;
 
 /// One kind in one version.
 #[derive(Debug)]
@@ -39,13 +42,45 @@ pub struct Custom {
     gvk: Gvk,
     /// What is typed in every object: kind, version and metadata; the rest is anything.
     envelope: Node,
+    compiled: OnceLock<Compiled>,
+    /// What a [deferred](Self::deferred) schema is compiled from.
+    deferred: Option<Deferred>,
+    has_excused: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Compiled {
     /// For who owns what.
     node: Node,
     root: Place,
     has_rules: bool,
     has_embedded: bool,
     is_simple: bool,
-    has_excused: AtomicBool,
+}
+
+impl Compiled {
+    fn new(schema: &JSONSchemaProps, mut shared: Shared) -> Result<Self, BadSchema> {
+        let root = Place::root_with(schema, &mut shared)?;
+        Ok(Self {
+            node: model::node(schema),
+            has_rules: root.has_rules(),
+            has_embedded: root.has_embedded(),
+            is_simple: quick::is_simple(&root),
+            root,
+        })
+    }
+}
+
+struct Deferred {
+    load: Box<dyn Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe>,
+    /// Holds the compiled patterns, so that the first use takes a time proportional to the schema's size.
+    shared: Shared,
+}
+
+impl fmt::Debug for Deferred {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Deferred").finish_non_exhaustive()
+    }
 }
 
 /// Why nothing can be made of a schema.
@@ -60,24 +95,41 @@ impl Custom {
     /// Without a schema, everything is pruned but metadata.
     pub fn new(gvk: Gvk, schema: Option<&JSONSchemaProps>) -> Result<Self, BadSchema> {
         let nothing = JSONSchemaProps { type_: Some("object".to_owned()), ..JSONSchemaProps::default() };
-        let schema = schema.unwrap_or(&nothing);
-        let root = Place::root(schema)?;
-        let (has_rules, has_excused) = (root.has_rules(), AtomicBool::new(false));
-        Ok(Self {
-            gvk,
-            envelope: model::envelope(),
-            node: model::node(schema),
-            has_rules,
-            has_embedded: root.has_embedded(),
-            is_simple: quick::is_simple(&root),
-            has_excused,
-            root,
+        let compiled = Compiled::new(schema.unwrap_or(&nothing), Shared::default())?;
+        rules::parse_all(&compiled.root);
+        Ok(Self::assemble(gvk, compiled.into(), None))
+    }
+
+    /// Like [`Self::new`], but only checks the schema. It is compiled on first use, and each CEL rule when an object
+    /// first needs it. `load` must return the same schema.
+    pub fn deferred(
+        gvk: Gvk,
+        schema: &JSONSchemaProps,
+        load: impl Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
+    ) -> Result<Self, BadSchema> {
+        let mut shared = Shared::default();
+        Place::root_with(schema, &mut shared)?;
+        Ok(Self::assemble(gvk, OnceLock::new(), Some(Deferred { load: Box::new(load), shared })))
+    }
+
+    fn assemble(gvk: Gvk, compiled: OnceLock<Compiled>, deferred: Option<Deferred>) -> Self {
+        Self { gvk, envelope: model::envelope(), compiled, deferred, has_excused: AtomicBool::new(false) }
+    }
+
+    fn compiled(&self) -> &Compiled {
+        self.compiled.get_or_init(|| {
+            let Deferred { load, shared } = self.deferred.as_ref().expect("other schemas are compiled at once");
+            Compiled::new(&load(), shared.clone()).expect("the same schema was checked before")
         })
+    }
+
+    fn root(&self) -> &Place {
+        &self.compiled().root
     }
 
     /// The model by which ownership sees the objects.
     pub fn node(&self) -> &Node {
-        &self.node
+        &self.compiled().node
     }
 
     /// Reads an object that a client sent, as `decode_json` does for built-in kinds.
@@ -103,12 +155,12 @@ impl Custom {
     pub fn decode_applied(&self, value: &Value) -> Result<Value, DecodeError> {
         let (object, _) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Ignore)?;
         let (mut object, _) = self.pruned(object, Vec::new(), FieldValidation::Ignore)?;
-        defaults::drop_untyped_nulls(&mut object, &self.root);
+        defaults::drop_untyped_nulls(&mut object, self.root());
         Ok(object)
     }
 
     fn without_nulls(&self, (mut object, warnings): (Value, Vec<String>)) -> (Value, Vec<String>) {
-        defaults::drop_nulls(&mut object, &self.root);
+        defaults::drop_nulls(&mut object, self.root());
         (object, warnings)
     }
 
@@ -125,7 +177,7 @@ impl Custom {
             expected: self.gvk.kind.to_string(),
             cause,
         };
-        let taken = prune::prune(&mut object, &self.root);
+        let taken = prune::prune(&mut object, self.root());
         if let Some(error) = taken.malformed {
             return Err(unfit(error.to_string()));
         }
@@ -141,7 +193,7 @@ impl Custom {
 
     /// Fills in defaults, also in place of a null where none may be.
     pub fn default(&self, object: &mut Value) -> Result<(), TooManyDefaults> {
-        defaults::fill(object, &self.root)
+        defaults::fill(object, self.root())
     }
 
     /// An object from the store, which may have been written under another schema. One that has no room for today's
@@ -159,28 +211,28 @@ impl Custom {
 
     /// Returns true only if [`Self::refreshed`] would change nothing. It does not copy the object.
     pub fn is_current(&self, stored: &Value) -> bool {
-        stored["metadata"].as_object().is_none_or(metadata::is_well_formed) && current::is_current(stored, &self.root)
+        stored["metadata"].as_object().is_none_or(metadata::is_well_formed) && current::is_current(stored, self.root())
     }
 
     /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.
     pub fn prune(&self, object: &mut Value) {
-        prune::prune(object, &self.root);
-        defaults::drop_nulls(object, &self.root);
+        prune::prune(object, self.root());
+        defaults::drop_nulls(object, self.root());
     }
 
     /// `old`: what the object was before, if it was there.
     pub fn validate(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        self.with_lists_and_rules(self.check_values(object, old), object, old, Variables::default())
+        self.with_lists_and_rules(self.check_values(object, old), object, old, Effort::Full)
     }
 
     fn check_values(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        let mut errors = checks::check(object, old, &self.root, "");
+        let mut errors = checks::check(object, old, self.root(), "");
         if old.is_none() {
             return errors;
         }
-        let mut more = unratcheted::type_meta(object, &self.root);
-        if self.has_embedded {
-            unratcheted::embedded_resources(object, &self.root, "", &mut more);
+        let mut more = unratcheted::type_meta(object, self.root());
+        if self.compiled().has_embedded {
+            unratcheted::embedded_resources(object, self.root(), "", &mut more);
         }
         let more = more.iter().filter(|error| !errors.iter().any(|known| known == *error)).cloned().collect();
         errors.extend(more);
@@ -189,23 +241,23 @@ impl Custom {
 
     /// Of a write to `/status`, which could not mend what the rest of the object lacks.
     pub fn validate_status(&self, object: &Value, old: &Value) -> ErrorList {
-        let status = object.get("status").zip(self.root.member("status"));
+        let status = object.get("status").zip(self.root().member("status"));
         let errors =
             status.map(|(status, place)| checks::check_below(status, old.get("status"), place, &Path::new("status")));
-        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), Variables::default())
+        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), Effort::Full)
     }
 
     /// Validates within a small budget. If this returns false, the object is invalid or needs more time.
     pub fn is_quickly_valid(&self, object: &Value, old: Option<&Value>) -> bool {
-        self.is_simple
+        self.compiled().is_simple
             && quick::is_small(object)
             && old.is_none_or(quick::is_small)
-            && self.with_lists_and_rules(self.check_values(object, old), object, old, Variables::quick()).is_empty()
+            && self.with_lists_and_rules(self.check_values(object, old), object, old, Effort::Quick).is_empty()
     }
 
     /// The rules that an update may go on breaking, because it leaves their values as they were.
     pub fn excused(&self, object: &Value, old: &Value) -> ErrorList {
-        rules::check(&self.seen_by_rules(object), Some(&self.seen_by_rules(old)), &self.root).excused
+        rules::check(&self.seen_by_rules(object), Some(&self.seen_by_rules(old)), self.root()).excused
     }
 
     /// Whether any validation has met such a rule. For most kinds none ever does, and `excused` need not be asked.
@@ -218,19 +270,19 @@ impl Custom {
         mut errors: ErrorList,
         object: &Value,
         old: Option<&Value>,
-        names: Variables,
+        effort: Effort,
     ) -> ErrorList {
-        let repeats = |object| lists::check(object, &self.root, &Path::default());
+        let repeats = |object| lists::check(object, self.root(), &Path::default());
         let repeated = repeats(object);
         // As upstream: an object that had an item twice may have any twice.
         if !repeated.is_empty() && old.is_none_or(|old| repeats(old).is_empty()) {
             errors.extend(repeated);
         }
-        if self.has_rules && errors.iter().any(blocks_rules) {
+        if self.compiled().has_rules && errors.iter().any(blocks_rules) {
             errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
-        } else if self.has_rules {
+        } else if self.compiled().has_rules {
             let old = old.map(|old| self.seen_by_rules(old));
-            let verdict = rules::check_with(names, &self.seen_by_rules(object), old.as_ref(), &self.root);
+            let verdict = rules::check_with(effort, &self.seen_by_rules(object), old.as_ref(), self.root());
             self.has_excused.fetch_or(!verdict.excused.is_empty(), Ordering::Relaxed);
             errors.extend(verdict.errors);
         }

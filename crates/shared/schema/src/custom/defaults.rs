@@ -62,7 +62,7 @@ fn fill_within(value: &mut Value, place: &Place, room: &mut usize) -> Result<(),
 fn fill_below(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), TooManyDefaults> {
     match (value, &place.items) {
         (Value::Object(members), _) => {
-            for (name, of) in &place.properties {
+            for (name, of) in place.properties.iter() {
                 if let Some(default) = of.default.as_ref().filter(|_| !members.contains_key(name)) {
                     members.insert(name.clone(), default.copy(name, room)?);
                 }

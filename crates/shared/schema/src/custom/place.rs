@@ -1,6 +1,7 @@
-//! A schema made ready: patterns and rules compiled, numbers and names where they are needed.
+//! A schema made ready: patterns compiled, numbers and names where they are needed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use api::field::Path;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -19,19 +20,72 @@ use crate::re2::Pattern;
 #[derive(Debug, Default)]
 pub(super) struct Place {
     /// Empty: anything.
-    pub types: Vec<String>,
+    pub types: Arc<[String]>,
     pub nullable: bool,
     /// Fields that are not named are kept.
     pub preserves: bool,
     /// An object of its own, with kind, version and metadata.
     pub embedded: bool,
-    pub default: Option<DefaultValue>,
-    pub properties: BTreeMap<String, Place>,
+    pub default: Option<Box<DefaultValue>>,
+    pub properties: Properties,
     pub others: Others,
     pub items: Option<Box<Place>>,
     pub list: List,
-    pub checks: Checks,
-    pub rules: Vec<Rule>,
+    pub checks: Arc<Checks>,
+    pub rules: Box<[Rule]>,
+}
+
+/// The named members of an object, sorted by name. A `BTreeMap` would allocate room for eleven.
+#[derive(Debug, Default)]
+pub(super) struct Properties(Box<[(String, Place)]>);
+
+impl Properties {
+    pub fn get(&self, name: &str) -> Option<&Place> {
+        self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok().map(|at| &self.0[at].1)
+    }
+
+    pub fn contains_key(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &(String, Place)> {
+        self.0.iter()
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &Place> {
+        self.0.iter().map(|(_, place)| place)
+    }
+}
+
+/// The values that the places of one schema share.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Shared {
+    types: BTreeMap<Vec<String>, Arc<[String]>>,
+    patterns: BTreeMap<String, Pattern>,
+    no_checks: Arc<Checks>,
+}
+
+impl Shared {
+    fn types(&mut self, schema: &JSONSchemaProps) -> Arc<[String]> {
+        self.types.entry(types(schema)).or_insert_with_key(|types| types[..].into()).clone()
+    }
+
+    fn pattern(&mut self, written: &str) -> Result<Pattern, regex::Error> {
+        if let Some(pattern) = self.patterns.get(written) {
+            return Ok(pattern.clone());
+        }
+        let pattern = Pattern::new(written)?;
+        self.patterns.insert(written.to_owned(), pattern.clone());
+        Ok(pattern)
+    }
+
+    fn checks(&self, checks: Checks) -> Arc<Checks> {
+        if checks.is_empty() { self.no_checks.clone() } else { Arc::new(checks) }
+    }
 }
 
 /// `additionalProperties`
@@ -86,31 +140,43 @@ pub(super) struct Limit {
 
 impl Place {
     pub fn root(schema: &JSONSchemaProps) -> Result<Self, BadSchema> {
-        Ok(Self { embedded: true, ..Self::new(schema, "")? })
+        Self::root_with(schema, &mut Shared::default())
     }
 
-    fn new(schema: &JSONSchemaProps, path: &str) -> Result<Self, BadSchema> {
+    /// Like [`Self::root`]. It compiles only the patterns that `shared` lacks, and adds them.
+    pub fn root_with(schema: &JSONSchemaProps, shared: &mut Shared) -> Result<Self, BadSchema> {
+        Ok(Self { embedded: true, ..Self::new(schema, "", shared)? })
+    }
+
+    fn new(schema: &JSONSchemaProps, path: &str, shared: &mut Shared) -> Result<Self, BadSchema> {
         let below = |name: &str| join(path, name);
-        let properties = schema.properties.iter().flatten();
-        let properties = properties.map(|(name, schema)| Ok((name.clone(), Self::new(schema, &below(name))?)));
         let others = match &schema.additional_properties {
-            Some(JSONSchemaPropsOrBool::Schema(schema)) => Others::Of(Box::new(Self::new(schema, &below("*"))?)),
+            Some(JSONSchemaPropsOrBool::Schema(schema)) => {
+                Others::Of(Box::new(Self::new(schema, &below("*"), shared)?))
+            }
             Some(JSONSchemaPropsOrBool::Bool(true)) => Others::Any,
             Some(JSONSchemaPropsOrBool::Bool(false)) => Others::Forbidden,
             None => Others::Unspecified,
         };
         let items = match &schema.items {
-            Some(JSONSchemaPropsOrArray::Schema(schema)) => Some(Box::new(Self::new(schema, &format!("{path}[*]"))?)),
+            Some(JSONSchemaPropsOrArray::Schema(schema)) => {
+                Some(Box::new(Self::new(schema, &format!("{path}[*]"), shared)?))
+            }
             Some(JSONSchemaPropsOrArray::Schemas(_)) | None => None,
         };
+        let mut properties = Vec::with_capacity(schema.properties.as_ref().map_or(0, BTreeMap::len));
+        for (name, schema) in schema.properties.iter().flatten() {
+            properties.push((name.clone(), Self::new(schema, &below(name), shared)?));
+        }
+        let checks = Checks::new(schema, path, shared)?;
         let is = |flag: Option<bool>| flag == Some(true);
         Ok(Self {
-            types: types(schema),
+            types: shared.types(schema),
             nullable: is(schema.nullable),
             preserves: is(schema.x_kubernetes_preserve_unknown_fields),
             embedded: is(schema.x_kubernetes_embedded_resource),
-            default: schema.default.as_ref().map(|json| DefaultValue::new(&json.0)),
-            properties: properties.collect::<Result<_, _>>()?,
+            default: schema.default.as_ref().map(|json| Box::new(DefaultValue::new(&json.0))),
+            properties: Properties(properties.into()),
             others,
             items,
             list: match schema.x_kubernetes_list_type.as_deref() {
@@ -118,7 +184,7 @@ impl Place {
                 Some("map") => List::Map(schema.x_kubernetes_list_map_keys.clone().unwrap_or_default().into()),
                 _ => List::Atomic,
             },
-            checks: Checks::new(schema, path)?,
+            checks: shared.checks(checks),
             rules: schema.x_kubernetes_validations.iter().flatten().map(Rule::new).collect(),
         })
     }
@@ -164,15 +230,45 @@ fn types(schema: &JSONSchemaProps) -> Vec<String> {
 }
 
 impl Checks {
-    fn new(schema: &JSONSchemaProps, path: &str) -> Result<Self, BadSchema> {
-        let list = |schemas: &Option<Vec<JSONSchemaProps>>| {
-            schemas.iter().flatten().map(|schema| Place::new(schema, path)).collect::<Result<Vec<_>, _>>()
-        };
+    fn is_empty(&self) -> bool {
+        // No `..`, so that a new check cannot be left out.
+        let Self {
+            format,
+            pattern,
+            length,
+            items,
+            properties,
+            minimum,
+            maximum,
+            multiple_of,
+            allowed,
+            required,
+            all_of,
+            any_of,
+            one_of,
+            not,
+        } = self;
+        format.is_empty()
+            && pattern.is_none()
+            && [length, items, properties].iter().all(|range| range.min.is_none() && range.max.is_none())
+            && minimum.is_none()
+            && maximum.is_none()
+            && multiple_of.is_none()
+            && allowed.is_empty()
+            && required.is_empty()
+            && [all_of, any_of, one_of].iter().all(|places| places.is_empty())
+            && not.is_none()
+    }
+
+    fn new(schema: &JSONSchemaProps, path: &str, shared: &mut Shared) -> Result<Self, BadSchema> {
         let pattern = schema.pattern.as_deref().filter(|pattern| !pattern.is_empty());
-        let pattern = pattern.map(Pattern::new).transpose().map_err(|error| BadSchema {
+        let pattern = pattern.map(|written| shared.pattern(written)).transpose().map_err(|error| BadSchema {
             path: path.to_owned(),
             why: format!("must be a valid regular expression, but isn't: {error}"),
         })?;
+        let mut list = |schemas: &Option<Vec<JSONSchemaProps>>| {
+            schemas.iter().flatten().map(|schema| Place::new(schema, path, shared)).collect::<Result<Vec<_>, _>>()
+        };
         let limit = |value: Option<f64>, exclusive: Option<bool>| {
             Some(Limit { value: value?, exclusive: exclusive == Some(true) })
         };
@@ -190,7 +286,7 @@ impl Checks {
             all_of: list(&schema.all_of)?,
             any_of: list(&schema.any_of)?,
             one_of: list(&schema.one_of)?,
-            not: schema.not.as_ref().map(|schema| Place::new(schema, path).map(Box::new)).transpose()?,
+            not: schema.not.as_ref().map(|schema| Place::new(schema, path, shared).map(Box::new)).transpose()?,
         })
     }
 }

@@ -1,5 +1,7 @@
 //! `x-kubernetes-validations`: rules in CEL, also over what an object was before.
 
+use std::sync::OnceLock;
+
 use api::ErrorList;
 use api::field::{Error, Kind, Path};
 use api::jsonpath::JsonPath;
@@ -8,7 +10,7 @@ use kube_cel::cel::Value as Cel;
 use kube_cel::cel::objects::KeyRef;
 use serde_json::Value;
 
-use super::place::Place;
+use super::place::{Others, Place};
 use super::{past, typed};
 use crate::cel::budget::{EXCEEDED, EXHAUSTED};
 use crate::cel::shapes::Shapes;
@@ -29,6 +31,12 @@ const UNTYPED: &str = "rule compiler initialization error: failed to convert to 
 #[derive(Debug)]
 pub(super) struct Rule {
     given: ValidationRule,
+    /// Parsing is slow, and most rules are for fields that no object has.
+    parsed: OnceLock<Box<Parsed>>,
+}
+
+#[derive(Debug)]
+struct Parsed {
     rule: Result<Expression, String>,
     message: Option<Expression>,
     /// It asks what was before.
@@ -42,11 +50,21 @@ pub(super) struct Verdict {
 }
 
 pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
-    check_with(Variables::default(), value, old, place)
+    check_with(Effort::Full, value, old, place)
 }
 
-pub(super) fn check_with(names: Variables, value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
-    let mut walk = Walk { names, ..Walk::default() };
+/// How much time a validation may take.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Effort {
+    #[default]
+    Full,
+    /// It has a small budget, and fails at a rule that has not been parsed yet.
+    Quick,
+}
+
+pub(super) fn check_with(effort: Effort, value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
+    let names = if effort == Effort::Quick { Variables::quick() } else { Variables::default() };
+    let mut walk = Walk { effort, names, ..Walk::default() };
     walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false }, None);
     Verdict { errors: walk.errors, excused: walk.excused }
 }
@@ -63,6 +81,7 @@ struct Subject<'a> {
 
 #[derive(Default)]
 struct Walk {
+    effort: Effort,
     names: Variables,
     errors: ErrorList,
     excused: ErrorList,
@@ -96,7 +115,7 @@ impl Walk {
         }
         if let (Value::Array(items), Some(of)) = (value, &place.items) {
             // A schema that has `items` but is no array gives them no CEL type.
-            if !of.rules.is_empty() && !place.types.is_empty() && place.types != ["array"] {
+            if !of.rules.is_empty() && !place.types.is_empty() && *place.types != ["array"] {
                 let untyped = |at| Error::invalid(&path.index(at), sort(of), UNTYPED);
                 return self.errors.extend((0..items.len()).map(untyped).collect());
             }
@@ -108,13 +127,19 @@ impl Walk {
     }
 
     fn judge(&mut self, subject: Subject<'_>, now: Cel) {
-        let reads_old = subject.place.rules.iter().any(|rule| rule.transition || rule.message.is_some());
+        if self.effort == Effort::Quick && subject.place.rules.iter().any(|rule| rule.parsed.get().is_none()) {
+            self.errors.push(Error::invalid(subject.path, sort(subject.place), EXHAUSTED));
+            self.out_of_budget = true;
+            return;
+        }
+        let reads_old =
+            subject.place.rules.iter().map(Rule::parsed).any(|rule| rule.transition || rule.message.is_some());
         let old = subject.old.filter(|old| reads_old && !old.is_null());
         let old = old.map(|old| typed::value(old, Some(subject.place), &mut self.names.shapes));
         self.names.bind_value("self", now);
         for rule in &subject.place.rules {
             match rule.holds(old.clone(), &mut self.names) {
-                Ok(false) if rule.transition || !subject.unchanged => {
+                Ok(false) if rule.parsed().transition || !subject.unchanged => {
                     self.errors.push(rule.broken(subject, &self.names))
                 }
                 Ok(false) => self.excused.push(rule.broken(subject, &self.names)),
@@ -131,24 +156,45 @@ impl Walk {
     }
 }
 
-impl Rule {
-    pub fn new(given: &ValidationRule) -> Self {
+/// Parses all rules that [`check`] could evaluate.
+pub(super) fn parse_all(place: &Place) {
+    for rule in &place.rules {
+        rule.parsed();
+    }
+    place.properties.values().chain(place.items.as_deref()).for_each(parse_all);
+    if let Others::Of(others) = &place.others {
+        parse_all(others);
+    }
+}
+
+impl Parsed {
+    fn new(given: &ValidationRule) -> Self {
         let rule = Expression::compile(&given.rule, SCOPE).map_err(|error| error.to_string());
         let transition = rule.as_ref().is_ok_and(|rule| rule.names("oldSelf"));
         let message = given.message_expression.as_deref().filter(|text| !text.is_empty());
         // A message that cannot be made is not missed: there is another.
         let message = message.and_then(|text| Expression::compile(text, SCOPE).ok());
-        Self { given: given.clone(), rule, message, transition }
+        Self { rule, message, transition }
+    }
+}
+
+impl Rule {
+    pub fn new(given: &ValidationRule) -> Self {
+        Self { given: given.clone(), parsed: OnceLock::new() }
+    }
+
+    fn parsed(&self) -> &Parsed {
+        self.parsed.get_or_init(|| Box::new(Parsed::new(&self.given)))
     }
 
     /// One about change holds where there was nothing before.
     fn holds(&self, old: Option<Cel>, names: &mut Variables) -> Result<bool, String> {
         let old = if self.given.optional_old_self == Some(true) { Some(values::optional(old)) } else { old };
-        if self.transition && old.is_none() {
+        if self.parsed().transition && old.is_none() {
             return Ok(true);
         }
         names.bind_value("oldSelf", old.unwrap_or(Cel::Null));
-        self.rule.as_ref()?.holds(names).map_err(|error| error.cause().to_owned())
+        self.parsed().rule.as_ref()?.holds(names).map_err(|error| error.cause().to_owned())
     }
 
     fn said(&self) -> Option<&str> {
@@ -176,7 +222,7 @@ impl Rule {
     }
 
     fn broken(&self, subject: Subject<'_>, names: &Variables) -> Error {
-        let made = self.message.as_ref().and_then(|message| message.message(names));
+        let made = self.parsed().message.as_ref().and_then(|message| message.message(names));
         let message = made.or(self.said().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
         let path = self.blamed(subject).unwrap_or_else(|| subject.path.clone());

@@ -1,5 +1,8 @@
 mod upstream;
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
 use serde_json::json;
 
 use super::*;
@@ -315,4 +318,37 @@ fn quick_validation_passes_only_small_cheap_and_valid_objects() {
             "{object}"
         );
     }
+}
+
+/// Returns a deferred schema, and the count of its loads.
+fn deferred(value: Value) -> Result<(Custom, Arc<AtomicUsize>), BadSchema> {
+    let (given, loads) = (schema(value), Arc::new(AtomicUsize::new(0)));
+    let (copy, count) = (given.clone(), loads.clone());
+    let load = move || {
+        count.fetch_add(1, Ordering::Relaxed);
+        copy.clone()
+    };
+    Ok((Custom::deferred(Gvk::new("stable.example.com", "v1", "CronTab"), &given, load)?, loads))
+}
+
+#[test]
+fn a_deferred_schema_is_checked_at_once_and_compiled_on_first_use() {
+    let with_pattern =
+        |pattern: &str| json!({"type": "object", "properties": {"a": {"type": "string", "pattern": pattern}}});
+    assert_eq!(deferred(with_pattern("(")).expect_err("an invalid pattern").path, "a");
+    let (custom, loads) = deferred(with_pattern("^b$")).expect("a valid schema");
+    assert_eq!(loads.load(Ordering::Relaxed), 0);
+    let is_valid = |a: &str| custom.validate(&json!({"a": a}), None).is_empty();
+    assert_eq!((is_valid("b"), is_valid("c"), loads.load(Ordering::Relaxed)), (true, false, 1));
+}
+
+#[test]
+fn only_a_full_validation_parses_a_rule() {
+    let positive = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > 0"}]});
+    let (custom, _) =
+        deferred(json!({"type": "object", "properties": {"a": positive, "b": positive}})).expect("a valid schema");
+    let is_quick = |object: Value| custom.is_quickly_valid(&object, None);
+    assert_eq!([json!({}), json!({"a": 1}), json!({"a": 0})].map(is_quick), [true, false, false]);
+    assert!(custom.validate(&json!({"a": 0}), None).to_string().contains("failed rule: self > 0"));
+    assert_eq!([json!({"a": 1}), json!({"a": 0}), json!({"b": 1})].map(is_quick), [true, false, false]);
 }

@@ -34,8 +34,8 @@ pub(super) fn value(json: &Value, place: Option<&Place>, shapes: &mut Shapes) ->
                 List::Map(keys) => shapes.unordered(items, keys.clone()),
             }
         }
-        Value::Number(number) if place.types == ["number"] => Cel::Float(number.as_f64().unwrap_or(f64::NAN)),
-        Value::String(text) if place.types == ["string"] => {
+        Value::Number(number) if *place.types == ["number"] => Cel::Float(number.as_f64().unwrap_or(f64::NAN)),
+        Value::String(text) if *place.types == ["string"] => {
             formatted(text, &place.checks.format).unwrap_or_else(|| values::from_json(json))
         }
         _ => values::from_json(json),
