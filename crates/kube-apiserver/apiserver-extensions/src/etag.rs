@@ -11,15 +11,20 @@ const IMMUTABLE: &str = "public, immutable, max-age=31536000";
 
 /// A document; 304 for a client that has it, 301 for one that names an older one.
 pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
-    if hash.is_some_and(|hash| hash != document.hash) {
-        let current = format!("{}?hash={}", request.uri.path(), document.hash).parse().expect("a URI fits a header");
+    tagged(request, &document.hash, hash, || Payload::Bytes(document.bytes.clone()))
+}
+
+/// Like [`document`], for a JSON payload whose hash is `current`.
+pub(crate) fn tagged(request: &Request, current: &str, hash: Option<&str>, payload: impl FnOnce() -> Payload) -> Reply {
+    if hash.is_some_and(|hash| hash != current) {
+        let current = format!("{}?hash={current}", request.uri.path()).parse().expect("a URI fits a header");
         return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with(header::LOCATION, current);
     }
-    let etag = HeaderValue::from_str(&format!("{:?}", document.hash)).expect("a hash is a valid header value");
+    let etag = HeaderValue::from_str(&format!("{current:?}")).expect("a hash is a valid header value");
     let mut reply = if request.headers.get(header::IF_NONE_MATCH) == Some(&etag) {
         Reply::new(StatusCode::NOT_MODIFIED, JSON, Payload::Bytes(Bytes::new()))
     } else {
-        Reply::bytes(StatusCode::OK, document.bytes.clone())
+        Reply::new(StatusCode::OK, JSON, payload())
     };
     if hash.is_some() {
         reply.headers.push((header::CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE)));

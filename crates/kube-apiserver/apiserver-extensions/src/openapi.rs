@@ -2,12 +2,14 @@
 
 use apiserver_model::catalog::Catalog;
 use apiserver_model::catalog::documents::Document;
-use apiserver_model::http::reply::Reply;
+use apiserver_model::http::parts::Parts;
+use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
+use bytes::Bytes;
 use http::{HeaderValue, header};
 
 use crate::aggregation;
-use crate::etag::document;
+use crate::etag::{document, tagged};
 
 /// Serves the index of OpenAPI v3 documents, including those of aggregated APIs.
 pub fn openapi_v3(aggregated: &aggregation::Aggregated, catalog: &Catalog, request: &Request) -> Reply {
@@ -28,8 +30,13 @@ pub fn openapi_v2(aggregated: &aggregation::Aggregated, catalog: &Catalog, reque
         || accept.contains("proto-openapi.spec.v2.v1.0+protobuf");
     let others = aggregated.versions().remotes().filter_map(|remote| remote.known().openapi_v2.clone()).collect();
     let v2 = catalog.documents.openapi_v2(others);
-    let made = v2.document(&catalog.table, protobuf);
-    let mut reply = document(request, made, None);
+    let made = v2.pieces(&catalog.table, protobuf);
+    let mut reply = tagged(request, &made.hash, None, || {
+        // Like every JSON response, it ends with a line break.
+        let (pieces, end) = (made.pieces.clone(), Bytes::from_static(if protobuf { b"" } else { b"\n" }));
+        let length = pieces.iter().map(Bytes::len).sum::<usize>() + end.len();
+        Payload::Parts(Parts::sized(length, (0..pieces.len()).map(move |at| pieces[at].clone()).chain([end])))
+    });
     if protobuf {
         reply.content_type = HeaderValue::from_static(PROTOBUF);
     }
@@ -38,10 +45,85 @@ pub fn openapi_v2(aggregated: &aggregation::Aggregated, catalog: &Catalog, reque
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+    use schema::Schemas;
+    use schema::openapi::{self, Foreign};
     use serde_json::json;
 
     use super::*;
     use crate::crd::CrdKinds;
+
+    fn definition(group: &str, kind: &str) -> CustomResourceDefinition {
+        let schema = json!({"openAPIV3Schema": {"type": "object", "description": "\"é\"", "properties": {
+            "replicas": {"type": "integer", "minimum": 1, "default": 1, "nullable": true},
+            "port": {"x-kubernetes-int-or-string": true, "enum": [1, "a", null]},
+            "pods": {"type": "array", "items": {"type": "object", "x-kubernetes-embedded-resource": true}},
+        }}});
+        let scale = json!({"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"});
+        let version = |name: &str| json!({"name": name, "served": true, "storage": name == "v1", "schema": schema, "subresources": {"scale": scale}});
+        let names = json!({"plural": format!("{}s", kind.to_lowercase()), "kind": kind});
+        let spec =
+            json!({"group": group, "scope": "Namespaced", "names": names, "versions": [version("v1"), version("v2")]});
+        serde_json::from_value(json!({"spec": spec})).expect("a definition")
+    }
+
+    fn served(group: &str, kind: &str) -> Vec<Arc<apiserver_model::catalog::Kind>> {
+        CrdKinds::deferred(&definition(group, kind)).expect("it can be served").served
+    }
+
+    #[test]
+    fn documents_from_fragments_equal_those_rendered_whole() {
+        let names = [("sea.io", "Tide"), ("sea.io", "Wave"), ("air.io", "Wind"), ("networking.k8s.io", "Buoy")];
+        let compiled = |(group, kind)| CrdKinds::new(&definition(group, kind)).expect("it can be served").served;
+        let whole = Catalog::builtin().with(&names.map(compiled).concat(), []).table;
+        let catalog = Catalog::builtin().with(&names.map(|(group, kind)| served(group, kind)).concat(), []);
+        assert!(catalog.table.rows().iter().filter_map(|row| row.custom.as_ref()).all(|row| row.schema.is_none()));
+
+        let taken = ["io.sea.v1.Tide", "io.k8s.api.core.v1.Pod", "Own"];
+        let references = taken.map(|name| json!({"$ref": format!("#/definitions/{name}")}));
+        let theirs = json!({
+            "paths": {"/apis/m.io/v1/": {"x-uses": references}},
+            "definitions": serde_json::Value::from_iter(taken.map(|name| (name, json!({"type": "string"})))),
+        });
+        let others = vec![Arc::new(Foreign::of(&theirs, "m.io", "v1").expect("it is whole"))];
+        let (v2, schemas) = (catalog.documents.openapi_v2(others.clone()), Schemas::builtin());
+        assert!(v2.document(&catalog.table, false).bytes == openapi::v2(schemas, &whole, &others));
+        assert!(v2.document(&catalog.table, true).bytes == openapi::v2_protobuf(schemas, &whole, &others));
+        let (_, v3) = catalog.documents.openapi_v3(&catalog);
+        for (group, _) in names {
+            assert!(v3[&format!("apis/{group}/v1")].bytes == openapi::v3(schemas, &whole, group, "v1"), "{group}");
+        }
+    }
+
+    #[test]
+    fn a_new_custom_resource_renders_only_its_own_part_of_v2() {
+        let (builtin, tides) = (Catalog::builtin(), served("sea.io", "Tide"));
+        let both = [tides.clone(), served("air.io", "Wind")].concat();
+        let [(old, old_hash), (new, new_hash)] = [tides, both].map(|kinds| {
+            let catalog = builtin.with(&kinds, []);
+            let v2 = catalog.documents.openapi_v2(Vec::new());
+            let made = v2.pieces(&catalog.table, true);
+            (made.pieces.clone(), made.hash.clone())
+        });
+        assert_ne!(old_hash, new_hash);
+        let is_new = |piece: &&Bytes| old.iter().all(|old| old.as_ptr() != piece.as_ptr());
+        let rendered: Vec<_> = new.iter().filter(is_new).filter(|piece| piece.len() > 200).collect();
+        assert!(!rendered.is_empty() && rendered.iter().all(|piece| String::from_utf8_lossy(piece).contains("Wind")));
+    }
+
+    #[test]
+    fn the_documents_of_a_deleted_group_are_freed() {
+        let builtin = Catalog::builtin();
+        let catalog = builtin.with(&served("sea.io", "Tide"), []);
+        let document = catalog.documents.openapi_v3(&catalog).1["apis/sea.io/v1"].bytes.clone();
+        let row = Arc::downgrade(catalog.table.by_plural("sea.io", "v1", "tides").expect("it is served"));
+        drop(catalog);
+        assert!(!document.is_unique(), "the next catalog may need it");
+        let _next = builtin.with(&[], []);
+        assert!(document.is_unique() && row.upgrade().is_none());
+    }
 
     #[test]
     fn a_custom_resource_has_only_its_own_document_made() {

@@ -4,6 +4,7 @@ mod custom;
 mod definitions;
 mod discovery;
 mod foreign;
+mod fragments;
 mod parameters;
 mod paths;
 mod protobuf;
@@ -19,6 +20,7 @@ use sha2::{Digest, Sha512};
 
 use crate::builtin::Schemas;
 pub use foreign::Foreign;
+pub use fragments::{V2Encoding, V2Fragment, V2Pieces};
 
 /// The Kubernetes release that documents name in `info.version`, such as `v1.37.0`.
 #[derive(Clone, Copy, Debug)]
@@ -91,27 +93,26 @@ impl Release<'_> {
     pub fn v3(self, schemas: &Schemas, table: &Table, group: &str, version: &str) -> Vec<u8> {
         let rows: Vec<_> = table.of(group, version).collect();
         self.v3_document(
-            &json!(paths::render(Dialect::V3, schemas, &rows)),
-            &definitions::render(Dialect::V3, schemas, &rows, table),
+            paths::render(Dialect::V3, schemas, &rows),
+            definitions::render(Dialect::V3, schemas, &rows, table),
         )
     }
 
     /// `/openapi/v3/version`, which describes `/version`.
     pub fn v3_version(self, schemas: &Schemas, table: &Table) -> Vec<u8> {
         let paths = json!({"/version/": discovery::version_path(Dialect::V3)});
-        self.v3_document(&paths, &definitions::render_one(Dialect::V3, schemas, discovery::BUILD, table))
+        self.v3_document(paths, definitions::render_one(Dialect::V3, schemas, discovery::BUILD, table))
     }
 
-    fn v3_document(self, paths: &Value, definitions: &Value) -> Vec<u8> {
-        let document = json!({
+    fn v3_document(self, paths: Value, definitions: Value) -> Vec<u8> {
+        let mut document = json!({
             "openapi": "3.0.0",
             "info": {"title": "Kubernetes", "version": self.0},
-            "paths": paths,
-            "components": {
-                "schemas": definitions,
-                "securitySchemes": {"BearerToken": bearer_token()},
-            },
+            "components": {"securitySchemes": {"BearerToken": bearer_token()}},
         });
+        // `json!` would copy them.
+        document["paths"] = paths;
+        document["components"]["schemas"] = definitions;
         bytes(&document)
     }
 
@@ -128,16 +129,23 @@ impl Release<'_> {
 
 fn v2_document(release: Release<'_>, schemas: &Schemas, table: &Table, others: &[Arc<Foreign>]) -> Value {
     let rows: Vec<_> = table.rows().iter().collect();
-    let mut document = json!({
-        "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": release.0},
-        "paths": paths::render(Dialect::V2, schemas, &rows),
-        "definitions": definitions::render(Dialect::V2, schemas, &rows, table),
-        "securityDefinitions": {"BearerToken": bearer_token()},
-        "security": [{"BearerToken": []}],
-    });
+    let mut document = v2_frame(release);
+    document["paths"] = paths::render(Dialect::V2, schemas, &rows);
+    document["definitions"] = definitions::render(Dialect::V2, schemas, &rows, table);
     others.iter().for_each(|part| part.add_to(&mut document));
     document
+}
+
+/// Returns the v2 document without any paths and definitions.
+fn v2_frame(release: Release<'_>) -> Value {
+    json!({
+        "swagger": "2.0",
+        "info": {"title": "Kubernetes", "version": release.0},
+        "paths": {},
+        "definitions": {},
+        "securityDefinitions": {"BearerToken": bearer_token()},
+        "security": [{"BearerToken": []}],
+    })
 }
 
 fn bearer_token() -> Value {

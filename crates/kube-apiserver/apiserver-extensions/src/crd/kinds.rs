@@ -14,6 +14,7 @@ use api::printers::custom::printer_of;
 use api::table::{Custom as Said, FieldGetter, Resource, ScalePaths, Scope, Sub, Text, Verbs};
 use apiserver_model::catalog::Kind;
 use apiserver_model::catalog::converter::Converter;
+use apiserver_model::catalog::packed_schema::PackedSchema;
 use schema::custom::BadSchema;
 use schema::{Custom, Gvk};
 
@@ -42,6 +43,15 @@ pub enum Unusable {
 
 impl CrdKinds {
     pub fn new(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
+        Self::build(definition, compiled_kind)
+    }
+
+    /// Like [`Self::new`], but keeps the schemas compressed until they are used. The rows hold none.
+    pub(crate) fn deferred(definition: &CustomResourceDefinition) -> Result<Self, Unusable> {
+        Self::build(definition, deferred_kind)
+    }
+
+    fn build(definition: &CustomResourceDefinition, kind: MakeKind) -> Result<Self, Unusable> {
         let versions = &definition.spec.versions;
         let storage = versions.iter().find(|version| version.storage).ok_or(Unusable::NoStorage)?;
         let converter = Converter::of(definition).map_err(Unusable::Conversion)?.map(Arc::new);
@@ -73,7 +83,43 @@ fn schemaless(version: &CustomResourceDefinitionVersion) -> CustomResourceDefini
     CustomResourceDefinitionVersion { name: version.name.clone(), schema, ..Default::default() }
 }
 
-fn kind(
+/// Makes one version. The third argument is the storage version, if that is another.
+type MakeKind = fn(
+    &CustomResourceDefinition,
+    &CustomResourceDefinitionVersion,
+    Option<Arc<Kind>>,
+    Option<Arc<Converter>>,
+) -> Result<Kind, Unusable>;
+
+fn deferred_kind(
+    definition: &CustomResourceDefinition,
+    version: &CustomResourceDefinitionVersion,
+    kept: Option<Arc<Kind>>,
+    converter: Option<Arc<Converter>>,
+) -> Result<Kind, Unusable> {
+    let spec = &definition.spec;
+    let Some(schema) = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()) else {
+        return compiled_kind(definition, version, kept, converter);
+    };
+    let (packed, preserves) = (PackedSchema::new(schema), spec.preserve_unknown_fields == Some(true));
+    let source = packed.clone();
+    let load = move || {
+        let mut schema = source.unpack();
+        if preserves {
+            preserve_all(&mut schema);
+        }
+        schema
+    };
+    let unpruned = preserves.then(&load);
+    let gvk = Gvk::new(&spec.group, &version.name, &spec.names.kind);
+    let custom = Custom::deferred(gvk, unpruned.as_ref().unwrap_or(schema), load)
+        .map_err(|error| Unusable::Schema { version: version.name.clone(), error })?;
+    let row =
+        row(definition, version, None).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
+    Ok(Kind::custom(row, Arc::new(custom), kept, converter).with_schema(packed))
+}
+
+fn compiled_kind(
     definition: &CustomResourceDefinition,
     version: &CustomResourceDefinitionVersion,
     kept: Option<Arc<Kind>>,
@@ -85,7 +131,8 @@ fn kind(
     unpruned.iter_mut().for_each(preserve_all);
     let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), unpruned.as_ref().or(schema))
         .map_err(|error| Unusable::Schema { version: version.name.clone(), error })?;
-    let row = row(definition, version).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
+    let row =
+        row(definition, version, schema).map_err(|error| Unusable::Path { version: version.name.clone(), error })?;
     Ok(Kind::custom(row, Arc::new(custom), kept, converter))
 }
 
@@ -101,7 +148,11 @@ fn preserve_all(schema: &mut JSONSchemaProps) {
     }
 }
 
-fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Result<Resource, BadPath> {
+fn row(
+    definition: &CustomResourceDefinition,
+    version: &CustomResourceDefinitionVersion,
+    schema: Option<&JSONSchemaProps>,
+) -> Result<Resource, BadPath> {
     let accepted = definition.status.as_ref().and_then(|status| status.accepted_names.as_ref());
     let (spec, names) = (&definition.spec, accepted.unwrap_or(&definition.spec.names));
     let texts = |list: &Option<Vec<String>>| list.iter().flatten().map(|text| text.clone().into()).collect();
@@ -118,7 +169,6 @@ fn row(definition: &CustomResourceDefinition, version: &CustomResourceDefinition
     let scale = scale.transpose()?;
     let has_status = subresources.is_some_and(|sub| sub.status.is_some());
     let subs = [has_status.then_some(Sub::Status), scale.is_some().then_some(Sub::Scale)];
-    let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
     let list_kind: Text = names.list_kind.clone().unwrap_or_else(|| format!("{}List", names.kind)).into();
     Ok(Resource {
         group: spec.group.clone().into(),
@@ -225,7 +275,7 @@ mod tests {
         let versions = [version("v1", false, "("), version("v2", true, "")];
         let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "versions": versions});
         let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
-        let defined = CrdKinds::new(&definition).expect("v2 can be served");
+        let defined = CrdKinds::deferred(&definition).expect("v2 can be served");
         assert!(matches!(&defined.faults[..], [Unusable::Schema { version, .. }] if version == "v1"));
         let catalog = Catalog::builtin().with(&defined.served, &defined.unserved);
         let shown = catalog.versions(&defined.stored)[0].served(json!({"a": "b"}));
@@ -242,7 +292,7 @@ mod tests {
         let spec =
             json!({"group": "a.io", "names": names("taken"), "versions": [version("v1", false), version("v2", true)]});
         let definition = json!({"spec": spec, "status": {"acceptedNames": names("x")}});
-        let defined = CrdKinds::new(&serde_json::from_value(definition).expect("a definition")).expect("usable");
+        let defined = CrdKinds::deferred(&serde_json::from_value(definition).expect("a definition")).expect("usable");
         assert_eq!(defined.stored.refreshed(&json!({"apiVersion": "a.io/v1"})).expect("it changes")["a"], "v1");
         assert_eq!(defined.stored.row.plural, "taken");
         assert_eq!(defined.stored.row.short_names, ["x"]);
@@ -257,7 +307,9 @@ mod tests {
                 "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]});
             let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
             let stored = json!({"apiVersion": "a.io/v1", "kind": "X", "a": [{"b": {"c": 1}}], "d": 2});
-            assert_eq!(CrdKinds::new(&definition).expect("usable").stored.refreshed(&stored), None);
+            for build in [CrdKinds::new, CrdKinds::deferred] {
+                assert_eq!(build(&definition).expect("usable").stored.refreshed(&stored), None);
+            }
         }
     }
 

@@ -157,7 +157,7 @@ impl Controller {
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
         let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
-        match blocking::apart(|| CrdKinds::new(&whole)) {
+        match blocking::apart(|| CrdKinds::deferred(&whole)) {
             Ok(defined) => {
                 for error in &defined.faults {
                     tracing::error!(

@@ -1,6 +1,6 @@
 //! The OpenAPI documents of a catalog, generated on first use.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use api::table::{Resource, Table};
@@ -8,10 +8,11 @@ use bytes::Bytes;
 use features::Version;
 use parking_lot::Mutex;
 use schema::Schemas;
-use schema::openapi::{self, Release};
+use schema::openapi::{self, Release, V2Encoding, V2Fragment, V2Pieces};
 use serde_json::Value;
 
-use super::Catalog;
+use super::packed_schema::PackedSchema;
+use super::{Catalog, Kind};
 use crate::blocking::apart;
 
 #[derive(Clone, Debug)]
@@ -24,7 +25,8 @@ pub struct Document {
 impl Document {
     pub fn new(bytes: Vec<u8>) -> Self {
         let hash = openapi::hash(&bytes);
-        Self { bytes: bytes.into(), hash }
+        // A boxed slice has no spare capacity.
+        Self { bytes: bytes.into_boxed_slice().into(), hash }
     }
 
     /// Encodes a value as a JSON document.
@@ -39,38 +41,133 @@ pub struct Documents {
     openapi_v2: Mutex<Arc<OpenApiV2>>,
     /// By path below `/openapi/v3/`.
     openapi_v3: OnceLock<(Document, HashMap<String, Document>)>,
+    shared: Shared,
+}
+
+/// What the documents of a catalog are made from, besides its table.
+#[derive(Clone, Default)]
+struct Shared {
+    version: Version,
+    customs: Arc<[Arc<Kind>]>,
+    /// Successive catalogs have the same.
     made: Arc<Mutex<Made>>,
 }
 
 /// The OpenAPI v2 document in both of its encodings.
 #[derive(Default)]
 pub struct OpenApiV2 {
-    version: Version,
+    shared: Shared,
     /// The OpenAPI documents of aggregated API servers.
     others: Vec<Arc<openapi::Foreign>>,
-    json: OnceLock<Document>,
-    protobuf: OnceLock<Document>,
+    /// These are indexed by whether they are protobuf.
+    whole: [OnceLock<Document>; 2],
+    pieces: [OnceLock<V2Pieces>; 2],
 }
 
-/// The documents of group versions with the rows that each was made of: when a custom resource comes or goes, all others
-/// stay as they are.
-type Made = HashMap<String, (Vec<Arc<Resource>>, Document)>;
+/// The schema of a custom resource in one version, and its fragments of OpenAPI v2. They are freed with the kind.
+#[derive(Default)]
+pub(super) struct CustomDocuments {
+    schema: Option<PackedSchema>,
+    v2: [OnceLock<V2Fragment>; 2],
+}
+
+impl CustomDocuments {
+    pub(super) fn new(schema: PackedSchema) -> Self {
+        Self { schema: Some(schema), ..Self::default() }
+    }
+}
+
+type Rows = Vec<Arc<Resource>>;
+
+/// What was rendered, with the rows that it was made of: when a custom resource comes or goes, all others stay as they are.
+#[derive(Default)]
+struct Made {
+    /// By path below `/openapi/v3/`.
+    v3: HashMap<String, (Rows, Document)>,
+    builtin_v2: [Option<(Rows, Arc<V2Fragment>)>; 2],
+}
+
+/// The rows of a table, divided by their origin.
+struct Sources<'a> {
+    builtin: Rows,
+    customs: Vec<&'a Kind>,
+}
+
+impl Shared {
+    fn sources(&self, table: &Table) -> Sources<'_> {
+        let kinds: HashMap<_, _> = self.customs.iter().map(|kind| (Arc::as_ptr(&kind.row), &**kind)).collect();
+        let mut sources = Sources { builtin: Vec::new(), customs: Vec::new() };
+        for row in table.rows() {
+            match kinds.get(&Arc::as_ptr(row)) {
+                Some(kind) => sources.customs.push(kind),
+                None => sources.builtin.push(row.clone()),
+            }
+        }
+        sources
+    }
+
+    fn builtin_v2(&self, rows: Rows, protobuf: bool) -> Arc<V2Fragment> {
+        if let Some((before, fragment)) = &self.made.lock().builtin_v2[usize::from(protobuf)]
+            && are_the_same(before, &rows)
+        {
+            return fragment.clone();
+        }
+        let table = Table::from_shared(rows.clone());
+        let fragment = Arc::new(V2Fragment::of_table(encoding(protobuf), Schemas::builtin(), &table));
+        self.made.lock().builtin_v2[usize::from(protobuf)] = Some((rows, fragment.clone()));
+        fragment
+    }
+}
+
+/// Returns the row of a custom resource with its schema, which is several times the size of its JSON.
+fn described(kind: &Kind) -> Arc<Resource> {
+    let Some((schema, custom)) = kind.documents.schema.as_ref().zip(kind.row.custom.as_deref()) else {
+        return kind.row.clone();
+    };
+    let custom = api::table::Custom { schema: Some(schema.value()), ..custom.clone() };
+    Arc::new(Resource { custom: Some(Arc::new(custom)), ..Resource::clone(&kind.row) })
+}
+
+fn described_table(builtin: &[Arc<Resource>], customs: &[&Kind]) -> Table {
+    Table::from_shared(builtin.iter().cloned().chain(customs.iter().map(|kind| described(kind))).collect())
+}
+
+fn encoding(protobuf: bool) -> V2Encoding {
+    if protobuf { V2Encoding::Protobuf } else { V2Encoding::Json }
+}
 
 impl Documents {
     pub(super) fn new(version: Version) -> Self {
-        Self { openapi_v2: Mutex::new(Arc::new(OpenApiV2 { version, ..OpenApiV2::default() })), ..Self::default() }
+        Self::from_shared(Shared { version, ..Shared::default() })
+    }
+
+    fn from_shared(shared: Shared) -> Self {
+        let v2 = OpenApiV2 { shared: shared.clone(), ..OpenApiV2::default() };
+        Self { openapi_v2: Mutex::new(Arc::new(v2)), openapi_v3: OnceLock::new(), shared }
     }
 
     /// For a catalog that has most rows in common with this one's.
     pub fn successor(&self) -> Self {
-        Self { made: self.made.clone(), ..Self::new(self.openapi_v2.lock().version) }
+        Self::from_shared(self.shared.clone())
+    }
+
+    /// Like [`Self::successor`], for a catalog that adds `customs`. Frees the documents of all other custom resources.
+    pub(super) fn with(&self, customs: &[Arc<Kind>]) -> Self {
+        let customs: Arc<[_]> = self.shared.customs.iter().chain(customs).cloned().collect();
+        let v3 = &mut self.shared.made.lock().v3;
+        if !v3.is_empty() {
+            let current: HashSet<_> = customs.iter().map(|kind| Arc::as_ptr(&kind.row)).collect();
+            let is_current = |row: &Arc<Resource>| row.custom.is_none() || current.contains(&Arc::as_ptr(row));
+            v3.retain(|_, (rows, _)| rows.iter().all(is_current));
+        }
+        Self::from_shared(Shared { customs, ..self.shared.clone() })
     }
 
     /// Returns the OpenAPI v2 documents, merged with `others` from aggregated APIs.
     pub fn openapi_v2(&self, others: Vec<Arc<openapi::Foreign>>) -> Arc<OpenApiV2> {
         let mut known = self.openapi_v2.lock();
         if !are_the_same(&known.others, &others) {
-            *known = Arc::new(OpenApiV2 { version: known.version, others, ..OpenApiV2::default() });
+            *known = Arc::new(OpenApiV2 { shared: self.shared.clone(), others, ..OpenApiV2::default() });
         }
         known.clone()
     }
@@ -78,32 +175,43 @@ impl Documents {
     /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
     pub fn openapi_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, Document>) {
         once(&self.openapi_v3, || {
-            let versions = catalog.table.group_versions();
-            let mut all: HashMap<String, Document> = versions
-                .into_iter()
-                .map(|(group, version)| (openapi::document_path(group, version), self.of(catalog, group, version)))
-                .collect();
+            let Sources { builtin, customs } = self.shared.sources(&catalog.table);
+            let mut versions: BTreeMap<(&str, &str), Vec<&Kind>> =
+                builtin.iter().map(|row| ((&*row.group, &*row.version), Vec::new())).collect();
+            for kind in customs {
+                versions.entry((&kind.row.group, &kind.row.version)).or_default().push(kind);
+            }
+            let mut all: HashMap<String, Document> =
+                versions.iter().map(|(version, customs)| self.of(catalog, *version, &builtin, customs)).collect();
             let release = release(catalog.features.version());
             let make = || (Vec::new(), Document::new(Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
-            let version = self.made.lock().entry("version".to_owned()).or_insert_with(make).1.clone();
+            let version = self.shared.made.lock().v3.entry("version".to_owned()).or_insert_with(make).1.clone();
             all.insert("version".to_owned(), version);
             let index = openapi::v3_index_of_paths(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
             (Document::new(index), all)
         })
     }
 
-    fn of(&self, catalog: &Catalog, group: &str, version: &str) -> Document {
-        let rows: Vec<Arc<Resource>> = catalog.table.of(group, version).cloned().collect();
+    /// Returns the path and the v3 document of a group version, which has these `customs`.
+    fn of(
+        &self,
+        catalog: &Catalog,
+        (group, version): (&str, &str),
+        builtin: &[Arc<Resource>],
+        customs: &[&Kind],
+    ) -> (String, Document) {
+        let own = builtin.iter().filter(|row| row.group == group && row.version == version);
+        let rows: Rows = own.chain(customs.iter().map(|kind| &kind.row)).cloned().collect();
         let path = openapi::document_path(group, version);
-        if let Some((before, document)) = self.made.lock().get(&path)
+        if let Some((before, document)) = self.shared.made.lock().v3.get(&path)
             && are_the_same(before, &rows)
         {
-            return document.clone();
+            return (path, document.clone());
         }
-        let release = release(catalog.features.version());
-        let document = Document::new(Release(&release).v3(Schemas::builtin(), &catalog.table, group, version));
-        self.made.lock().insert(path, (rows, document.clone()));
-        document
+        let (release, table) = (release(catalog.features.version()), described_table(builtin, customs));
+        let document = Document::new(Release(&release).v3(Schemas::builtin(), &table, group, version));
+        self.shared.made.lock().v3.insert(path.clone(), (rows, document.clone()));
+        (path, document)
     }
 }
 
@@ -124,10 +232,20 @@ fn once<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
 impl OpenApiV2 {
     /// Returns the document as protobuf or JSON, generating it on first use.
     pub fn document(&self, table: &Table, protobuf: bool) -> &Document {
-        once(if protobuf { &self.protobuf } else { &self.json }, || {
-            let release = release(self.version);
-            let make = if protobuf { Release::v2_protobuf } else { Release::v2 };
-            Document::new(make(Release(&release), Schemas::builtin(), table, &self.others))
+        once(&self.whole[usize::from(protobuf)], || Document::new(self.pieces(table, protobuf).pieces.concat()))
+    }
+
+    /// Like [`Self::document`], without copying the fragments. Only those of new custom resources are rendered.
+    pub fn pieces(&self, table: &Table, protobuf: bool) -> &V2Pieces {
+        let (at, encoding) = (usize::from(protobuf), encoding(protobuf));
+        once(&self.pieces[at], || {
+            let Sources { builtin, customs } = self.shared.sources(table);
+            let builtin = self.shared.builtin_v2(builtin, protobuf);
+            let render = |kind| V2Fragment::of_custom(encoding, Schemas::builtin(), &described(kind));
+            let customs = customs.into_iter().rev().map(|kind| kind.documents.v2[at].get_or_init(|| render(kind)));
+            let others: Vec<_> = self.others.iter().map(|other| V2Fragment::of_foreign(encoding, other)).collect();
+            let fragments: Vec<_> = std::iter::once(&*builtin).chain(customs).chain(&others).collect();
+            Release(&release(self.shared.version)).v2_pieces(encoding, &fragments)
         })
     }
 }

@@ -4,6 +4,7 @@ pub mod converter;
 pub mod custom_strategy;
 pub mod default_strategy;
 pub mod documents;
+pub mod packed_schema;
 pub mod reset_fields;
 
 use std::collections::HashMap;
@@ -22,7 +23,8 @@ use serde_json::Value;
 use self::converter::Converter;
 use self::custom_strategy::CustomStrategy;
 use self::default_strategy::DefaultStrategy;
-use self::documents::Documents;
+use self::documents::{CustomDocuments, Documents};
+use self::packed_schema::PackedSchema;
 use self::reset_fields::ResetFields;
 use crate::form::Form;
 use crate::object;
@@ -44,6 +46,8 @@ pub struct Kind {
     pub features: Features,
     /// All versions of it, when there are several.
     siblings: OnceLock<Vec<Weak<Kind>>>,
+    /// The OpenAPI data of a custom resource.
+    documents: CustomDocuments,
 }
 
 /// The rules of a kind.
@@ -111,6 +115,7 @@ impl Kind {
             converter: None,
             features,
             siblings: OnceLock::new(),
+            documents: CustomDocuments::default(),
         }
     }
 
@@ -133,7 +138,14 @@ impl Kind {
             converter,
             features: Features::DEFAULT,
             siblings: OnceLock::new(),
+            documents: CustomDocuments::default(),
         }
+    }
+
+    /// Makes OpenAPI describe a custom resource by this schema, so that its row need not hold one.
+    #[must_use]
+    pub fn with_schema(self, schema: PackedSchema) -> Self {
+        Self { documents: CustomDocuments::new(schema), ..self }
     }
 
     /// What its bodies are read as.
@@ -341,7 +353,7 @@ impl Catalog {
         let table = Table::from_shared(rows.cloned().collect());
         let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()).chain(self.disabled.clone()));
         let disabled = self.disabled.clone();
-        Self { table, documents: self.documents.successor(), features: self.features, by_plural, versions, disabled }
+        Self { table, documents: self.documents.with(customs), features: self.features, by_plural, versions, disabled }
     }
 
     /// Every version of a kind, served or not, when there are several.

@@ -55,7 +55,8 @@ fn kind(dialect: Dialect, row: &Resource) -> Map<String, Value> {
     let schema = row.custom.as_ref().and_then(|custom| custom.schema.as_ref()).and_then(Value::as_object);
     let open = || Map::from_iter([("type".to_owned(), "object".into())]);
     let Some(schema) = schema.filter(|schema| dialect == Dialect::V3 || !is(schema, PRESERVES)) else { return open() };
-    let mut body = place(dialect, schema);
+    let mut body = schema.clone();
+    place(dialect, &mut body);
     add_meta(dialect, &mut body);
     body
 }
@@ -77,28 +78,27 @@ fn add_meta(dialect: Dialect, schema: &mut Map<String, Value>) {
     properties["metadata"] = metadata.into();
 }
 
-/// One place of a schema, and all below it.
-fn place(dialect: Dialect, schema: &Map<String, Value>) -> Map<String, Value> {
-    let mut body = schema.clone();
+/// Rewrites one place of a schema, and all below it.
+fn place(dialect: Dialect, body: &mut Map<String, Value>) {
     if dialect == Dialect::V2 {
-        loosen(&mut body);
-    } else if is(schema, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
+        loosen(body);
+    } else if is(body, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
         // For generators that know nothing of the extension.
         body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
     }
-    for (name, value) in &mut body {
+    for (name, value) in &mut *body {
         match (name.as_str(), value) {
             ("properties", Value::Object(properties)) => {
                 for property in properties.values_mut().filter_map(Value::as_object_mut) {
-                    *property = place(dialect, property);
+                    place(dialect, property);
                 }
             }
-            ("items" | "additionalProperties", Value::Object(of)) => *of = place(dialect, of),
+            ("items" | "additionalProperties", Value::Object(of)) => place(dialect, of),
             _ => {}
         }
     }
-    if is(schema, EMBEDDED) && !(dialect == Dialect::V2 && is(schema, PRESERVES)) {
-        add_meta(dialect, &mut body);
+    if is(body, EMBEDDED) && !(dialect == Dialect::V2 && is(body, PRESERVES)) {
+        add_meta(dialect, body);
         let required = body.entry("required").or_insert_with(|| json!([]));
         for name in ["kind", "apiVersion"] {
             if let Some(required) = required.as_array_mut().filter(|required| !required.contains(&name.into())) {
@@ -106,7 +106,6 @@ fn place(dialect: Dialect, schema: &Map<String, Value>) -> Map<String, Value> {
             }
         }
     }
-    body
 }
 
 /// Takes away what v2 cannot say, and what its readers would hold against valid objects.
@@ -134,13 +133,14 @@ mod tests {
 
     #[test]
     fn v2_says_nothing_that_its_readers_would_stumble_over() {
-        let schema = json!({"type": "object", "required": ["a", "b"], "properties": {
+        let mut schema = json!({"type": "object", "required": ["a", "b"], "properties": {
             "a": {"type": "string", "nullable": true},
             "b": {"type": "array", "items": {"type": "object"}, PRESERVES: true},
             "c": {"type": "string", "default": "d"},
         }});
         let expected = json!({"type": "object", "required": ["b"],
             "properties": {"a": {}, "b": {PRESERVES: true}, "c": {"type": "string"}}});
-        assert_eq!(Value::from(place(Dialect::V2, schema.as_object().expect("an object"))), expected);
+        place(Dialect::V2, schema.as_object_mut().expect("an object"));
+        assert_eq!(schema, expected);
     }
 }

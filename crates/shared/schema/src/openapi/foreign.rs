@@ -6,8 +6,8 @@ use super::{DEFAULT_RELEASE, bytes, document_path, upgrade};
 
 #[derive(Debug, Default)]
 pub struct Foreign {
-    paths: Map<String, Value>,
-    definitions: Map<String, Value>,
+    pub(super) paths: Map<String, Value>,
+    pub(super) definitions: Map<String, Value>,
 }
 
 impl Foreign {

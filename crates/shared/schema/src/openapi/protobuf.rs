@@ -1,7 +1,7 @@
 //! The v2 document as protobuf, in gnostic's messages (`openapi.v2.Document`): the only form in which older clients ask
 //! for it. A table says which member of the JSON goes under which tag; there is no decoder.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::yaml;
 
@@ -159,6 +159,33 @@ pub(super) fn encode(document: &Value) -> Vec<u8> {
     message(&DOCUMENT, document)
 }
 
+/// Encodes one member of the document.
+pub(super) fn encode_member(name: &str, value: &Value) -> Vec<u8> {
+    encode(&Value::from_iter([(name, value.clone())]))
+}
+
+/// Returns the tag of the document's `paths` or `definitions`, and the tag and kind of its entries.
+fn section(name: &str) -> (u32, u32, &'static Kind) {
+    match DOCUMENT.members.iter().find(|(known, ..)| *known == name) {
+        Some((_, tag, Kind::Entries(inner, kind))) => (*tag, *inner, kind),
+        _ => unreachable!("{name} is not a section of the document"),
+    }
+}
+
+/// Encodes what precedes the entries of a section, which have `length` bytes together.
+pub(super) fn section_head(name: &str, length: usize) -> Vec<u8> {
+    let mut out = Vec::new();
+    varint(u64::from(section(name).0) << 3 | 2, &mut out);
+    varint(length as u64, &mut out);
+    out
+}
+
+/// Encodes one entry of a section.
+pub(super) fn section_entry(section_name: &str, name: &String, value: &Value) -> Vec<u8> {
+    let (_, tag, kind) = section(section_name);
+    entries(tag, kind, [(name, value)])
+}
+
 fn message(what: &Message, value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     for (key, value) in value.as_object().into_iter().flatten() {
@@ -198,15 +225,17 @@ fn member(tag: u32, kind: &Kind, value: &Value, out: &mut Vec<u8>) {
             member(1, inner, value, &mut wrapped);
             out.extend(delimited(tag, &wrapped));
         }
-        Kind::Entries(inner, kind) => out.extend(delimited(tag, &entries(*inner, kind, value.as_object()))),
+        Kind::Entries(inner, kind) => {
+            out.extend(delimited(tag, &entries(*inner, kind, value.as_object().into_iter().flatten())))
+        }
         Kind::Parameter => out.extend(delimited(tag, &delimited(1, &parameter(value)))),
         Kind::ApiKey => out.extend(delimited(tag, &delimited(2, &message(&API_KEY, value)))),
     }
 }
 
-fn entries(tag: u32, kind: &Kind, values: Option<&Map<String, Value>>) -> Vec<u8> {
+fn entries<'a>(tag: u32, kind: &Kind, values: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Vec<u8> {
     let mut out = Vec::new();
-    for (name, value) in values.into_iter().flatten() {
+    for (name, value) in values {
         let mut content = Vec::new();
         match kind {
             // A list of texts is a message of its own here.
