@@ -1,7 +1,7 @@
 //! The APIServices of what this server serves itself: one for each version of each group. Those of built-in groups are made
 //! right at every start and left alone until the next; those of custom resources follow their definitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
@@ -32,15 +32,26 @@ pub fn of_builtin(group_versions: &[(&str, &str)]) -> Wanted {
     others.map(named).collect()
 }
 
-pub fn of_definitions(definitions: &[CustomResourceDefinition]) -> Wanted {
-    let mut wanted = Wanted::new();
-    for spec in definitions.iter().map(|definition| &definition.spec) {
-        for version in spec.versions.iter().filter(|version| version.served) {
-            let object = object(&spec.group, &version.name, priorities::CUSTOM, ALWAYS);
-            wanted.insert(name(&spec.group, &version.name), object);
-        }
+/// Returns the groups and versions that CRDs serve, each once.
+pub fn served<'a>(definitions: impl Iterator<Item = &'a CustomResourceDefinition>) -> BTreeSet<(&'a str, &'a str)> {
+    let served = |CustomResourceDefinition { spec, .. }: &'a CustomResourceDefinition| {
+        spec.versions.iter().filter(|version| version.served).map(|version| (&*spec.group, &*version.name))
+    };
+    definitions.flat_map(served).collect()
+}
+
+/// Makes `wanted` the APIServices of these group versions of CRDs. Returns whether it has changed.
+pub fn update_custom(wanted: &mut Wanted, served: &BTreeSet<(&str, &str)>) -> bool {
+    let (mut before, mut has_new) = (std::mem::take(wanted), false);
+    for (group, version) in served {
+        let name = name(group, version);
+        let object = before.remove(&name).unwrap_or_else(|| {
+            has_new = true;
+            object(group, version, priorities::CUSTOM, ALWAYS)
+        });
+        wanted.insert(name, object);
     }
-    wanted
+    has_new || !before.is_empty()
 }
 
 fn name(group: &str, version: &str) -> String {
@@ -143,5 +154,14 @@ mod tests {
     fn a_definition_does_not_lower_a_version_that_is_built_in() {
         let custom = Wanted::from([("v1.apps".to_owned(), object("apps", "v1", priorities::CUSTOM, ALWAYS))]);
         assert!(plan(&of_builtin(&[("apps", "v1")]), &custom, &[service("apps", AT_START, 17_800)], false).is_empty());
+    }
+
+    #[test]
+    fn the_api_services_of_crds_change_only_with_their_group_versions() {
+        let mut wanted = Wanted::new();
+        let steps: [&[_]; 4] = [&[("a.b", "v1")], &[("a.b", "v1")], &[("a.b", "v1"), ("c.d", "v2")], &[("c.d", "v2")]];
+        let changes = steps.map(|served| update_custom(&mut wanted, &served.iter().copied().collect()));
+        assert_eq!(changes, [true, false, true, true]);
+        assert_eq!(wanted, Wanted::from([("v2.c.d".to_owned(), object("c.d", "v2", priorities::CUSTOM, ALWAYS))]));
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod authentication;
 mod availability;
+mod decoded;
 mod discovery;
 pub mod discovery_cache;
 pub mod identity;
@@ -25,12 +26,11 @@ use apiserver_rest::write::update::Rules;
 use apiserver_rest::write::{WriteContext, loopback};
 use daemon::CancellationToken;
 use jiff::Timestamp;
-use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use registry::kinds::api_service;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::task::{AbortHandle, JoinSet};
 
+use self::decoded::ApiServices;
 use self::local::{Step, Wanted};
 use self::remote::Remote;
 use crate::crd::{self, CrdSummaries};
@@ -68,7 +68,11 @@ pub async fn keep(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
         api,
         builtin,
         synopses: CrdSummaries::default(),
+        custom: Wanted::new(),
+        services: ApiServices::default(),
+        services_revision: None,
         at_start: true,
+        is_settled: false,
         followed: HashMap::new(),
         tasks: JoinSet::new(),
     };
@@ -105,23 +109,42 @@ struct Controller {
     api: Arc<dyn AggregationContext>,
     builtin: Wanted,
     synopses: CrdSummaries,
+    /// The APIServices that the CRDs need.
+    custom: Wanted,
+    services: ApiServices,
+    /// The revision of their cache, read before `services`.
+    services_revision: Option<u64>,
     /// Until everything was put right once.
     at_start: bool,
+    /// Whether `services` and `custom` have been reconciled since they last changed.
+    is_settled: bool,
     followed: HashMap<String, (Arc<Remote>, AbortHandle)>,
     tasks: JoinSet<()>,
 }
 
 impl Controller {
     async fn settle(&mut self) -> Result<(), ApiError> {
-        self.api.aggregated().refresh(&*self.api);
-        self.follow();
-        let there: Vec<APIService> = typed(&*self.api, PATH);
-        let (_, definitions) = self.synopses.of(self.api.cached(crd::PATH).all());
-        let custom = local::of_definitions(&definitions);
+        // Comparing the objects would miss one that this controller has created and a client has deleted since.
+        let revision = self.api.cached(PATH).revision();
+        if self.services_revision.replace(revision) != Some(revision) {
+            self.services.update(&self.api.cached(PATH).all());
+            self.api.aggregated().refresh_from(&self.services);
+            self.follow();
+            self.is_settled = false;
+        }
+        if !self.synopses.update(self.api.cached(crd::PATH).all()).is_empty() {
+            let served = local::served(self.synopses.iter().map(|(_, definition)| definition));
+            self.is_settled &= !local::update_custom(&mut self.custom, &served);
+        }
+        if self.is_settled {
+            return Ok(());
+        }
+        let there = &self.services.objects;
         let kind = self.api.kind(GROUP, "v1", PLURAL);
         // Readiness waits for the built-in APIServices, so a failure for a CRD must not block them.
         let mut outcome = Ok(());
-        for batch in local::plan(&self.builtin, &custom, &there, self.at_start).chunks(loopback::CONCURRENT_WRITES) {
+        for batch in local::plan(&self.builtin, &self.custom, there, self.at_start).chunks(loopback::CONCURRENT_WRITES)
+        {
             let writes = batch.iter().map(|step| match step {
                 Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted.clone(), &local::corrected),
                 Step::Remove(name) => loopback::remove(&*self.api, kind, "", name),
@@ -139,7 +162,7 @@ impl Controller {
             })
             .await?;
         }
-        self.at_start = false;
+        (self.at_start, self.is_settled) = (false, true);
         Ok(())
     }
 
@@ -161,8 +184,4 @@ impl Controller {
                 .or_insert_with(|| (remote.clone(), self.tasks.spawn(watch::run(self.api.clone(), remote.clone()))));
         }
     }
-}
-
-fn typed<T: DeserializeOwned>(api: &dyn AggregationContext, path: &str) -> Vec<T> {
-    api.cached(path).all().iter().filter_map(|entry| entry.typed().ok()).collect()
 }

@@ -10,11 +10,12 @@ use daemon::tls::ReloadingCert;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use parking_lot::Mutex;
 
+use super::PATH;
+use super::decoded::ApiServices;
 use super::discovery_cache::Discovery;
 use super::peer_resources::PeerResources;
 use super::priorities::{self, Priority};
 use super::remote::Remote;
-use super::{PATH, availability};
 
 type GroupVersion = (String, String);
 
@@ -95,13 +96,13 @@ impl Aggregated {
 
     /// Takes in the APIServices as they are in the cache.
     pub fn refresh(&self, api: &dyn Listers) {
-        let entries = api.cached(PATH).all();
-        let objects: Vec<(APIService, bool)> = entries
-            .iter()
-            .filter_map(|entry| Some((entry.typed().ok()?, availability::is_available(&entry.value()))))
-            .collect();
-        let objects = objects.iter().map(|(object, available)| (object, *available));
-        let now = Versions::of(objects, &self.versions.load(), self.identity.as_ref());
+        let mut services = ApiServices::default();
+        services.update(&api.cached(PATH).all());
+        self.refresh_from(&services);
+    }
+
+    pub(super) fn refresh_from(&self, services: &ApiServices) {
+        let now = Versions::of(services.with_availability(), &self.versions.load(), self.identity.as_ref());
         self.versions.store(Arc::new(now));
     }
 }

@@ -8,7 +8,7 @@ mod names;
 mod structural;
 mod summaries;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,10 +55,10 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
     let mut keeper = Controller {
         api,
         synopses: CrdSummaries::default(),
-        defined: HashMap::new(),
-        violations: HashMap::new(),
+        groups: BTreeMap::new(),
+        pending: BTreeSet::new(),
+        is_published: false,
         removals: JoinSet::new(),
-        removing: Vec::new(),
     };
     let mut served = Some(served);
     loop {
@@ -82,19 +82,115 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
 struct Controller {
     api: Arc<dyn CrdContext>,
     synopses: CrdSummaries,
+    /// By name. The CRDs of different groups do not affect each other.
+    groups: BTreeMap<String, Group>,
+    /// The groups that have changed since they were last reconciled without an error.
+    pending: BTreeSet<String>,
+    /// Whether the catalog has the kinds of all `groups`.
+    is_published: bool,
+    removals: JoinSet<()>,
+}
+
+/// The state of the CRDs of one API group.
+#[derive(Default)]
+struct Group {
     defined: HashMap<Identity, Arc<CrdKinds>>,
+    /// The served kinds of `defined`, in the order of discovery.
+    served: Vec<Arc<Kind>>,
     /// The message of each CRD's `NonStructuralSchema` condition, by generation.
     violations: HashMap<(Key, Option<i64>), Option<String>>,
-    removals: JoinSet<()>,
     /// The definitions whose objects are being removed.
     removing: Vec<Key>,
+}
+
+/// The result of reconciling a group.
+struct Plan {
+    /// The CRDs, with the status that they should have.
+    definitions: Vec<CustomResourceDefinition>,
+    /// The position and the stored status of those whose status must be written.
+    changed: Vec<(usize, Option<names::Status>)>,
+    has_other_kinds: bool,
 }
 
 impl Controller {
     async fn settle(&mut self) -> Result<(), ApiError> {
         let revision = self.api.cached(PATH).revision();
-        let (entries, mut definitions) = self.synopses.of(self.api.cached(PATH).all());
-        let (now, mut defined, mut changed) = (Timestamp::now(), HashMap::new(), Vec::new());
+        self.pending.extend(self.synopses.update(self.api.cached(PATH).all()));
+        let (now, mut plans) = (Timestamp::now(), Vec::new());
+        for (name, members) in self.synopses.in_groups(&self.pending) {
+            let plan = self.groups.entry(name.clone()).or_default().plan(&*self.api, members, now);
+            self.is_published &= !plan.has_other_kinds;
+            plans.push((name, plan));
+        }
+        // Who is told that a kind is established finds it served.
+        self.publish().await?;
+        for (name, plan) in &plans {
+            let deleted = plan.definitions.iter().filter(|definition| definition.metadata.deletion_timestamp.is_some());
+            for kinds in deleted.filter_map(|definition| self.groups[name].defined.get(&identity(definition))) {
+                finalizer::close(&*self.api, &kinds.stored);
+            }
+        }
+        self.api.report_served(revision);
+        let mut outcome = Ok(());
+        for (name, Plan { definitions, changed, .. }) in plans {
+            let mut written = Ok(());
+            for (definition, seen) in changed.into_iter().map(|(at, seen)| (&definitions[at], seen)) {
+                if let Some(status) = &definition.status {
+                    written = written.and(note(&*self.api, definition, seen, status).await);
+                }
+            }
+            self.remove(&name, &definitions);
+            if written.is_ok() {
+                self.pending.remove(&name);
+            }
+            outcome = outcome.and(written);
+        }
+        outcome
+    }
+
+    /// Loads the caches first, so that a kind enters the catalog only once its objects can be read. The catalog follows
+    /// immediately, so that a client that has read an object with a new schema also writes it with that schema.
+    async fn publish(&mut self) -> Result<(), ApiError> {
+        if self.is_published && self.api.knows_customs() {
+            return Ok(());
+        }
+        let kinds: Vec<Arc<Kind>> = self.groups.values().flat_map(|group| &group.served).cloned().collect();
+        let defined: Vec<_> = self.groups.values().flat_map(|group| group.defined.values()).collect();
+        let catalog: Catalog = self.api.builtin().with(&kinds, defined.iter().flat_map(|found| &found.unserved));
+        let (api, stored) = (Arc::downgrade(&self.api), defined.iter().map(|found| found.stored.clone()).collect());
+        let exchange = move || {
+            if let Some(api) = api.upgrade() {
+                api.set_catalog(Arc::new(catalog));
+            }
+        };
+        self.api.caches().serve(stored, self.api.store(), exchange).await?;
+        self.is_published = true;
+        Ok(())
+    }
+
+    /// Starts the finalizers that are due in a group, and forgets the group if it has no CRDs.
+    fn remove(&mut self, name: &str, definitions: &[CustomResourceDefinition]) {
+        while self.removals.try_join_next().is_some() {}
+        let Some(group) = self.groups.get_mut(name).filter(|_| !definitions.is_empty()) else {
+            self.groups.remove(name);
+            return;
+        };
+        group.removing.retain(|removed| definitions.iter().any(|d| key(d) == *removed));
+        for definition in definitions.iter().filter(|d| finalizer::is_due(d)) {
+            if group.removing.contains(&key(definition)) {
+                continue;
+            }
+            group.removing.push(key(definition));
+            let defined = group.defined.get(&identity(definition)).cloned();
+            self.removals.spawn(finalizer::run(self.api.clone(), definition.clone(), defined));
+        }
+    }
+}
+
+impl Group {
+    /// Accepts names, and builds the kinds of the established CRDs.
+    fn plan(&mut self, api: &dyn CrdContext, (entries, mut definitions): summaries::Members, now: Timestamp) -> Plan {
+        let (mut defined, mut changed) = (HashMap::new(), Vec::new());
         let mut checked = std::mem::take(&mut self.violations);
         for (at, entry) in entries.iter().enumerate() {
             let planned = names::plan(&definitions[at], &definitions, now);
@@ -113,38 +209,31 @@ impl Controller {
             }
             self.violations.insert(generation, violations);
             let established = names::is_true(definition.status.as_ref(), names::ESTABLISHED);
-            if let Some(found) = established.then(|| self.of(definition, || whole.or_else(|| decode(entry)))).flatten()
+            if let Some(found) =
+                established.then(|| self.of(api, definition, || whole.or_else(|| decode(entry)))).flatten()
             {
                 defined.insert(identity(definition), found);
             }
         }
-        // Who is told that a kind is established finds it served.
-        self.publish(defined).await?;
-        for definition in definitions.iter().filter(|definition| definition.metadata.deletion_timestamp.is_some()) {
-            self.defined
-                .get(&identity(definition))
-                .into_iter()
-                .for_each(|kinds| finalizer::close(&*self.api, &kinds.stored));
+        let has_other_kinds =
+            defined.len() != self.defined.len() || !defined.keys().all(|key| self.defined.contains_key(key));
+        if has_other_kinds {
+            self.served = defined.values().flat_map(|found| &found.served).cloned().collect();
+            self.served.sort_by_cached_key(|kind| kinds::order(&kind.row));
+            self.defined = defined;
         }
-        self.api.report_served(revision);
-        let mut outcome = Ok(());
-        for (definition, seen) in changed.into_iter().map(|(at, seen)| (&definitions[at], seen)) {
-            if let Some(status) = &definition.status {
-                outcome = outcome.and(note(&*self.api, definition, seen, status).await);
-            }
-        }
-        self.remove(&definitions);
-        outcome
+        Plan { definitions, changed, has_other_kinds }
     }
 
     /// The same as before, if the definition is.
     fn of(
         &self,
+        api: &dyn CrdContext,
         definition: &CustomResourceDefinition,
         whole: impl FnOnce() -> Option<CustomResourceDefinition>,
     ) -> Option<Arc<CrdKinds>> {
         let (group, plural) = (&definition.spec.group, &definition.spec.names.plural);
-        if self.api.builtin().table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
+        if api.builtin().table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
             tracing::error!(
                 group,
                 plural,
@@ -172,42 +261,6 @@ impl Controller {
                 tracing::error!(name, %error, "cannot serve invalid CustomResourceDefinition");
                 None
             }
-        }
-    }
-
-    /// Loads the caches first, so that a kind enters the catalog only once its objects can be read. The catalog follows
-    /// immediately, so that a client that has read an object with a new schema also writes it with that schema.
-    async fn publish(&mut self, defined: HashMap<Identity, Arc<CrdKinds>>) -> Result<(), ApiError> {
-        let same = |one: &HashMap<Identity, Arc<CrdKinds>>, other: &HashMap<Identity, Arc<CrdKinds>>| {
-            one.len() == other.len() && one.keys().all(|key| other.contains_key(key))
-        };
-        if same(&defined, &self.defined) && self.api.knows_customs() {
-            return Ok(());
-        }
-        let mut kinds: Vec<Arc<Kind>> = defined.values().flat_map(|found| found.served.clone()).collect();
-        kinds.sort_by(|a, b| kinds::order(&a.row).cmp(&kinds::order(&b.row)));
-        let catalog: Catalog = self.api.builtin().with(&kinds, defined.values().flat_map(|found| &found.unserved));
-        let (api, stored) = (Arc::downgrade(&self.api), defined.values().map(|found| found.stored.clone()).collect());
-        let exchange = move || {
-            if let Some(api) = api.upgrade() {
-                api.set_catalog(Arc::new(catalog));
-            }
-        };
-        self.api.caches().serve(stored, self.api.store(), exchange).await?;
-        self.defined = defined;
-        Ok(())
-    }
-
-    fn remove(&mut self, definitions: &[CustomResourceDefinition]) {
-        while self.removals.try_join_next().is_some() {}
-        self.removing.retain(|removed| definitions.iter().any(|d| key(d) == *removed));
-        for definition in definitions.iter().filter(|d| finalizer::is_due(d)) {
-            if self.removing.contains(&key(definition)) {
-                continue;
-            }
-            self.removing.push(key(definition));
-            let defined = self.defined.get(&identity(definition)).cloned();
-            self.removals.spawn(finalizer::run(self.api.clone(), definition.clone(), defined));
         }
     }
 }

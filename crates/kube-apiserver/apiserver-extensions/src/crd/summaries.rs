@@ -1,45 +1,88 @@
-//! All definitions without their schemas, which are nearly all of their bytes. Whenever one changes all are looked at, and
-//! a cluster may have a thousand: each is decoded once for each of its revisions.
+//! All CRDs without their schemas, which are nearly all of their bytes. Each is decoded once for each of its revisions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use apiserver_storage::cache::Entry;
-use serde_json::Value;
+use skim::{Fields, Skim};
 
 use super::names;
 
-/// By name, with the revision. `None`: it does not decode, which has been told.
+const SUMMARY: Fields = Fields::Except(&[
+    // kubectl keeps the whole definition in another annotation.
+    (
+        "metadata",
+        Fields::Except(&[
+            ("managedFields", Fields::None),
+            ("annotations", Fields::Only(&[(names::APPROVED, Fields::All)])),
+        ]),
+    ),
+    ("spec", Fields::Except(&[("versions", Fields::Except(&[("schema", Fields::None)]))])),
+]);
+
+/// Cache entries, and their summaries in the same order.
+pub(super) type Members = (Vec<Arc<Entry>>, Vec<CustomResourceDefinition>);
+
+/// In the order of the last entries. `None`: it does not decode, which has been logged.
 #[derive(Default)]
-pub struct CrdSummaries(HashMap<Box<str>, (u64, Option<CustomResourceDefinition>)>);
+pub struct CrdSummaries(Vec<(Arc<Entry>, Option<Box<CustomResourceDefinition>>)>);
 
 impl CrdSummaries {
     /// Of these entries, in their order; all others are forgotten.
     pub fn of(&mut self, entries: Vec<Arc<Entry>>) -> (Vec<Arc<Entry>>, Vec<CustomResourceDefinition>) {
-        let mut before = std::mem::take(&mut self.0);
-        let with_synopsis = |entry: Arc<Entry>| {
-            let known = before.remove(entry.name()).filter(|(revision, _)| *revision == entry.revision);
-            let synopsis = known.map_or_else(|| synopsis(entry.value()), |(_, synopsis)| synopsis);
-            self.0.insert(entry.name().into(), (entry.revision, synopsis.clone()));
-            Some((entry, synopsis?))
-        };
-        entries.into_iter().filter_map(with_synopsis).unzip()
+        self.update(entries);
+        self.iter().map(|(entry, summary)| (entry.clone(), summary.clone())).unzip()
+    }
+
+    /// Replaces the entries, and returns the groups in which a CRD was added, changed or removed. It relies on the
+    /// cache's order by name; entries in another order may be decoded again.
+    pub(crate) fn update(&mut self, entries: Vec<Arc<Entry>>) -> BTreeSet<String> {
+        let mut before = std::mem::replace(&mut self.0, Vec::with_capacity(entries.len())).into_iter().peekable();
+        let mut groups = BTreeSet::new();
+        let mut changed =
+            |summary: Option<&CustomResourceDefinition>| groups.extend(summary.map(|crd| crd.spec.group.clone()));
+        for entry in entries {
+            let mut same = None;
+            while let Some((known, summary)) = before.next_if(|(known, _)| known.key <= entry.key) {
+                if known.revision == entry.revision && known.key == entry.key {
+                    same = Some(summary);
+                } else {
+                    changed(summary.as_deref());
+                }
+            }
+            let summary = same.unwrap_or_else(|| summarize(&entry).inspect(|summary| changed(Some(summary))));
+            self.0.push((entry, summary));
+        }
+        before.for_each(|(_, summary)| changed(summary.as_deref()));
+        groups
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<Entry>, &CustomResourceDefinition)> {
+        self.0.iter().filter_map(|(entry, summary)| Some((entry, summary.as_deref()?)))
+    }
+
+    /// Returns the CRDs of each of these groups, even if it has none.
+    pub(super) fn in_groups(&self, groups: &BTreeSet<String>) -> BTreeMap<String, Members> {
+        let mut found: BTreeMap<_, _> = groups.iter().map(|group| (group.clone(), Members::default())).collect();
+        for (entry, summary) in self.iter() {
+            if let Some((entries, summaries)) = found.get_mut(&summary.spec.group) {
+                entries.push(entry.clone());
+                summaries.push(summary.clone());
+            }
+        }
+        found
     }
 }
 
-fn synopsis(mut definition: Value) -> Option<CustomResourceDefinition> {
-    let name = api::meta::name(&definition).to_owned();
-    let versions = definition.pointer_mut("/spec/versions").and_then(Value::as_array_mut);
-    versions.into_iter().flatten().filter_map(Value::as_object_mut).for_each(|version| drop(version.remove("schema")));
-    let metadata = api::meta::metadata_mut(&mut definition);
-    metadata.remove("managedFields");
-    if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
-        // kubectl keeps the whole definition in one of the others.
-        annotations.retain(|key, _| key == names::APPROVED);
-    }
-    let told = |error: &_| tracing::error!(name, %error, "failed to decode CustomResourceDefinition");
-    serde_json::from_value(definition).inspect_err(told).ok()
+fn summarize(entry: &Entry) -> Option<Box<CustomResourceDefinition>> {
+    let mut json = Vec::new();
+    let pruned = skim::prune(&mut Skim::new(&entry.body), SUMMARY, &mut json).map_err(|error| format!("{error:?}"));
+    let summary = pruned.and_then(|()| {
+        serde_json::from_slice(&json).and_then(serde_json::from_value).map_err(|error| error.to_string())
+    });
+    let log = |error: &_| tracing::error!(name = entry.name(), %error, "failed to decode CustomResourceDefinition");
+    summary.inspect_err(log).ok()
 }
 
 #[cfg(test)]
@@ -52,13 +95,17 @@ mod tests {
     use super::*;
 
     fn entry(revision: u64, group: &str) -> Arc<Entry> {
+        named("a", revision, group)
+    }
+
+    fn named(name: &str, revision: u64, group: &str) -> Arc<Entry> {
         let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {}}});
         let definition = json!({
-            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "a"},
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": name},
             "spec": {"group": group, "scope": "Cluster", "names": {"plural": "as", "kind": "A"}, "versions": [version]},
         });
         let kind = Catalog::builtin().find(GROUP, "v1", PLURAL).expect("built in").clone();
-        Entry::decode(&kind, EventType::Added, "a", &object::encode(&definition), revision).expect("JSON").0.into()
+        Entry::decode(&kind, EventType::Added, name, &object::encode(&definition), revision).expect("JSON").0.into()
     }
 
     #[test]
@@ -68,5 +115,22 @@ mod tests {
         assert_eq!(spec(entry(1, "first")).versions[0].schema, None);
         assert_eq!(spec(entry(1, "not looked at")).group, "first");
         assert_eq!(spec(entry(2, "second")).group, "second");
+    }
+
+    #[test]
+    fn only_groups_with_a_changed_crd_are_reported() {
+        let mut summaries = CrdSummaries::default();
+        for (crds, expected) in [
+            (&[("a", 1, "x"), ("b", 2, "y"), ("c", 3, "x"), ("d", 4, "z")][..], &["x", "y", "z"][..]),
+            (&[("a", 1, "x"), ("b", 2, "y"), ("c", 3, "x"), ("d", 4, "z")], &[]),
+            (&[("a", 1, "x"), ("b", 5, "y"), ("c", 3, "x"), ("d", 4, "z")], &["y"]),
+            (&[("b", 5, "y"), ("c", 3, "x")], &["x", "z"]),
+            (&[("a", 6, "w"), ("b", 5, "y"), ("c", 7, "y")], &["w", "x", "y"]),
+        ] {
+            let entries = crds.iter().map(|&(name, revision, group)| named(name, revision, group)).collect();
+            assert_eq!(Vec::from_iter(summaries.update(entries)), expected, "{crds:?}");
+        }
+        let members = summaries.in_groups(&["x", "y"].map(str::to_owned).into());
+        assert_eq!(Vec::from_iter(members.values().map(|(entries, _)| entries.len())), [0, 2]);
     }
 }

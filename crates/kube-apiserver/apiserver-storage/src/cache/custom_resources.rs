@@ -77,7 +77,8 @@ impl CustomCaches {
     /// Reads what is not cached yet. After an error it is still wanted.
     pub async fn settle(&self, wanted: Wanted, store: &Store) -> Result<(), Error> {
         let before = self.by_path.load_full();
-        let (loader, mut after, mut loads) = (Loader::new(store), HashMap::new(), Vec::new());
+        let (loader, mut after, mut loads) =
+            (Loader::new(store), HashMap::with_capacity(wanted.kinds.len()), Vec::new());
         for (kind, read) in &wanted.kinds {
             let old = before.get(&kind.storage_path);
             let same = old.filter(|cache| Arc::ptr_eq(&cache.kind, kind));
@@ -95,8 +96,8 @@ impl CustomCaches {
                 return Err(error);
             }
         }
-        let gone = before.values().filter(|cache| !after.values().any(|kept| Arc::ptr_eq(cache, kept)));
-        let gone: Vec<Arc<Cache>> = gone.cloned().collect();
+        let gone = before.iter().filter(|(path, cache)| after.get(*path).is_none_or(|kept| !Arc::ptr_eq(cache, kept)));
+        let gone: Vec<Arc<Cache>> = gone.map(|(_, cache)| cache.clone()).collect();
         self.by_path.store(Arc::new(after));
         (wanted.with)();
         gone.iter().for_each(|cache| cache.retire());

@@ -221,6 +221,11 @@ async fn names_are_given_once() {
     let refused = [("NamesAccepted", "False"), ("Established", "False")];
     until_that(&c, &path, |_, found| conditions(found) == refused).await;
     assert_eq!(c.get("/apis/stable.example.com/v1/tabs").await.0, 404);
+    // Deleting one CRD frees its names for the others of its group.
+    assert_eq!(c.delete(&format!("{DEFINITIONS}/crontabs.stable.example.com"), &json!({})).await.0, 200);
+    until(&c, "/apis/stable.example.com/v1/tabs", 200).await;
+    assert_eq!(c.delete(&path, &json!({})).await.0, 200);
+    until(&c, "/apis/stable.example.com", 404).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
