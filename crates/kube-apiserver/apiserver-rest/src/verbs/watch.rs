@@ -140,7 +140,10 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let reached = feed.revision();
     let opened = cache.intact(|hole| first.may_take(hole), || Watcher::open_packed(&cache, start, &first))?;
     match resumable.and(opened) {
-        Ok((watcher, initial, revision)) => {
+        Ok((mut watcher, initial, revision)) => {
+            if !options.bookmarks {
+                watcher.hold_history();
+            }
             let revision = revision.max(reached);
             // The clone has no spare capacity.
             let mut session = Session::new(call, feed.clone(), watcher, selection.clone(), encoder, &options, revision);

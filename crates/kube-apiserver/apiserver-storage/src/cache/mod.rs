@@ -20,6 +20,7 @@ mod reflector;
 mod relay;
 mod replay;
 mod resource_store;
+mod retention;
 mod ring;
 pub mod selection;
 mod side_feed;
@@ -68,6 +69,8 @@ pub struct Cache {
     written: AtomicU64,
     /// Nothing will come any more: the kind has gone, or has another cache.
     retired: AtomicBool,
+    /// Each watch without bookmarks has a clone, and sets it when it starts.
+    history_hold: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -80,6 +83,8 @@ struct State {
     /// The keys of those that cannot be read.
     corrupt: BTreeSet<String>,
     ring: Ring,
+    /// For so many more ticks, events do not expire by age.
+    held_ticks: usize,
     /// The last change of this resource, or the revision at which it was read whole.
     revision: u64,
     /// Where the state was last read as a whole: what is not newer is in it.
@@ -97,6 +102,7 @@ impl Cache {
             changed: watch::Sender::new(0),
             written: AtomicU64::new(0),
             retired: AtomicBool::new(false),
+            history_hold: Arc::default(),
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::loader::Loader;
 use super::reconnect::{BACKOFF_MAX, Backoff, Patience};
-use super::{Caches, RawChange};
+use super::{Caches, RawChange, retention};
 use crate::store::{Change, Changes, Error, Store, WatchEnd};
 
 impl Caches {
@@ -22,6 +22,7 @@ impl Caches {
             let (caches, main) = (self.clone(), store.clone());
             tasks.spawn(async move { caches.sides[index].run(&main, &caches.core, &caches.observer).await });
         }
+        tasks.spawn(retention::run(self.clone()));
         tasks.spawn(async move { Box::pin(self.feed_core(&store)).await });
         if let Some(Err(error)) = tasks.join_next().await
             && error.is_panic()

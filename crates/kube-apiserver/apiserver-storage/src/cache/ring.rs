@@ -41,6 +41,8 @@ pub(super) struct Ring {
     /// All events with a greater revision are kept.
     floor: u64,
     bytes: usize,
+    /// The [end](Self::end) at each of the last ticks, newest first. They give the age of events.
+    ticks: VecDeque<u64>,
 }
 
 impl Default for Ring {
@@ -63,6 +65,7 @@ impl Ring {
             first: START,
             floor: revision,
             bytes: 0,
+            ticks: VecDeque::new(),
         }
     }
 
@@ -125,19 +128,46 @@ impl Ring {
     fn trim(&mut self, objects: usize, least: usize) {
         let [max_events, max_bytes] = limits(objects);
         while self.events.len() > max_events || (self.bytes > max_bytes && self.events.len() > least) {
-            let Some(oldest) = self.events.pop_front() else { return };
-            self.filters.pop_front();
-            match &oldest {
-                Record::Plain(event) if self.evicted.is_some() || objects >= MIN_OBJECTS_FOR_SUMMARY => {
-                    self.evicted.get_or_insert_with(|| Evicted::new(self.floor)).record(event);
-                }
-                // A compressed event would have to be decoded for the summary.
-                _ => self.evicted = None,
-            }
-            self.bytes -= oldest.weight();
-            self.floor = oldest.revision();
-            self.first += 1;
+            self.evict(objects);
         }
+    }
+
+    /// Makes all events one tick older. Ages are counted up to `max_age`.
+    pub fn tick(&mut self, max_age: usize) {
+        self.ticks.truncate(max_age);
+        self.ticks.push_front(self.end());
+    }
+
+    /// Evicts events that are at least `age` whole ticks old, until at most `max_bytes` are left.
+    pub fn expire(&mut self, age: usize, max_bytes: usize, objects: usize) {
+        let end = self.ticks.get(age).copied().unwrap_or(0);
+        while self.first < end && self.bytes > max_bytes {
+            self.evict(objects);
+        }
+        if self.events.len() <= self.events.capacity() / 4 {
+            self.events.shrink_to_fit();
+            self.filters.shrink_to_fit();
+        }
+    }
+
+    fn evict(&mut self, objects: usize) {
+        let oldest = self.events.pop_front().expect("the caller has found an event to evict");
+        self.filters.pop_front();
+        match &oldest {
+            Record::Plain(event) if self.evicted.is_some() || objects >= MIN_OBJECTS_FOR_SUMMARY => {
+                self.evicted.get_or_insert_with(|| Evicted::new(self.floor)).record(event);
+            }
+            // A compressed event would have to be decoded for the summary.
+            _ => self.evicted = None,
+        }
+        self.bytes -= oldest.weight();
+        self.floor = oldest.revision();
+        self.first += 1;
+    }
+
+    /// Returns the total weight of the events.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn floor(&self) -> u64 {

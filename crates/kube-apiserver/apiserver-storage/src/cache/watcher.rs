@@ -1,6 +1,7 @@
 //! A cursor into one resource's events.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::ring::ValueHash;
 use super::watch_notifier::Subscription;
@@ -38,6 +39,7 @@ pub struct Watcher {
     /// The revision of the last that was handed out. The caches together reach it a moment later.
     pub seen: u64,
     subscription: Arc<Subscription>,
+    history_hold: Option<Arc<AtomicBool>>,
 }
 
 impl Watcher {
@@ -77,7 +79,15 @@ impl Watcher {
             Start::Now => (pages::read(&cache.kind, state, selection, None, 0, revision).items, revision),
             Start::After(_) => (Items::default(), 0),
         };
-        Ok((Self { cache: cache.clone(), cursor, value, epoch, after, seen, subscription }, initial, revision))
+        let watcher =
+            Self { cache: cache.clone(), cursor, value, epoch, after, seen, subscription, history_hold: None };
+        Ok((watcher, initial, revision))
+    }
+
+    /// Keeps the resource's events from expiring by age. A client that gets no bookmarks needs this, because it resumes
+    /// from the last object that it received, however old that is.
+    pub fn hold_history(&mut self) {
+        self.history_hold.insert(self.cache.history_hold.clone()).store(true, Ordering::Release);
     }
 
     /// Waits for events; never returns an empty batch. `None`: there will be no more.
