@@ -81,6 +81,8 @@ pub struct Store {
     size_bytes: usize,
     live_keys: usize,
     changes: Unsaved,
+    /// The records that compactions have taken out of `changes`. They still count towards the next checkpoint.
+    cancelled_changes: usize,
     packer: Option<Packer>,
     page_counts: PageCounts,
 }
@@ -97,6 +99,7 @@ impl Default for Store {
             size_bytes: 0,
             live_keys: 0,
             changes: Unsaved::default(),
+            cancelled_changes: 0,
             packer: None,
             page_counts: PageCounts::default(),
         }
@@ -266,10 +269,24 @@ impl Store {
             return Err(Error::FutureRevision);
         }
         self.compacted = at;
+        let known_removals = self.changes.removed.len();
         for key in self.history.compact(at) {
             self.compact_key(&key, at);
         }
+        self.cancel_unsaved(known_removals);
         Ok(())
+    }
+
+    /// Frees the versions that were compacted before a checkpoint saved them. It looks at the removals from `start` on.
+    fn cancel_unsaved(&mut self, start: usize) {
+        let Unsaved { written, removed, .. } = &mut self.changes;
+        let Some(&(first, _)) = written.first() else { return };
+        let mut unsaved: Vec<Revision> = removed.extract_if(start.., |revision| *revision >= first).collect();
+        if !unsaved.is_empty() {
+            unsaved.sort_unstable();
+            written.retain(|(revision, _)| unsaved.binary_search(revision).is_err());
+            self.cancelled_changes += 2 * unsaved.len();
+        }
     }
 
     fn compact_key(&mut self, key: &Bytes, at: i64) {
@@ -297,18 +314,14 @@ impl Store {
 
     /// Like [`Store::take_changes`], so that another thread can decompress the values.
     pub fn take_unsaved(&mut self) -> Unsaved {
-        let Unsaved { mut written, mut removed, written_bytes } = std::mem::take(&mut self.changes);
-        if let Some(&(first, _)) = written.first() {
-            removed.sort_unstable();
-            written.retain(|(revision, _)| removed.binary_search(revision).is_err());
-            removed.retain(|revision| *revision < first);
-        }
-        Unsaved { written, removed, written_bytes }
+        self.cancelled_changes = 0;
+        self.changes.removed.sort_unstable();
+        std::mem::take(&mut self.changes)
     }
 
     /// How many records [`Store::take_changes`] would at most name.
     pub fn changed(&self) -> usize {
-        self.changes.written.len() + self.changes.removed.len()
+        self.changes.written.len() + self.changes.removed.len() + self.cancelled_changes
     }
 
     /// How many bytes are kept for it.

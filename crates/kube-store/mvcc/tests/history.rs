@@ -1,5 +1,7 @@
 //! What watchers read: how much at once, and across a compaction.
 
+use std::sync::Arc;
+
 use mvcc::{Batch, Error, Filter, KeyRange, Limits, Put, Store};
 
 fn put(store: &mut Store, size: usize) {
@@ -52,4 +54,20 @@ fn a_compaction_does_not_matter_to_who_has_nearly_kept_up() {
     let records = store.records().into_iter().map(|(at, kv)| (at, (*kv).clone()));
     let restored = Store::restore(newest, newest, [], records).expect("valid");
     assert_eq!((seen(newest - 1, &restored), seen(newest, &restored)), (Err(compacted(newest)), Ok(newest)));
+}
+
+#[test]
+fn a_compaction_frees_versions_that_no_checkpoint_has_saved() {
+    let mut store = Store::default();
+    put(&mut store, 1);
+    let saved = store.take_changes().written[0].0;
+    // The history keeps 16 MiB of compacted events, and each event holds the version before it.
+    [1, 1, 17 << 20, 1].into_iter().for_each(|size| put(&mut store, size));
+    let unsaved = Arc::downgrade(&store.records()[1].1);
+    assert!(unsaved.upgrade().is_some());
+    store.compact(store.revision()).expect("the current revision");
+    assert!(unsaved.upgrade().is_none());
+    assert_eq!(store.changed(), 8, "four writes and four removals count towards the next checkpoint");
+    let changes = store.take_changes();
+    assert_eq!((changes.written, changes.removed, store.changed()), (store.records(), vec![saved], 0));
 }
