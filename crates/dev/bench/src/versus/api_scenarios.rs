@@ -24,8 +24,8 @@ const APPS: usize = 100;
 const LISTS: usize = 7;
 const FAN_OUTS: usize = 51;
 /// Upstream delays each create by two seconds during the first five seconds of a CRD.
-const NEW_CRD_DELAY: Duration = Duration::from_secs(6);
-const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub const NEW_CRD_DELAY: Duration = Duration::from_secs(6);
+pub const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes";
 
 pub async fn idle(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
@@ -48,7 +48,7 @@ pub async fn idle(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     Ok([(Row::Start, start), (Row::IdleCpu, cpu), resident, anonymous].into())
 }
 
-fn memory(plane: &ControlPlane, resident: Row, anonymous: Row) -> Result<[(Row, Figure); 2]> {
+pub fn memory(plane: &ControlPlane, resident: Row, anonymous: Row) -> Result<[(Row, Figure); 2]> {
     Ok([(resident, Figure::total(&plane.resident_mib()?)), (anonymous, Figure::total(&plane.anonymous_mib()?))])
 }
 

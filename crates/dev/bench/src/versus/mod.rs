@@ -5,19 +5,22 @@
 //! Separately connected nodes use protobuf, and the benchmark's own client uses JSON.
 
 mod api_scenarios;
+mod crd_set;
 mod meter;
 mod node_scenarios;
+mod operator_scenarios;
 mod pod_scenarios;
 mod report;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use serde_json::json;
 
+use self::crd_set::CrdSet;
 use self::report::{Comparison, Figures, Row};
 use crate::control_plane::Daemon::{self, ApiServer, ControllerManager, Store};
 use crate::control_plane::{ControlPlane, Distribution, MAX_PODS_PER_NODE, Options, positive};
@@ -47,6 +50,10 @@ pub struct Flags {
     /// Gateway API's HTTPRoute CRD (default: httproutes.yaml in the peer directory)
     #[arg(long, value_name = "FILE")]
     crd: Option<PathBuf>,
+    /// Directory with YAML files of operators' CRDs, including cert-manager's Certificate. Without it, the rows from
+    /// crd-create on are not measured
+    #[arg(long, value_name = "DIR")]
+    crd_dir: Option<PathBuf>,
     /// Stop the daemons with SIGTERM instead of SIGKILL, so that instrumented builds can write their profiles
     #[arg(long)]
     graceful_stop: bool,
@@ -94,6 +101,15 @@ struct Sizes {
     /// Number of replicas per Deployment
     #[arg(long, default_value_t = 3, value_parser = positive::<usize>())]
     replicas: usize,
+    /// Number of CRDs, which are those of --crd-dir repeated under other groups
+    #[arg(long, default_value_t = 300, value_parser = positive::<usize>())]
+    crds: usize,
+    /// Number of Certificates to create and patch
+    #[arg(long, default_value_t = 3_000, value_parser = positive::<usize>())]
+    custom_resources: usize,
+    /// Number of Helm release Secrets, of 100 kB each
+    #[arg(long, default_value_t = 1_000, value_parser = positive::<usize>())]
+    releases: usize,
     /// How long idle CPU is measured
     #[arg(long, default_value_t = 60, value_parser = positive::<u64>())]
     idle_seconds: u64,
@@ -104,7 +120,8 @@ struct Sizes {
 
 impl Flags {
     fn wants(&self, row: Row) -> bool {
-        self.only.is_empty() || self.only.contains(&row)
+        let is_possible = self.crd_dir.is_some() || !OPERATOR_ROWS.contains(&row);
+        self.only.is_empty() && is_possible || self.only.contains(&row)
     }
 
     fn wants_any(&self, rows: &[Row]) -> bool {
@@ -127,6 +144,14 @@ impl Flags {
              Gateway API release, or select other rows with --only",
             self.crd().display()
         );
+        if self.wants_any(OPERATOR_ROWS) {
+            let set = CrdSet::read(self.crd_dir.as_deref().context("the selected rows need --crd-dir")?)?;
+            ensure!(
+                self.sizes.crds >= 2 * set.len(),
+                "--crds must be at least twice the {} CRDs in --crd-dir",
+                set.len()
+            );
+        }
         if let Some(chart) = &self.chart {
             let has_directory = std::path::absolute(chart)?.parent().is_some_and(|dir| dir.is_dir());
             ensure!(has_directory && !chart.is_dir(), "--chart: cannot create {}", chart.display());
@@ -141,6 +166,21 @@ struct Scenario {
     rows: &'static [Row],
     run: for<'a> fn(&'a ControlPlane, &'a Flags) -> LocalBoxFuture<'a, Result<Figures>>,
 }
+
+const OPERATOR_ROWS: &[Row] = &[
+    Row::CrdCreate,
+    Row::CrdFirstWrite,
+    Row::CustomCreate,
+    Row::CustomStatus,
+    Row::LeaderRenewal,
+    Row::OpenapiDocument,
+    Row::CrdMemory,
+    Row::CrdAnonymousMemory,
+    Row::SecretCreate,
+    Row::HelmUpgrade,
+    Row::HelmMemory,
+    Row::HelmAnonymousMemory,
+];
 
 const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -191,6 +231,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "rollout",
         rows: &[Row::Rollout],
         run: |plane, flags| Box::pin(pod_scenarios::rollout(plane, &flags.sizes)),
+    },
+    Scenario {
+        name: "operators",
+        rows: OPERATOR_ROWS,
+        run: |plane, flags| Box::pin(operator_scenarios::operators(plane, flags)),
     },
 ];
 

@@ -52,6 +52,30 @@ pub enum Row {
     Preemption,
     /// A rolling update of all Deployments at once
     Rollout,
+    /// CPU time of the four daemons per CRD; the details compare the CRDs after the 100th with the last ones
+    CrdCreate,
+    /// The slowest first write to one of those kinds
+    CrdFirstWrite,
+    /// CPU time of the four daemons per created Certificate
+    CustomCreate,
+    /// The same per merge patch of a Certificate's status
+    CustomStatus,
+    /// The same per renewal of 30 leader election Leases
+    LeaderRenewal,
+    /// The same per first read of a group's OpenAPI v3 document
+    OpenapiDocument,
+    /// Resident memory of the four daemons after all that
+    CrdMemory,
+    /// The anonymous part of that memory
+    CrdAnonymousMemory,
+    /// CPU time of the four daemons per created Helm release Secret
+    SecretCreate,
+    /// The same per upgrade, which creates, updates and deletes a Secret
+    HelmUpgrade,
+    /// Resident memory of the four daemons with the CRDs and the Secrets
+    HelmMemory,
+    /// The anonymous part of that memory
+    HelmAnonymousMemory,
 }
 
 impl Row {
@@ -63,6 +87,7 @@ impl Row {
         match self {
             Row::Start | Row::Rollout => "s",
             Row::IdleMemory | Row::IdleAnonymousMemory | Row::Memory | Row::AnonymousMemory => "MiB",
+            Row::CrdMemory | Row::CrdAnonymousMemory | Row::HelmMemory | Row::HelmAnonymousMemory => "MiB",
             Row::NodeMemory | Row::NodeAnonymousMemory => "KiB",
             Row::WatchEvent => "µs",
             Row::IdleCpu => "%",
@@ -71,14 +96,22 @@ impl Row {
             | Row::ListJson
             | Row::ListProtobuf
             | Row::ListTable
-            | Row::WatchFanOut => "ms",
+            | Row::WatchFanOut
+            | Row::CrdCreate
+            | Row::CrdFirstWrite
+            | Row::CustomCreate
+            | Row::CustomStatus
+            | Row::LeaderRenewal
+            | Row::OpenapiDocument
+            | Row::SecretCreate
+            | Row::HelmUpgrade => "ms",
             Row::Apply | Row::Httproute => "writes/s",
             Row::Scheduling | Row::Preemption => "pods/s",
         }
     }
 
     fn label(self, sizes: &Sizes) -> String {
-        let Sizes { pods, watchers, deployments, .. } = sizes;
+        let Sizes { pods, watchers, deployments, crds, releases, .. } = sizes;
         match self {
             Row::Start => "Start to first controller action".into(),
             Row::IdleMemory => "Idle memory".into(),
@@ -100,6 +133,18 @@ impl Row {
             Row::Scheduling => "Scheduling".into(),
             Row::Preemption => "Preemption".into(),
             Row::Rollout => format!("Rollout of {deployments} Deployments"),
+            Row::CrdCreate => "CPU per CRD".into(),
+            Row::CrdFirstWrite => "Slowest first write to a kind".into(),
+            Row::CustomCreate => "CPU per custom resource".into(),
+            Row::CustomStatus => "CPU per status patch".into(),
+            Row::LeaderRenewal => "CPU per leader renewal".into(),
+            Row::OpenapiDocument => "CPU per OpenAPI document".into(),
+            Row::CrdMemory => format!("Memory with {crds} CRDs"),
+            Row::CrdAnonymousMemory => format!("Anonymous with {crds} CRDs"),
+            Row::SecretCreate => "CPU per Helm Secret".into(),
+            Row::HelmUpgrade => "CPU per Helm upgrade".into(),
+            Row::HelmMemory => format!("Memory with {releases} releases"),
+            Row::HelmAnonymousMemory => format!("Anonymous with {releases} releases"),
         }
     }
 }

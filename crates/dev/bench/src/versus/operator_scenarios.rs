@@ -1,0 +1,220 @@
+//! The load of a small cluster with many operators: CRDs, custom resources, Helm releases and leader Leases.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use futures::future::try_join_all;
+use http::Method;
+use rand::prelude::*;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::Flags;
+use super::api_scenarios::{CRDS, NEW_CRD_DELAY, memory};
+use super::crd_set::{Crd, CrdSet};
+use super::meter::{Cost, measure, quiet};
+use super::report::{Figure, Figures, Row};
+use crate::api::connection::Ask;
+use crate::control_plane::ControlPlane;
+use crate::control_plane::requests::{merge_patch, post};
+use crate::measure::median;
+
+/// The cost of the last CRDs is compared with that of the ones after this number.
+const EARLY_CRDS: usize = 100;
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
+/// Helm stores a release compressed. This is 100 kB in base64.
+const RELEASE_BYTES: usize = 75_000;
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+const LEADERS: usize = 30;
+const RENEWALS: usize = 100;
+
+/// Each step builds on the earlier ones, so only the Helm releases can be left out.
+pub async fn operators(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+    let set = CrdSet::read(flags.crd_dir.as_deref().context("--crd-dir is not set")?)?;
+    let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));
+    let mut figures = Figures::from([(Row::CrdCreate, create_crds(plane, &set, sizes.crds).await?)]);
+    sleep(NEW_CRD_DELAY).await;
+    figures.insert(Row::CrdFirstWrite, first_writes(plane, &set, sizes.crds).await?);
+    figures.extend(certificates(plane, &set.certificates(sizes.crds), sizes.custom_resources).await?);
+    figures.insert(Row::LeaderRenewal, leader_renewals(plane).await?);
+    figures.insert(Row::OpenapiDocument, openapi(plane, &set, sizes.crds).await?);
+    sleep(settle).await;
+    figures.extend(memory(plane, Row::CrdMemory, Row::CrdAnonymousMemory)?);
+    if flags.wants_any(&[Row::SecretCreate, Row::HelmUpgrade, Row::HelmMemory, Row::HelmAnonymousMemory]) {
+        figures.extend(helm_releases(plane, sizes.releases).await?);
+        sleep(settle).await;
+        figures.extend(memory(plane, Row::HelmMemory, Row::HelmAnonymousMemory)?);
+    }
+    Ok(figures)
+}
+
+fn cpu(cost: Cost) -> Figure {
+    Figure { value: cost.cpu_ms.values().sum(), details: cost.details }
+}
+
+/// Divides the CRDs into consecutive ranges. The second and the last have one copy of each of the `originals`.
+fn stages(originals: usize, count: usize) -> [Range<usize>; 4] {
+    let (early, late) = (EARLY_CRDS.min(count - 2 * originals), count - originals);
+    [0..early, early..early + originals, early + originals..late, late..count]
+}
+
+/// Creates the CRDs one by one, each once the one before is in discovery, so that no side can batch its work.
+async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
+    let (mut each, mut total) = (Vec::new(), 0.0);
+    for stage in stages(set.len(), count) {
+        if stage.is_empty() {
+            each.push(0.0);
+            continue;
+        }
+        let crds: Vec<_> = stage.map(|n| set.get(n)).map(|crd| (post(CRDS, &crd.manifest()), crd)).collect();
+        let work = async {
+            for (request, crd) in &crds {
+                plane.api.send(request.clone()).await?;
+                until_discovered(plane, crd).await?;
+            }
+            Ok(())
+        };
+        let cpu_ms = cpu(measure(plane, Row::CrdCreate, crds.len(), work).await?).value;
+        total += cpu_ms * crds.len() as f64;
+        each.push(cpu_ms);
+    }
+    Ok(Figure { value: total / count as f64, details: json!({"early_cpu_ms": each[1], "last_cpu_ms": each[3]}) })
+}
+
+async fn until_discovered(plane: &ControlPlane, crd: &Crd<'_>) -> Result<()> {
+    loop {
+        sleep(DISCOVERY_INTERVAL).await;
+        let list = allowing("404 Not Found", plane.api.read(Ask::get(format!("/apis/{}", crd.api_version()))).await)?;
+        let mut resources = list.iter().filter_map(|list| list["resources"].as_array()).flatten();
+        if resources.any(|resource| resource["name"] == crd.plural()) {
+            return Ok(());
+        }
+    }
+}
+
+/// Turns a response with this status into `None`.
+fn allowing<T>(status: &str, result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.to_string().contains(status) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Sends one object of each kind. A rejected one also makes the server load the schema.
+async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
+    quiet(plane).await?;
+    let (mut times, mut rejected) = (Vec::new(), 0);
+    for crd in (0..count).map(|n| set.get(n)) {
+        let (request, started) = (post(crd.collection(), &crd.object("first")), Instant::now());
+        rejected += usize::from(allowing("422 Unprocessable", plane.api.send(request).await)?.is_none());
+        times.push(started.elapsed().as_secs_f64() * 1e3);
+    }
+    let details = json!({"median_ms": median(times.iter().copied()), "rejected": rejected});
+    Ok(Figure { value: times.into_iter().fold(0.0, f64::max), details })
+}
+
+async fn send_measured(plane: &ControlPlane, row: Row, requests: Vec<Ask>) -> Result<(Row, Figure)> {
+    let work = async { plane.api.send_all(requests.len(), &|n| requests[n].clone()).await };
+    Ok((row, cpu(measure(plane, row, requests.len(), work).await?)))
+}
+
+async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: usize) -> Result<[(Row, Figure); 2]> {
+    let create = |n: usize| {
+        let (crd, name) = (&crds[n % crds.len()], format!("web-{n}"));
+        let mut certificate = crd.object(&name);
+        certificate["spec"] = json!({
+            "secretName": name, "dnsNames": [format!("{name}.example.com"), format!("www.{name}.example.com")],
+            "issuerRef": {"group": "cert-manager.io", "kind": "ClusterIssuer", "name": "letsencrypt"},
+            "privateKey": {"algorithm": "ECDSA", "size": 256}, "usages": ["digital signature", "server auth"],
+        });
+        post(crd.collection(), &certificate)
+    };
+    let ready = json!({"type": "Ready", "status": "True", "reason": "Ready", "observedGeneration": 1,
+        "message": "Certificate is up to date and has not expired", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let status = json!({"status": {"conditions": [ready], "notAfter": "2026-04-01T00:00:00Z", "revision": 1}});
+    let patch = |n: usize| merge_patch(format!("{}/web-{n}/status", crds[n % crds.len()].collection()), &status);
+    let created = send_measured(plane, Row::CustomCreate, (0..count).map(create).collect()).await?;
+    Ok([created, send_measured(plane, Row::CustomStatus, (0..count).map(patch).collect()).await?])
+}
+
+/// Renews without pauses, because background writes would count towards the other rows.
+async fn leader_renewals(plane: &ControlPlane) -> Result<Figure> {
+    let lead = async |n: usize| {
+        let name = format!("operator-{n}");
+        let lease = json!({"metadata": {"name": name}, "spec": {"holderIdentity": name, "leaseDurationSeconds": 15}});
+        let mut lease = plane.api.read(post(LEASES, &lease)).await?;
+        for _ in 1..RENEWALS {
+            lease["spec"]["renewTime"] = format!("{:.6}", jiff::Timestamp::now()).into();
+            lease = plane.api.read(Ask::json(Method::PUT, format!("{LEASES}/{name}"), lease.to_string())).await?;
+        }
+        anyhow::Ok(())
+    };
+    let work = async { try_join_all((0..LEADERS).map(&lead)).await.map(drop) };
+    Ok(cpu(measure(plane, Row::LeaderRenewal, LEADERS * RENEWALS, work).await?))
+}
+
+/// Reads the index, and then the OpenAPI v3 document of each group once.
+async fn openapi(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
+    let versions: BTreeSet<String> = (0..count).map(|n| set.get(n).api_version()).collect();
+    let work = async {
+        let index = plane.api.read(Ask::get("/openapi/v3")).await?;
+        for version in &versions {
+            let url = index["paths"][format!("apis/{version}")]["serverRelativeURL"].as_str();
+            let url = url.with_context(|| format!("{version} is not in /openapi/v3"))?;
+            // The hash in the index may be a placeholder, which would lead to a redirect.
+            plane.api.send(Ask::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
+        }
+        Ok(())
+    };
+    Ok(cpu(measure(plane, Row::OpenapiDocument, versions.len(), work).await?))
+}
+
+fn release_name(n: usize, version: usize) -> String {
+    format!("sh.helm.release.v1.app-{n}.v{version}")
+}
+
+fn release(n: usize, version: usize, status: &str) -> Value {
+    let mut data = vec![0; RELEASE_BYTES];
+    StdRng::seed_from_u64((2 * n + version) as u64).fill_bytes(&mut data);
+    let labels = json!({"owner": "helm", "name": format!("app-{n}"), "status": status, "version": version.to_string()});
+    json!({"metadata": {"name": release_name(n, version), "labels": labels}, "type": "helm.sh/release.v1",
+        "data": {"release": BASE64_STANDARD.encode(data)}})
+}
+
+/// An upgrade adds a version, marks the previous one as superseded, and deletes it as if the history were full.
+async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figure); 2]> {
+    let installs = (0..count).map(|n| post(SECRETS, &release(n, 1, "deployed"))).collect();
+    let created = send_measured(plane, Row::SecretCreate, installs).await?;
+    let upgrade = |n: usize| {
+        let old = format!("{SECRETS}/{}", release_name(n, 1));
+        let superseded = Ask::json(Method::PUT, &old, release(n, 1, "superseded").to_string());
+        [post(SECRETS, &release(n, 2, "deployed")), superseded, Ask::json(Method::DELETE, old, "")]
+    };
+    let upgrades: Vec<[Ask; 3]> = (0..count).map(upgrade).collect();
+    let work = async {
+        for step in 0..3 {
+            plane.api.send_all(count, &|n| upgrades[n][step].clone()).await?;
+        }
+        Ok(())
+    };
+    let upgraded = cpu(measure(plane, Row::HelmUpgrade, count, work).await?);
+    let found = plane.api.count(SECRETS).await?;
+    ensure!(found == count, "expected {count} Secrets after the upgrades, but {found} exist");
+    Ok([created, (Row::HelmUpgrade, upgraded)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_early_and_the_last_stage_have_one_copy_each() {
+        assert_eq!(stages(21, 1000), [0..100, 100..121, 121..979, 979..1000]);
+        assert_eq!(stages(21, 42), [0..0, 0..21, 21..21, 21..42]);
+    }
+}
