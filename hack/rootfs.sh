@@ -11,8 +11,8 @@ common_packages=(base-files ca-certificates gcc-12-base libc6 libgcc-s1 netbase 
 declare -A base_packages=(
     [minimal]=''
     [proxy]='iptables nftables'
-    [cluster]='bash conntrack containerd containernetworking-plugins coreutils dash grep iproute2 iptables kmod libc-bin mount
-        nftables runc sed util-linux'
+    [cluster]='bash conntrack containerd containernetworking-plugins coreutils dash e2fsprogs grep iproute2 iptables kmod libc-bin
+        mount nftables rsync runc sed util-linux'
 )
 
 # private_apt STATE ARCH ARGUMENT...: runs apt-get as on a system that has nothing installed.

@@ -11,3 +11,14 @@ volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
 parameters:
   path: "${VOLUMES}"
+---
+# Volumes whose size is enforced: preallocated files with an ext4 file system.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: local-limited
+provisioner: coxswain.io/local-limited
+volumeBindingMode: WaitForFirstConsumer
+allowVolumeExpansion: true
+parameters:
+  path: "${VOLUMES}"

@@ -113,6 +113,13 @@ groups:
     annotations:
       summary: The PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has less than 10% free space.
       runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-volume-is-nearly-full
+  - alert: VolumeOverRequest
+    expr: kubelet_local_volume_used_bytes > kubelet_local_volume_requested_bytes
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: The PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} uses more than it requests, and can fill its node's disk.
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-volume-is-over-its-request
   - alert: OrphanedLocalVolumes
     expr: kubelet_orphaned_local_volumes > 0
     for: 15m

@@ -197,6 +197,20 @@ tests:
         runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-volume-is-nearly-full
 - interval: 1m
   input_series:
+  - {series: 'kubelet_local_volume_used_bytes{instance="bad", namespace="shop", persistentvolumeclaim="db"}', values: '101+0x60'}
+  - {series: 'kubelet_local_volume_used_bytes{instance="good", namespace="shop", persistentvolumeclaim="db"}', values: '100+0x60'}
+  - {series: 'kubelet_local_volume_requested_bytes{instance="bad", namespace="shop", persistentvolumeclaim="db"}', values: '100+0x60'}
+  - {series: 'kubelet_local_volume_requested_bytes{instance="good", namespace="shop", persistentvolumeclaim="db"}', values: '100+0x60'}
+  alert_rule_test:
+  - alertname: VolumeOverRequest
+    eval_time: 30m
+    exp_alerts:
+    - exp_labels: {severity: warning, instance: bad, namespace: shop, persistentvolumeclaim: db}
+      exp_annotations:
+        summary: The PVC shop/db uses more than it requests, and can fill its node's disk.
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-volume-is-over-its-request
+- interval: 1m
+  input_series:
   - {series: 'kubelet_orphaned_local_volumes{instance="bad"}', values: '1+0x60'}
   - {series: 'kubelet_orphaned_local_volumes{instance="good"}', values: '0+0x60'}
   alert_rule_test:

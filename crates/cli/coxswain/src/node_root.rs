@@ -176,6 +176,8 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
         ("/etc/hosts".into(), Entry::File(hosts)),
         ("/etc/nsswitch.conf".into(), Entry::File("hosts: files dns\n".to_owned())),
         ("/etc/resolv.conf".into(), Entry::File(resolv_conf)),
+        // The kubelet reports the room for limited volumes in the directory that this link names.
+        ("/run/coxswain-volumes".into(), Entry::Link(cluster.volumes())),
     ];
     let mut mounts = vec![
         (Layout::standard().cni_bin, overlay(node, "cni", &plugins)?),

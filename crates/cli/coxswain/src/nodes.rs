@@ -97,6 +97,7 @@ pub fn remove(selector: &Selector, name: &str, grace: Grace) -> anyhow::Result<(
 /// Deletes a node and its pods. Its files are deleted too, unless they include the data of PersistentVolumes.
 fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
     let (api, name) = (cluster.api()?, &node.name);
+    host_setup::volumes::warn_of_stranded(cluster.api(), name, "coxswain");
     down::stop_node(cluster, node)?;
     let volumes = node_data::volumes(cluster, node)?;
     api.delete(&format!("/api/v1/nodes/{name}"))?;

@@ -243,7 +243,7 @@ impl Dns {
     }
 }
 
-/// The merge patch that makes the built-in class give up the default to a newer class, or take it back.
+/// The merge patch that makes the built-in class give up the default to a newer or a limited class, or take it back.
 fn default_class_patch(classes: &[Value]) -> Option<Value> {
     let is_ours = |class: &Value| class["metadata"]["name"] == "local" && class["provisioner"] == "coxswain.io/local";
     let has = |class: &Value, annotation: &str| class["metadata"]["annotations"][annotation] == "true";
@@ -251,7 +251,8 @@ fn default_class_patch(classes: &[Value]) -> Option<Value> {
     let is_replaced = classes.iter().any(|class| {
         !is_ours(class)
             && (has(class, IS_DEFAULT) || has(class, IS_DEFAULT_BETA))
-            && class["metadata"]["creationTimestamp"].as_str() >= ours["metadata"]["creationTimestamp"].as_str()
+            && (class["provisioner"] == local_volumes::limited::PROVISIONER
+                || class["metadata"]["creationTimestamp"].as_str() >= ours["metadata"]["creationTimestamp"].as_str())
     });
     let annotations = match is_replaced {
         true if has(ours, IS_DEFAULT) => json!({IS_DEFAULT: "false", YIELDED: "true"}),

@@ -55,11 +55,13 @@ pub struct Api {
     timeout: Duration,
     /// The time that is left of [`Api::with_write_limit`].
     write_limit: Option<Mutex<Duration>>,
+    /// What the client was made from, for connections of another kind.
+    context: Option<Box<kubeconfig::Context>>,
 }
 
 impl Api {
     fn new(client: client::kube::Client) -> Self {
-        Self { client, timeout: TIMEOUT, write_limit: None }
+        Self { client, timeout: TIMEOUT, write_limit: None, context: None }
     }
 
     /// Returns a client on the same connection whose requests have this time limit, and no limit on their total.
@@ -88,7 +90,14 @@ impl Api {
     fn connect(mut context: kubeconfig::Context) -> anyhow::Result<Self> {
         let _within = RUNTIME.enter();
         context.config.files.clear();
-        client::connect::connect_context(context, "kubeadm").map(Self::new)
+        let client = client::connect::connect_context(context.clone(), "kubeadm")?;
+        Ok(Self { context: Some(Box::new(context)), ..Self::new(client) })
+    }
+
+    /// Returns a client of the same server whose requests can be upgraded.
+    pub(crate) fn upgradable(&self) -> anyhow::Result<client::kube::Client> {
+        let context = self.context.clone().context("this client has no kubeconfig")?;
+        RUNTIME.block_on(client::connect::connect_interactive(*context, "kubeadm"))
     }
 
     /// Returns the underlying async client.
@@ -204,6 +213,12 @@ impl Api {
     /// Whether it was there.
     pub fn delete(&self, path: &str) -> anyhow::Result<bool> {
         Ok(self.send(Method::DELETE, path, "application/json", None)?.is_some())
+    }
+
+    /// Deletes the object at `path`, unless it has been replaced by one with another UID.
+    pub(crate) fn delete_uid(&self, path: &str, uid: &str) -> anyhow::Result<()> {
+        let options = serde_json::json!({"preconditions": {"uid": uid}});
+        self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }
 
     /// Applies an object on the server as the field manager `kubeadm`, overriding conflicts.

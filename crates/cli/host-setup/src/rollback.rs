@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use anyhow::ensure;
+use local_volumes::moves::{INCOMING, MOVE};
+use local_volumes::{DEFAULT_PARENT, limited};
 use serde_json::Value;
 
 use crate::rest::{Api, KUBECONFIG_DIR, each};
@@ -62,8 +64,16 @@ pub fn check(
              steps by release\" in upgrade.md"
         );
     }
+    // Earlier releases lack this subcommand, and know neither limited volumes nor moves.
+    let knows_moves = system::run(&kubeadm, &["volumes", "move", "--help"]).is_ok();
+    if !knows_moves {
+        obstacles.extend(limited_images(Path::new(DEFAULT_PARENT)));
+    }
     let check_cluster = || {
         let api = connect()?;
+        if !knows_moves {
+            obstacles.extend(newer_volumes(&api, node));
+        }
         obstacles.extend(rejected_setting(&kubeadm, &stored(&api)?)?);
         if generation < Generation::Later {
             obstacles.extend(unsupported_volumes(&api, node)?);
@@ -120,6 +130,47 @@ fn unsupported_keys(pki: &Path) -> Vec<String> {
         Some(format!("it cannot use the {curve} key in {}: rotate to another key type", path.display()))
     };
     entries.filter_map(|entry| unsupported(entry.path())).collect()
+}
+
+const TO_DIRECTORY: &str = "run `kubeadm volumes move NAMESPACE/NAME --to-class local --delete-source`";
+
+/// Finds this host's limited volumes without the API server.
+fn limited_images(parent: &Path) -> Vec<String> {
+    let paths = parent.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_image =
+        |path: &Path| path.is_file() && path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"pvc-"));
+    let describe = |path: &Path| format!("it cannot mount the limited volume {}: {TO_DIRECTORY}", path.display());
+    paths.filter(|path| is_image(path)).map(|path| describe(&path)).collect()
+}
+
+/// A control-plane node serves all volumes. A worker may read only its own, which it lists in its records.
+fn newer_volumes(api: &Api, node: &str) -> Vec<String> {
+    let list = "/api/v1/persistentvolumes";
+    let Ok(volumes) = api.list(list) else {
+        let records =
+            Path::new("/var/lib/kubelet").join(local_volumes::RECORDS).read_dir().into_iter().flatten().flatten();
+        let own = records.filter_map(|record| api.find(&format!("{list}/{}", record.file_name().display())).ok()?);
+        return own.filter_map(|volume| newer_volume(&volume, node)).collect();
+    };
+    volumes.iter().filter_map(|volume| newer_volume(volume, node)).collect()
+}
+
+fn newer_volume(volume: &Value, node: &str) -> Option<String> {
+    let (annotations, name) = (&volume["metadata"]["annotations"], api::meta::name(volume));
+    let state = annotations[MOVE].as_str().map(|text| serde_json::from_str::<Value>(text).unwrap_or_default());
+    let spec = &volume["spec"];
+    // `limited_images` has named these.
+    let is_named = spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0] == node
+        && spec["local"]["path"]
+            .as_str()
+            .map(Path::new)
+            .is_some_and(|it| it.starts_with(DEFAULT_PARENT) && it.is_file());
+    if state.is_some_and(|state| state["phase"] != "Moved") || !annotations[INCOMING].is_null() {
+        Some(format!("it would start pods on PersistentVolume {name}, which is being moved: finish or abort the move"))
+    } else {
+        (annotations[api::volumes::PROVISIONED_BY] == limited::PROVISIONER && !is_named)
+            .then(|| format!("it does not support the limited PersistentVolume {name}: {TO_DIRECTORY}, or delete it"))
+    }
 }
 
 /// Reads only the node's own pods and their volumes, which a worker's credentials allow.
@@ -239,5 +290,24 @@ mod tests {
         assert_eq!(pool_finalizer(&service), None);
         service["metadata"]["annotations"] = json!({"coxswain.io/load-balancer-finalizer": "true"});
         assert!(pool_finalizer(&service).is_some_and(|text| text.contains("a/b")));
+    }
+
+    #[test]
+    fn limited_volumes_and_unfinished_moves_are_unsupported() -> anyhow::Result<()> {
+        for (annotations, expected) in [
+            (json!({api::volumes::PROVISIONED_BY: api::volumes::LOCAL}), None),
+            (json!({api::volumes::PROVISIONED_BY: limited::PROVISIONER}), Some("limited")),
+            (json!({MOVE: r#"{"phase": "Paused"}"#}), Some("being moved")),
+            (json!({INCOMING: "pvc-1"}), Some("being moved")),
+            (json!({MOVE: r#"{"phase": "Moved"}"#}), None),
+        ] {
+            let problem = newer_volume(&json!({"metadata": {"annotations": annotations}}), "n");
+            assert_eq!(problem.is_some(), expected.is_some(), "{annotations}");
+            assert!(problem.unwrap_or_default().contains(expected.unwrap_or_default()));
+        }
+        let dir = tempfile::tempdir()?;
+        std::fs::create_dir(dir.path().join("pvc-1")).and(std::fs::write(dir.path().join("pvc-2"), ""))?;
+        assert!(matches!(&limited_images(dir.path())[..], [only] if only.contains("pvc-2")));
+        Ok(())
     }
 }

@@ -1,6 +1,8 @@
-//! Finds the directories of the default StorageClass on a host, and compares them with the cluster's PVs.
+//! Finds the volumes of the built-in StorageClasses on a host, and compares them with the cluster's PVs.
 
 mod command;
+mod moving;
+mod stranded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,6 +12,7 @@ use local_volumes::{CLAIM_LINKS, LEGACY_RECORDS, RECORDS, Record};
 use serde_json::Value;
 
 pub use self::command::Volumes;
+pub use self::stranded::warn_of_stranded;
 use crate::rest::Api;
 use crate::{files, system};
 
@@ -62,7 +65,7 @@ impl VolumeHost {
     fn records(&self) -> anyhow::Result<BTreeMap<PathBuf, Record>> {
         let mut found = BTreeMap::new();
         for (name, path) in entries(&(self.on_host)("", &self.parent))? {
-            if name.starts_with("pvc-") && path.is_dir() {
+            if name.starts_with("pvc-") && (path.is_dir() || path.is_file()) {
                 found.insert(path, Record::at(self.parent.join(name)));
             }
         }
@@ -81,6 +84,7 @@ impl VolumeHost {
                 copy.path.clone_from(&record.path);
                 *record = copy;
             }
+            record.is_limited = if path.exists() { path.is_file() } else { record.is_limited };
         }
         Ok(found)
     }

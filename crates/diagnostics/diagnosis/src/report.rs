@@ -103,6 +103,7 @@ pub enum Cause {
     VolumeNodeLost,
     DuplicatePodIP,
     PodNetwork,
+    VolumeOverRequest,
 }
 
 /// One root cause.

@@ -64,6 +64,8 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Optional, "policy", &["PodDisruptionBudget"], selection::check),
     (Optional, "policy", &["PodDisruptionBudget"], disruption::check_overlap),
     (Optional, "rbac.authorization.k8s.io", &["RoleBinding", "ClusterRoleBinding"], rbac::check_binding),
+    (Fallback, "", &["Pod"], volume::check_usage),
+    (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], volume::check_usage),
     (Fallback, "", &["Pod"], neighbors::check_workload),
     (Fallback, "", &["Service"], neighbors::check_service),
     (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], neighbors::check_workload),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use cluster_view::object::{Object as _, decode};
 use cluster_view::source::{NAMESPACE, NODE, POD, PV, PVC, Query, STORAGE_CLASS, Source};
 use k8s_openapi::api::core::v1::Namespace;
+use local_volumes::limited::Report;
 use scheduling::labels::Labels;
 use scheduling::pod::AffinityTerm;
 use scheduling::storage::Storage;
@@ -28,13 +29,14 @@ pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodIn
     let running = POD.within("").fields("status.phase!=Succeeded,status.phase!=Failed");
     cx.inventory.map_or(Ok(()), |inventory| inventory.permit_snapshot(running))?;
     let (source, pod) = (cx.source, pod_info(pod)?);
-    let mut nodes = BTreeMap::new();
+    let (mut nodes, mut snapshot, mut distinct) = (BTreeMap::new(), Snapshot::default(), Vec::new());
     try_list(source, NODE.within(""), &mut |node| {
-        nodes.insert(node.name().to_owned(), NodeInfo { images: Arc::default(), ..NodeInfo::new(&decode(node)?) });
+        let (name, node) = (node.name(), decode(node)?);
+        nodes.insert(name.to_owned(), NodeInfo { images: Arc::default(), ..NodeInfo::new(&node) });
+        snapshot.csi.local_room.extend(Report::of(&node.metadata).map(|room| (name.into(), room)));
         within_limit(nodes.len(), MAX_NODES, "nodes")
     })?;
 
-    let (mut snapshot, mut distinct) = (Snapshot::default(), Vec::new());
     try_list(source, running, &mut |other| {
         let Some(node) = nodes.get_mut(other.text("/spec/nodeName")) else { return Ok(()) };
         let other = pod_info(other)?;

@@ -1,7 +1,9 @@
 //! PersistentVolumeClaims and PersistentVolumes.
 
+use std::collections::BTreeSet;
+
 use cluster_view::object::{Object as _, decode};
-use cluster_view::source::{POD, PV, PVC, STORAGE_CLASS};
+use cluster_view::source::{EVENT, POD, PV, PVC, STORAGE_CLASS};
 use cluster_view::table::Key;
 use serde_json::Value;
 
@@ -117,7 +119,10 @@ enum Binding {
 fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
     let (name, class, volume) = (claim.name(), class_name(claim), claim.text("/spec/volumeName"));
     match claim.phase() {
-        "Bound" => _ = cx.optional(&mut |cx| volume_node::check_claim(cx, claim)),
+        "Bound" => {
+            cx.optional(&mut |cx| volume_node::check_claim(cx, claim));
+            cx.optional(&mut |cx| check_local(cx, claim));
+        }
         "Lost" => {
             cx.report(Cause::UnboundPVC, &format!("PVC {name} lost its PersistentVolume {volume}"))
                 .fix("Restore the PersistentVolume, or recreate the PVC.");
@@ -141,6 +146,48 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
         },
     }
     Binding::Checked
+}
+
+/// Follows the PVCs of a healthy pod or workload that hold more than they request.
+pub fn check_usage(cx: &mut Investigation<'_>, workload: &Value) {
+    let (pod, namespace) = (workload["spec"].get("template").unwrap_or(workload), workload.namespace());
+    let names = Vec::from_iter(pod.items("/spec/volumes").filter_map(|volume| claim_name(pod, volume)));
+    let prefix = |template: &Value| format!("{}-{}-", template.name(), workload.name());
+    let prefixes = Vec::from_iter(workload.items("/spec/volumeClaimTemplates").map(prefix));
+    if names.is_empty() && prefixes.is_empty() {
+        return;
+    }
+    let is_own = |name: &String| {
+        names.contains(name)
+            || prefixes.iter().any(|it| name.strip_prefix(it).is_some_and(|n| n.parse::<u32>().is_ok()))
+    };
+    let events = cx.select(EVENT.within(namespace).fields("reason=VolumeOverRequest"), &|_| true).unwrap_or_default();
+    for name in BTreeSet::from_iter(events.iter().map(|event| event.scalar("/involvedObject/name")).filter(is_own)) {
+        cx.get(PVC, namespace, &name).found().inspect(|claim| _ = cx.follow(claim));
+    }
+}
+
+/// Checks a bound PVC of a built-in class for an unfinished move, and for the kubelet's warning that it is too full.
+fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
+    let volume = cx.get(PV, "", claim.text("/spec/volumeName")).found().and_then(|volume| decode(&volume).ok());
+    let Some(volume) = volume.filter(local_volumes::is_provisioned) else { return };
+    let (name, command) = (claim.name(), format!("`kubeadm volumes move {}/{}", claim.namespace(), claim.name()));
+    if let Some(why) = local_volumes::moves::hold(&volume) {
+        cx.report(Cause::VolumeFailed, &format!("PVC {name} {why}"))
+            .fix(&format!("Wait for the move. If its command has ended, run {command}` to finish it."));
+    }
+    let events = Events::notable(cx, claim.namespace(), Key::Parent(claim.text("/metadata/uid")));
+    if let Some(event) = events.unresolved(&["VolumeOverRequest"], &["VolumeWithinRequest"]) {
+        cx.report(
+            Cause::VolumeOverRequest,
+            &format!("PVC {name} holds more than it requests, and can fill its node's disk"),
+        )
+        .fact(event.describe())
+        .fix(&format!(
+            "Raise its storage request if the disk has room, or free space in it. To enforce a size, run {command} \
+                 --to-class local-limited --size SIZE`."
+        ));
+    }
 }
 
 fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> Binding {

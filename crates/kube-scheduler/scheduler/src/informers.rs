@@ -14,7 +14,7 @@ use scheduling::pod::Owner;
 use scheduling::storage::{Capacity, Storage};
 
 use crate::objects::{
-    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DeviceTaintRule, DisruptionBudget, Namespace, Node,
+    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DeviceTaintRule, DisruptionBudget, Namespace, NodeWithRoom,
     PersistentVolume, PersistentVolumeClaim, Pod, PodGroup, Reduced, ReplicaSet, ReplicationController, ResourceClaim,
     ResourceSlice, Service, StatefulSet, StorageClass, VolumeAttachment, Watched, Workload,
 };
@@ -135,7 +135,7 @@ pub fn start_with(
         starter.start::<DisruptionBudget>(plain(), budget),
         starter.start::<CSINode>(plain(), move |shared, change| volume_limits(shared, change, requires_drivers)),
         starter.start::<VolumeAttachment>(plain(), attachment),
-        starter.start::<Node>(plain(), node),
+        starter.start::<NodeWithRoom>(plain(), node),
         starter.start::<Pod>(plain().fields(UNFINISHED), pod),
         starter.start::<Namespace>(plain(), namespace),
         starter.start::<Service>(plain(), service),
@@ -166,8 +166,16 @@ fn key<T: Reduced>(change: &Change<Watched<T>>) -> (Box<str>, Box<str>) {
     (text(&meta.namespace), text(&meta.name))
 }
 
-fn node(shared: &Shared, change: &Change<Watched<Node>>) {
+fn node(shared: &Shared, change: &Change<Watched<NodeWithRoom>>) {
     let mut core = shared.core.lock();
+    let (old, new) = states(change);
+    let room = new.and_then(|node| node.1.as_ref());
+    if old.and_then(|node| node.1.as_ref()) != room {
+        let (reports, name) = (&mut core.snapshot.csi.local_room, key(change).1);
+        reports.remove(&name);
+        reports.extend(room.map(|room| (name, room.clone())));
+        core.volumes_changed(|_| (), now());
+    }
     match change {
         Change::Deleted(old) => core.node_deleted(&old.object.0.name, now()),
         Change::Added(new) | Change::Updated { new, .. } => core.node_changed(&new.object.0, now()),

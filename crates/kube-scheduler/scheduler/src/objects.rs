@@ -13,6 +13,7 @@ use k8s_openapi::api::scheduling::v1alpha2 as workloads;
 use k8s_openapi::api::storage::v1 as storage;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::core::{ClusterResourceScope, NamespaceResourceScope};
+use local_volumes::limited::Report;
 use parking_lot::Mutex;
 use scheduling::labels::Labels;
 use scheduling::selector::Selector;
@@ -140,6 +141,24 @@ impl Reduced for Node {
     fn reduce(node: core::Node) -> (ObjectMeta, Self) {
         let info = Arc::new(NodeInfo::new(&node));
         (node.metadata, Node(info))
+    }
+}
+
+/// A Node, and its room for limited volumes.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeWithRoom(pub Arc<NodeInfo>, pub Option<Report>);
+
+impl Reduced for NodeWithRoom {
+    type Scope = ClusterResourceScope;
+    type Source = core::Node;
+    const GROUP: &'static str = Node::GROUP;
+    const KIND: &'static str = Node::KIND;
+    const PLURAL: &'static str = Node::PLURAL;
+
+    fn reduce(node: core::Node) -> (ObjectMeta, Self) {
+        let (metadata, Node(info)) = Node::reduce(node);
+        let room = Report::of(&metadata);
+        (metadata, Self(info, room))
     }
 }
 

@@ -30,7 +30,8 @@ pub struct Storage {
     pub capacities: HashMap<Key, Capacity>,
 }
 
-/// The CSI state that only the VolumeLimitScaling and StorageCapacityScoring gates need. It is empty without them.
+/// Further storage state: what the VolumeLimitScaling and StorageCapacityScoring gates need, and each node's room for
+/// limited volumes.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Csi {
@@ -43,6 +44,9 @@ pub struct Csi {
     /// The `capacity` of each CSIStorageCapacity, in bytes.
     #[serde(with = "crate::serde_pairs")]
     pub available: HashMap<Key, i64>,
+    /// Each node's room for limited volumes.
+    #[serde(default)]
+    pub local_room: HashMap<Box<str>, local_volumes::limited::Report>,
 }
 
 impl Csi {

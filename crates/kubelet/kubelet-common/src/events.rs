@@ -68,6 +68,9 @@ impl Events {
         let detail = String::from_iter(message.trim_end().chars().take(MAX_LOGGED_CHARS));
         let is_pv = about.kind.as_deref() == Some("PersistentVolume");
         match (about.namespace.as_ref().map(|namespace| format!("{namespace}/{name}")), kind) {
+            (Some(pvc), _) if about.kind.as_deref() == Some("PersistentVolumeClaim") => {
+                tracing::warn!(pvc, reason, detail, repeated, "volume warning");
+            }
             (Some(pod), _) => tracing::warn!(pod, container, reason, detail, uid, repeated, "pod warning"),
             (None, Type::Warning) if is_pv => tracing::warn!(pv = name, reason, detail, repeated, "volume warning"),
             (None, Type::Normal) if is_pv => tracing::info!(pv = name, reason, detail, repeated, "volume event"),

@@ -66,6 +66,8 @@ struct Global {
     user_namespaced_pods: Counter,
     user_namespaced_pod_errors: Counter,
     orphaned_local_volumes: Gauge,
+    local_volume_used: Family<Labels, Gauge>,
+    local_volume_requested: Family<Labels, Gauge>,
 }
 
 static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
@@ -80,6 +82,8 @@ static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
     user_namespaced_pods: Counter::default(),
     user_namespaced_pod_errors: Counter::default(),
     orphaned_local_volumes: Gauge::default(),
+    local_volume_used: Family::default(),
+    local_volume_requested: Family::default(),
 });
 
 impl Global {
@@ -113,6 +117,16 @@ impl Global {
             "Number of default-class volume directories whose PersistentVolume no longer exists",
             self.orphaned_local_volumes,
         );
+        registry.register(
+            "local_volume_used_bytes",
+            "Bytes that the files of a default-class volume occupy",
+            self.local_volume_used,
+        );
+        registry.register(
+            "local_volume_requested_bytes",
+            "Bytes that the PVC of a default-class volume requests, which is not enforced",
+            self.local_volume_requested,
+        );
         for (name, help, counter) in [
             ("image_volume_requested", "Number of attempts to set up an image volume", self.image_volumes_requested),
             ("image_volume_mounted_succeed", "Number of image volumes that were set up", self.image_volumes_mounted),
@@ -136,6 +150,18 @@ impl Global {
 /// Sets the number of default-class volume directories that have no PersistentVolume.
 pub fn orphaned_local_volumes(count: usize) {
     GLOBAL.orphaned_local_volumes.set(count.try_into().unwrap_or(i64::MAX));
+}
+
+/// Sets the used and the requested bytes of a default-class volume, or removes them. `claim` is `NAMESPACE/NAME`.
+pub fn local_volume_usage(claim: &str, bytes: Option<[u64; 2]>) {
+    let Some((namespace, name)) = claim.split_once('/') else { return };
+    let labels = vec![("namespace", namespace.to_owned()), ("persistentvolumeclaim", name.to_owned())];
+    for (index, family) in [&GLOBAL.local_volume_used, &GLOBAL.local_volume_requested].into_iter().enumerate() {
+        match bytes {
+            Some(bytes) => drop(family.get_or_create(&labels).set(bytes[index].try_into().unwrap_or(i64::MAX))),
+            None => drop(family.remove(&labels)),
+        }
+    }
 }
 
 /// Counts a failed renewal of the serving or the client certificate.

@@ -138,6 +138,11 @@ impl Authenticator {
         }
     }
 
+    /// Returns the kubelet's client of the API server, if it has one.
+    pub(crate) fn client(&self) -> Option<&kube::Client> {
+        self.api.as_ref()
+    }
+
     pub async fn authenticate(
         &self,
         certified: ClientCertificate,

@@ -20,3 +20,4 @@ pub mod stats;
 pub mod streaming;
 pub mod streams;
 pub mod tls;
+mod volume_moves;

@@ -16,6 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kubelet_config::flags::Flags;
 use kubelet_pods::manager::Pods;
+use local_volumes::moves;
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
@@ -27,7 +28,7 @@ use crate::body::{self, Body, text};
 use crate::preauth::Budget;
 use crate::request::Query;
 use crate::stats::StatsDeps;
-use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls};
+use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls, volume_moves};
 
 /// Connections on which nothing has been allowed yet. The others have no common bound, which one tenant's followers of logs
 /// could use up through the API server.
@@ -147,7 +148,7 @@ impl Server {
         let config = &self.deps.settings().config;
         match parts.as_slice() {
             ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz" | "runningpods", ..]
-            | ["checkpoint" | "flagz" | "statusz", ..]
+            | ["checkpoint" | "flagz" | "statusz" | moves::ROUTE, ..]
                 if !config.enable_debugging_handlers =>
             {
                 text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.\n")
@@ -175,6 +176,10 @@ impl Server {
             ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
             ["containerLogs", namespace, pod, container] if read => {
                 logs::serve(self.deps.settings(), &self.pods, &request, namespace, pod, container).await
+            }
+            [moves::ROUTE, name, operation] => {
+                let client = self.authenticator.client();
+                Box::pin(volume_moves::serve(self.deps.settings(), client, request, name, operation)).await
             }
             ["exec" | "attach", ..] => streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await,
             ["portForward", ..] => streams::port_forward(self.deps.cri(), &self.pods, request, &parts).await,

@@ -85,7 +85,8 @@ pub fn below(dir: &Path) -> Used {
     if is_covered(dir) { Used::default() } else { walk(dir) }
 }
 
-fn walk(dir: &Path) -> Used {
+/// Like [`below`], even if the directory is a mount point.
+pub(crate) fn walk(dir: &Path) -> Used {
     let mut used = Used::default();
     let Ok(dir) = dir.canonicalize() else { return used };
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };

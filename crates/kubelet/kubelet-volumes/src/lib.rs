@@ -21,6 +21,7 @@ pub mod pvc;
 mod selinux;
 pub mod sub_path;
 pub mod token;
+pub mod transfer;
 pub mod usage_cache;
 pub mod volume;
 pub mod volume_manager;

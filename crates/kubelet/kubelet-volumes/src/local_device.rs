@@ -88,7 +88,7 @@ impl Device {
 }
 
 /// Repairs a file system that is not mounted. As upstream, only uncorrected errors prevent the mount.
-fn check(path: &Path) -> Result<()> {
+pub(crate) fn check(path: &Path) -> Result<()> {
     let device = path.display();
     match Command::new("fsck").args(["-T", "-M", "-a"]).arg(path).output() {
         Ok(Output { status, .. }) if status.success() => {}
@@ -123,12 +123,12 @@ pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()
     blocking(move || run(&mut command, 0).map(drop)).await
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     blocking::spawn(work).await.map_err(|error| error.to_string())?
 }
 
 /// Fails unless the command exits with 0 or `tolerated`.
-fn run(command: &mut Command, tolerated: i32) -> Result<Output> {
+pub(crate) fn run(command: &mut Command, tolerated: i32) -> Result<Output> {
     let name = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("failed to run {name}: {error}"))?;
     if output.status.success() || output.status.code() == Some(tolerated) {

@@ -7,16 +7,18 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use api::volumes::{claim_of, is_bound, is_promised, volume_name};
+use client::recorder::{Type, reference};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use kube::api::Api;
 use kubelet_common::blocking;
 use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::events::Events;
-use kubelet_common::interrupt::interruptible;
+use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::object_cache;
 use kubelet_config::settings::Settings;
-use local_volumes::{CLAIM_LINKS, CREATED, Record};
+use local_volumes::limited::is_limited;
+use local_volumes::{CLAIM_LINKS, moves};
 use nix::mount::MsFlags;
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
@@ -27,8 +29,12 @@ use crate::fs_group::{Group, hand_over};
 use crate::layout::{self, Placement};
 use crate::local_device::{self, Device, is_device};
 use crate::mounts::{describe, is_mount, unmount_below};
-use crate::provisioned::reclaim::{LOCKS, RECORDS_CHANGED, Reclaimer};
-use crate::provisioned::records::Records;
+use crate::provisioned::image_file::{self, Mounted};
+use crate::provisioned::receivers::Receiver;
+use crate::provisioned::reclaim::Reclaimer;
+use crate::provisioned::records::{self, LOCKS, Records};
+use crate::provisioned::room::Limits;
+use crate::provisioned::usage::Monitor;
 use crate::volume::{Result, VolumePath, place};
 use crate::{nfs, selinux};
 
@@ -150,9 +156,9 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     if let Some(path) = linked(volume, pod_dir) {
         unmount_if_deleted(deps.settings(), &path, place(pod_dir, LOCAL, volume)).await?;
         let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
-        // After a reboot, mounting a device takes the options of its PV again.
+        // After a reboot, a device or an image is mounted from its PV again.
         let target = place(pod_dir, LOCAL, volume);
-        let is_usable = move || Ok(named.exists() && !(is_device(&named) && target.exists()));
+        let is_usable = move || Ok(named.exists() && !((is_device(&named) || named.is_file()) && target.exists()));
         if is_bound || apart(deps.locks(), &path, is_usable).await? {
             return held(volume, pod_dir, path).await;
         }
@@ -161,6 +167,9 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     let found = csi_translation::persistent(&found).map_err(|error| error.to_string())?.into_owned();
     if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
+    }
+    if let Some(why) = moves::hold(&found).filter(|_| local_volumes::is_provisioned(&found)) {
+        return Err(format!("PVC {why}"));
     }
     if let Some(id) = found
         .metadata
@@ -199,7 +208,14 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
     }
     let must_expand = csi::expand::due(&claim, &found).is_some();
-    let path = Box::pin(on_host(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await?;
+    let is_limited = is_limited(&found);
+    let path = Box::pin(on_host(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await;
+    let path = path.inspect_err(|error| {
+        if is_limited && interrupt::check().is_ok() {
+            let message = format!("On node {}: {error}", deps.settings().node_name);
+            deps.events().node(&reference(&claim), Type::Warning, "FailedMount", &message);
+        }
+    })?;
     if must_expand {
         Box::pin(expand_local(deps, pod, volume, pod_dir)).await;
     }
@@ -208,7 +224,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
 
 /// Completes a pending expansion of a `local` PV that the pod has set up. Does nothing for other volumes.
 ///
-/// Only a file system that the kubelet mounted from a device needs to grow. Failures become events and PVC conditions.
+/// Only a file system that the kubelet mounted from a device or an image needs to grow. Failures become events and PVC conditions.
 pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) {
     let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
     let Some(path) = linked(volume, pod_dir).filter(|_| is_written) else { return };
@@ -224,6 +240,10 @@ pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
     let Some(size) = csi::expand::due(&pair.0, &pair.1) else { return };
     let grow = async {
         let source = path.clone();
+        if let Some(capacity) = local_volumes::capacity(&pair.1).filter(|_| is_limited(&pair.1)) {
+            let limits = Limits::of(deps.settings());
+            return local_device::blocking(move || image_file::grow(&limits, &source, capacity)).await;
+        }
         if is_raw || !apart(deps.locks(), &path, move || Ok(is_device(&source))).await? {
             return Ok(());
         }
@@ -245,13 +265,12 @@ async fn on_host(
     let named = said.local.as_ref().map(|local| &local.path).or(said.host_path.as_ref().map(|source| &source.path));
     let path = PathBuf::from(named.ok_or("volume type is not supported on this node")?);
     let pv_name = found.metadata.name.clone().unwrap_or_default();
-    if let Some(record) = Record::of(&found, &settings.node_name) {
-        let _lock = interruptible(LOCKS.take(&pv_name)).await?;
-        let has_existed = linked(volume, pod_dir).is_some()
-            || found.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATED));
-        let (records, fs_group) = (Records(settings.root_dir.clone()), group.map(|group| group.id.into()));
-        apart(&LOCKS, &path, move || records.prepare(&record, has_existed, fs_group)).await?;
-        RECORDS_CHANGED.notify_one();
+    let is_limited = is_limited(&found) && local_volumes::directory(&found).is_some();
+    if local_volumes::directory(&found).is_some() {
+        // An interrupted `volumes move` may have left a copy running.
+        drop(interruptible(Receiver::replace(&pv_name)).await?);
+        let (was_linked, fs_group) = (linked(volume, pod_dir).is_some(), group.map(|group| group.id.into()));
+        records::prepare(settings, &found, was_linked, fs_group).await?;
         let target = place(pod_dir, LOCAL, volume);
         std::fs::create_dir_all(&target).map_err(describe(&target))?;
     } else {
@@ -271,13 +290,26 @@ async fn on_host(
             let may_format = is_written && !options.iter().flat_map(|list| list.split(',')).any(|it| it == "ro");
             Device { path: path.clone(), fs_type, options, may_format }.mount(locks, target.clone()).await?;
         }
-        let files = if on_device { &target } else { &path };
+        if is_limited {
+            let (root, image, target) = (settings.root_dir.clone(), path.clone(), target.clone());
+            let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
+            local_device::blocking(move || mount_image(&root, &image, &target, &options)).await?;
+        }
+        let files = if on_device || is_limited { &target } else { &path };
         // Files that another pod uses keep their group.
         hand_over(files, group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path)))
             .await?;
     }
     layout::link(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
     held(volume, pod_dir, path).await
+}
+
+/// Mounts the top directory of a limited volume at `target`, unless it is mounted there.
+fn mount_image(root: &Path, image: &Path, target: &Path, options: &[String]) -> Result<()> {
+    if is_mount(target)? {
+        return Ok(());
+    }
+    bind_mount(&Mounted::new(root, image)?.data(), target, options).map_err(describe(image))
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
@@ -343,10 +375,12 @@ fn prepare(volume: &PersistentVolume) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the default-class directories whose PVs order it, and reports orphans. Runs until it is dropped.
+/// Deletes the built-in volumes whose PVs order it, and reports orphans, usage and room. Runs until it is dropped.
 pub async fn reclaim(deps: &dyn CsiDeps) {
     let Some(client) = deps.api() else { return std::future::pending().await };
-    Box::pin(Reclaimer { settings: deps.settings(), client, events: deps.events() }.run(deps.node())).await;
+    let (settings, events) = (deps.settings(), deps.events());
+    let (reclaimer, monitor) = (Reclaimer { settings, client, events }, Monitor { settings, client, events });
+    futures::future::join(Box::pin(reclaimer.run(deps.node())), Box::pin(monitor.run())).await;
 }
 
 /// Does one round of [`reclaim`], without recording Events.

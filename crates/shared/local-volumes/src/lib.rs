@@ -2,13 +2,22 @@
 //!
 //! A node keeps a [`Record`] of each directory, and lists the UIDs of their PVs in its [`HELD`] annotation. It deletes a
 //! directory only when [`decide`] says so. The controller keeps [`FINALIZER`] on the PV until the UID leaves that list.
+//!
+//! [`limited`] describes volumes whose size is enforced, and [`moves`] how a volume changes its node or class.
 
 mod adoption;
+pub mod limited;
+pub mod moves;
+mod new_volume;
 mod reclaim;
 mod record;
 mod volume;
 
 pub use adoption::adoption_manifest;
+pub use new_volume::{new_volume, parent_directory};
 pub use reclaim::{Decision, decide, owns_legacy_directory};
 pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
-pub use volume::{CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, directory, is_provisioned, is_unrelated, node_name};
+pub use volume::{
+    CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, directory, is_built_in, is_provisioned, is_unrelated, node_name,
+};
+pub use volume::{bytes, capacity, format_bytes, request};

@@ -42,6 +42,9 @@ pub struct Record {
     pub access_modes: Vec<String>,
     /// Whether the PV has the type `local` instead of `hostPath`.
     pub is_local: bool,
+    /// Whether the path is the image file of a limited volume.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
     /// For a migrated record whose PV is not known yet: when the directory was created, in Unix seconds.
     pub legacy_created: Option<i64>,
 }
@@ -61,6 +64,7 @@ impl Record {
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
             access_modes: spec.access_modes.clone().unwrap_or_default(),
             is_local: spec.local.is_some(),
+            is_limited: crate::limited::is_limited(volume),
             legacy_created: None,
         })
     }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use api::volumes::{LOCAL, PROVISIONED_BY};
 use k8s_openapi::api::core::v1::{
-    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, VolumeNodeAffinity,
+    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim,
+    VolumeNodeAffinity,
 };
 
 /// PV finalizer that stays until the node has deleted the directory.
@@ -16,12 +17,49 @@ pub const CREATED: &str = "local.coxswain.io/created";
 /// StorageClass annotation that selects the type of new PVs: `local`, or `hostPath` by default.
 pub const VOLUME_TYPE: &str = "local.coxswain.io/volume-type";
 
-/// Whether the PV belongs to the built-in provisioner.
-pub fn is_provisioned(volume: &PersistentVolume) -> bool {
-    volume.metadata.annotations.as_ref().and_then(|all| all.get(PROVISIONED_BY)).is_some_and(|by| by == LOCAL)
+/// The built-in provisioner of volumes whose size is enforced.
+pub const LIMITED: &str = "coxswain.io/local-limited";
+
+/// Whether this is the name of a built-in provisioner.
+pub fn is_built_in(provisioner: &str) -> bool {
+    matches!(provisioner, LOCAL | LIMITED)
 }
 
-/// Returns the directory of a provisioned PV. A path that is not named after its PV is never created or deleted.
+/// Whether the PV belongs to a built-in provisioner.
+pub fn is_provisioned(volume: &PersistentVolume) -> bool {
+    annotation(volume, PROVISIONED_BY).is_some_and(is_built_in)
+}
+
+pub(crate) fn annotation<'a>(volume: &'a PersistentVolume, key: &str) -> Option<&'a str> {
+    volume.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// Parses a storage quantity. Returns `None` if it is invalid or negative.
+pub fn bytes(quantity: &str) -> Option<u64> {
+    quantity.parse::<api::quantity::Quantity>().ok()?.value().try_into().ok()
+}
+
+/// Returns the capacity of a PV in bytes.
+pub fn capacity(volume: &PersistentVolume) -> Option<u64> {
+    bytes(&volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?.0)
+}
+
+/// Returns the storage request of a PVC in bytes.
+pub fn request(claim: &PersistentVolumeClaim) -> Option<u64> {
+    bytes(&claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?.0)
+}
+
+/// Formats a size for messages, such as `1.5Gi`.
+pub fn format_bytes(bytes: u64) -> String {
+    let units = [("Ti", 1 << 40), ("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
+    let Some((name, unit)) = units.into_iter().find(|(_, unit)| bytes >= *unit) else {
+        return format!("{bytes} bytes");
+    };
+    format!("{}{name}", format!("{:.1}", bytes as f64 / unit as f64).trim_end_matches(".0"))
+}
+
+/// Returns the directory of a provisioned PV, or the image file of a limited one. A path that is not named after its PV
+/// is never created or deleted.
 pub fn directory(volume: &PersistentVolume) -> Option<&Path> {
     let spec = volume.spec.as_ref().filter(|_| is_provisioned(volume))?;
     let path = Path::new(spec.local.as_ref().map(|it| &it.path).or(spec.host_path.as_ref().map(|it| &it.path))?);

@@ -1,10 +1,10 @@
-//! `volumes list`, `adopt` and `remove`, which `kubeadm` and `coxswain` both offer.
+//! `volumes list`, `adopt`, `remove` and `move`, which `kubeadm` and `coxswain` both offer.
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::{Volume, VolumeHost};
+use super::{Volume, VolumeHost, moving};
 use crate::table;
 
 /// The subcommands of `volumes`.
@@ -23,7 +23,7 @@ enum Command {
         /// Volume name, as `volumes list` shows it
         volume: String,
         /// PVC to create [default: the one that last used the directory]
-        #[arg(long, value_name = "NAMESPACE/NAME", value_parser = claim)]
+        #[arg(long, value_name = "NAMESPACE/NAME", value_parser = moving::claim_key)]
         claim: Option<String>,
     },
     /// Delete an orphaned directory and its data
@@ -34,16 +34,29 @@ enum Command {
         #[arg(long, short)]
         force: bool,
     },
+    /// Move PVCs of the built-in StorageClasses to another node or class. Run it again to finish an interrupted move
+    ///
+    /// The data is copied while the pods run. They are then evicted, and start again on the verified copy. The PVC is
+    /// recreated under its name. The old PersistentVolume is kept, unless you pass --delete-source.
+    Move(moving::Options),
 }
 
 impl Volumes {
     /// Runs the subcommand, and returns its output as JSON and as text.
     ///
     /// # Errors
-    /// Fails without changing anything if the API server is unreachable, or if the named volume is not orphaned.
+    /// Fails without changing anything if the API server is unreachable, or if the named volume is not orphaned. A failed
+    /// move can be repeated.
     pub fn run(self, host: &VolumeHost) -> anyhow::Result<(Value, String)> {
         match self.command {
             Command::List => Ok(list(&host.volumes()?)),
+            Command::Move(options) => {
+                ensure!(
+                    host.may_list,
+                    "a worker's credentials cannot move volumes; pass an administrator's --kubeconfig"
+                );
+                moving::run(&host.api, &options)
+            }
             Command::Adopt { volume, claim } => {
                 let manifest = adopt(host, &volume, claim)?;
                 let text = crate::yaml::render(&manifest);
@@ -78,7 +91,11 @@ fn list(volumes: &[Volume]) -> (Value, String) {
 }
 
 fn adopt(host: &VolumeHost, name: &str, claim: Option<String>) -> anyhow::Result<Value> {
-    let mut record = host.orphan(name)?.record;
+    let Volume { mut record, host_path, .. } = host.orphan(name)?;
+    if record.is_limited {
+        // The record has the capacity from before any expansion.
+        record.capacity = format!("{}Mi", host_path.metadata()?.len() >> 20);
+    }
     record.claim = claim.unwrap_or(record.claim);
     // The host may have joined under another name since.
     let node = host.nodes.iter().find(|(node, _)| *node == record.node).or(host.nodes.first());
@@ -97,10 +114,4 @@ fn adopt(host: &VolumeHost, name: &str, claim: Option<String>) -> anyhow::Result
         record.claim
     );
     Ok(manifest)
-}
-
-fn claim(text: &str) -> Result<String, String> {
-    let is_name = |name: &str| api::names::dns_1123_subdomain(name).is_empty();
-    let is_valid = text.split_once('/').is_some_and(|(namespace, name)| is_name(namespace) && is_name(name));
-    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected NAMESPACE/NAME, such as default/data-db-0".to_owned())
 }

@@ -91,12 +91,12 @@ enum Command {
     Recover(recover::Recover),
     /// Move Leases to a separate store for --etcd-servers-overrides, or back to the main store
     MoveLeases(Box<crate::lease_move::MoveLeases>),
-    /// List this host's volumes of the default StorageClass, and adopt or remove orphaned ones
+    /// List this host's built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
     #[command(mut_arg("output", |arg| arg.global(true)))]
     Volumes {
         #[command(flatten)]
         command: Volumes,
-        /// Kubeconfig that may list PersistentVolumes; `remove` needs one on a worker [default: this node's]
+        /// Kubeconfig that may list PersistentVolumes; `remove` and `move` need one on a worker [default: this node's]
         #[arg(long, global = true)]
         kubeconfig: Option<PathBuf>,
         #[command(flatten)]
@@ -354,6 +354,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::RemoveNode { name, dry_run } => {
             let host = Host::control_plane()?;
             ensure!(name != host.name(), "cannot remove the local node with remove-node: run `kubeadm reset` instead");
+            host_setup::volumes::warn_of_stranded(host.api(), &name, "kubeadm");
             Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, dry_run)
         }
         Command::ChangeAddress(args) => args.run(),

@@ -93,6 +93,33 @@ volume on a removed node:
     - Claiming/p: {}
     - PVC/data: {spec: {volumeName: v}, status: {phase: Bound}}
     - PersistentVolume/v: {spec: {nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [b]}]}]}}}}
+volume above its request:
+  expect: VolumeOverRequest
+  prints: [The volume uses 3Gi, kubeadm volumes move ns/data --to-class local-limited]
+  objects:
+    - Pod/p: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}
+    - PVC/data: {spec: {volumeName: v}, status: {phase: Bound}}
+    - PersistentVolume/v: {metadata: {annotations: {pv.kubernetes.io/provisioned-by: coxswain.io/local}}}
+    - Event/e: {reason: VolumeOverRequest, message: The volume uses 3Gi, involvedObject: {uid: data, name: data}}
+volume back within its request:
+  expect: Healthy
+  objects:
+    - PVC/data: {spec: {volumeName: v}, status: {phase: Bound}}
+    - PersistentVolume/v: {metadata: {annotations: {pv.kubernetes.io/provisioned-by: coxswain.io/local}}}
+    - Event/e: {reason: VolumeOverRequest, involvedObject: {uid: data, name: data}}
+    - Event/f:
+        reason: VolumeWithinRequest
+        involvedObject: {uid: data, name: data}
+        lastTimestamp: T-5
+interrupted volume move:
+  expect: VolumeFailed
+  prints: ['run `kubeadm volumes move ns/data` to finish it']
+  objects:
+    - Claiming/p: {}
+    - PVC/data: {spec: {volumeName: v}, status: {phase: Bound}}
+    - PersistentVolume/v:
+        metadata:
+          annotations: {pv.kubernetes.io/provisioned-by: coxswain.io/local, local.coxswain.io/move: '{"phase": "Paused"}'}
 no controller manager:
   expect: NoController
   objects:

@@ -218,7 +218,8 @@ impl Nodes {
 }
 
 fn is_made_by(node: &str, volume: &Value) -> bool {
-    api::meta::annotation(volume, "pv.kubernetes.io/provisioned-by") == Some("coxswain.io/local")
+    let provisioner = api::meta::annotation(volume, "pv.kubernetes.io/provisioned-by");
+    matches!(provisioner, Some("coxswain.io/local" | "coxswain.io/local-limited"))
         && volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0] == node
 }
 

@@ -14,11 +14,11 @@ use features::Features;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::index::{Index, Indexes};
 use crate::informers::Caches;
 use crate::request;
 use crate::work::Controller;
@@ -26,6 +26,8 @@ use crate::work::Controller;
 struct Shell {
     caches: Caches,
     indexes: Indexes,
+    /// The targets of unfinished volume moves, by the keys of their PVCs.
+    incoming: Index<PersistentVolume>,
     features: Features,
     honors_max_unavailable: bool,
     /// The StatefulSets, as they were cached, whose last plan updates a PVC.
@@ -58,7 +60,11 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let honors_max_unavailable = setup.flags.feature_gates.is_on(crate::flags::MAX_UNAVAILABLE);
+    let incoming = Index::follow(&mut setup.informers.volumes, |volume| {
+        local_volumes::moves::reserved_name(volume).map(|(namespace, name)| Key::new(namespace, name).to_string())
+    });
     let shell = Shell {
+        incoming,
         caches: setup.caches.clone(),
         indexes: setup.indexes.clone(),
         features: setup.flags.features(),
@@ -94,7 +100,11 @@ impl Controller for Shell {
             let class = self.caches.storage_classes.get(&Key::new("", name));
             class.is_some_and(|class| class.allow_volume_expansion == Some(true))
         };
-        let plan = stateful_set::plan_with(self.features, &observed, &can_expand, now);
+        let mut plan = stateful_set::plan_with(self.features, &observed, &can_expand, now);
+        // `volumes move` recreates this PVC itself, possibly with another class than the template's.
+        let is_moving = |op: &Op| self.incoming.count(&in_namespace(&op.target.name).to_string()) > 0;
+        plan.ops
+            .retain(|op| !(op.target.kind == Kind::of::<PersistentVolumeClaim>() && op.is_create() && is_moving(op)));
         let updates_claim = |op: &Op| op.target.kind == Kind::of::<PersistentVolumeClaim>() && !op.is_create();
         if plan.ops.iter().any(updates_claim) {
             self.unconfirmed.lock().insert(key.clone(), set.clone());

@@ -8,7 +8,7 @@ use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::volume::tally;
-use controllers::volume::{claim, host_path, local_reclaim};
+use controllers::volume::{claim, host_path, limited, local_reclaim};
 use controllers::{Failure, Plan, in_use};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -89,6 +89,11 @@ impl Controller for Shell {
         }
         let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));
+        if let Some(class) = class.as_ref().filter(|class| limited::is_waiting(&found, class))
+            && let Some(refusal) = limited::refuse(&found, class, &nodes.list(), &volumes.list())
+        {
+            return refusal;
+        }
         let node = volumes::selected_node(&found).and_then(|name| nodes.get(&Key::new("", name)));
         let volumes = &match volumes::volume_name(&found) {
             "" => [self.volumes.get(""), self.volumes.get(&key.to_string())].concat(),

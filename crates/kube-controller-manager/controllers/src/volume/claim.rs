@@ -10,6 +10,7 @@ use api::volumes::{
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use local_volumes::moves;
 
 use super::{BY_CONTROLLER, host_path, migration, provision, release};
 use crate::meta::Meta;
@@ -99,8 +100,14 @@ fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
     }
 }
 
-/// Any volume will do that the first pod can reach, or a new one.
+/// Binds a PVC that names no PV to one that its first pod can reach, or provisions a new one.
 fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool, plan: &mut Plan) {
+    // A controller can recreate a PVC while `volumes move` replaces it. Even if it asks for more, it must not start empty.
+    match observed.volumes.iter().find(|volume| moves::reserves(volume, claim)) {
+        Some(volume) if is_promised(volume, claim) => return bind(claim, volume, plan),
+        Some(_) => return set_phase(claim, "Pending", plan),
+        None => {}
+    }
     let (about, class) = (reference(claim), class_of(claim));
     let selected = selected_node(claim);
     // Which volume is near the first pod is the scheduler's to say, unless somebody has said so already.

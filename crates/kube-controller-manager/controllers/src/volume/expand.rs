@@ -31,6 +31,9 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     if let Some(plugin) = csi_translation::Plugin::of_pv(volume) {
         return super::migration::expand(claim, plugin);
     }
+    if local_volumes::limited::is_limited(volume) {
+        return super::limited::expand(claim, volume, wanted);
+    }
     if volume.annotation(PROVISIONED_BY) != Some(LOCAL) {
         let message = "waiting for an external controller to expand this PVC";
         plan.events.push(normal(&reference(claim), "ExternalExpanding", message));

@@ -7,6 +7,7 @@ pub mod attach;
 pub mod claim;
 pub mod expand;
 pub mod host_path;
+pub mod limited;
 pub mod local_reclaim;
 mod migration;
 pub mod provision;

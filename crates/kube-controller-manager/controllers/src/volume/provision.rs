@@ -1,24 +1,17 @@
 //! New volumes: directories on the node that the claim's first pod is to run on. Other kinds of volumes are made by whoever
 //! their class names; the claim tells them so.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, LocalVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec,
-};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use local_volumes::{FINALIZER, HELD, VOLUME_TYPE};
+use local_volumes::VOLUME_TYPE;
 
-use super::{PROVISIONED_BY, tally};
+use super::tally;
 use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
 pub use api::volumes::LOCAL;
 
-/// Where its volumes are, unless the class has a parameter `path`.
-const DIRECTORY: &str = "/var/lib/coxswain/volumes";
 pub(super) const ASKED: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
@@ -35,23 +28,24 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
         let message = format!("no volume plugin matched name: {}", class.provisioner);
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
-    if class.provisioner != LOCAL {
-        return ask(claim, &class.provisioner, plan);
+    let provisioner = &*class.provisioner;
+    if !local_volumes::is_built_in(provisioner) {
+        return ask(claim, provisioner, plan);
     }
     if let Some(what) = beyond_a_directory(claim) {
-        let message = format!("{LOCAL} only provisions empty directories and does not support {what}");
+        let message = format!("{provisioner} only provisions empty directories and does not support {what}");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
     let Some(node) = node else {
         let message =
-            format!("a StorageClass with provisioner {LOCAL} must set volumeBindingMode WaitForFirstConsumer");
+            format!("a StorageClass with provisioner {provisioner} must set volumeBindingMode WaitForFirstConsumer");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     };
     if let Some(other) = class.annotation(VOLUME_TYPE).filter(|name| !matches!(*name, "local" | "hostPath")) {
         let message = format!("StorageClass annotation {VOLUME_TYPE} must be local or hostPath, not {other:?}");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
-    plan.push(create(claim, &local(claim, class, node), LOCAL));
+    plan.push(create(claim, &local(claim, class, node), provisioner));
 }
 
 /// Creates a provisioned PV, and reports the result on its PVC.
@@ -99,30 +93,9 @@ fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     );
 }
 
-/// Returns the PV for a new directory on `node`. Its kubelet creates the directory for the first pod.
+/// Returns the PV for a new volume on `node`. Its kubelet creates the directory or image for the first pod.
 fn local(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> PersistentVolume {
-    let name = format!("pvc-{}", claim.uid());
-    let directory = class.parameters.as_ref().and_then(|given| given.get("path")).map_or(DIRECTORY, String::as_str);
-    let path = format!("{}/{name}", directory.trim_end_matches('/'));
-    // Kubelets that do not list their volumes create directories only for hostPath PVs.
-    let is_local = class.annotation(VOLUME_TYPE) == Some("local") && node.annotation(HELD).is_some();
-    let hostname = node.label("kubernetes.io/hostname").filter(|_| is_local);
-    PersistentVolume {
-        metadata: ObjectMeta {
-            annotations: Some(BTreeMap::from([(PROVISIONED_BY.to_owned(), LOCAL.to_owned())])),
-            finalizers: Some(vec![FINALIZER.to_owned()]),
-            name: Some(name),
-            ..ObjectMeta::default()
-        },
-        spec: Some(PersistentVolumeSpec {
-            local: is_local.then(|| LocalVolumeSource { path: path.clone(), fs_type: None }),
-            host_path: (!is_local).then(|| HostPathVolumeSource { path, type_: Some("DirectoryOrCreate".to_owned()) }),
-            mount_options: class.mount_options.clone(),
-            node_affinity: Some(local_volumes::affinity(node.name(), hostname)),
-            ..requested(claim, class)
-        }),
-        status: None,
-    }
+    local_volumes::new_volume(&format!("pvc-{}", claim.uid()), class, node, requested(claim, class))
 }
 
 /// Returns the spec of a new PV for `claim`, without a volume source.
@@ -142,6 +115,9 @@ pub(super) fn requested(claim: &PersistentVolumeClaim, class: &StorageClass) -> 
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use local_volumes::HELD;
     use serde_json::json;
 
     use super::*;
@@ -159,6 +135,7 @@ mod tests {
             assert!(said(&made).first().map_or("", String::as_str).starts_with(event), "{made:?}");
         };
         check(LOCAL, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
+        check(local_volumes::limited::PROVISIONER, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
         check(LOCAL, None, &[], "ProvisioningFailed");
         check("kubernetes.io/rbd", None, &[], "ProvisioningFailed");
         check("kubernetes.io/aws-ebs", None, &["update persistentvolumeclaims/x"], "ExternalProvisioning");

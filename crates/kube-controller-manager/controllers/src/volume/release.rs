@@ -2,6 +2,7 @@
 
 use api::volumes::{claim_ref, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use local_volumes::limited::PROVISIONER as LIMITED;
 
 use super::provision::LOCAL;
 use super::{BY_CONTROLLER, PROVISIONED_BY, migration, tally};
@@ -81,7 +82,7 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
     match (policy(volume), volume.annotation(PROVISIONED_BY)) {
         _ if volume.deleting() || volume.annotation(migration::MIGRATED_TO).is_some() => {}
         // `local_reclaim` delays this until the node has deleted the data. Other provisioners delete their own PVs.
-        ("Delete", Some(LOCAL)) => plan.push(Op { guard, ..Op::delete_unchanged(volume) }),
+        ("Delete", Some(LOCAL | LIMITED)) => plan.push(Op { guard, ..Op::delete_unchanged(volume) }),
         ("Delete", None) if !has_driver => {
             let name = volume.name();
             let why =

@@ -1,18 +1,21 @@
 //! VolumeBinding: a pod runs where its volumes can be had. Claims that wait for their first pod do not tell where that is:
 //! they follow it.
 
+mod local_room;
 pub(crate) mod scoring;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::volumes::{LOCAL, NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
+use api::volumes::{NO_PROVISIONER, candidates, claim_ref, class_of, is_bound, selected_node, volume_name};
 use features::{Features, Gate};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, TopologySelectorLabelRequirement};
 use k8s_openapi::api::storage::v1::StorageClass;
+use local_volumes::{is_built_in, moves};
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::local_room::LocalRoom;
 use super::node_resources_fit::ShapePoint;
 use super::{ArgsError, parse};
 use crate::event::Event;
@@ -53,6 +56,8 @@ type Places = Option<Vec<NodeTerm>>;
 struct Needs<'a> {
     bound: Vec<Places>,
     waiting: Vec<Waiting<'a>>,
+    /// Set only for filtering, if the pod needs a new limited volume.
+    local_room: Option<LocalRoom<'a>>,
 }
 
 /// A claim that follows the pod.
@@ -76,7 +81,7 @@ const NONE: &str = "node(s) didn't find available persistent volumes to bind";
 
 impl<'a> Needs<'a> {
     fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
-        let mut needs = Needs { bound: Vec::new(), waiting: Vec::new() };
+        let mut needs = Needs { bound: Vec::new(), waiting: Vec::new(), local_room: None };
         // That one is missing is told before what another waits for.
         pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
@@ -147,13 +152,11 @@ fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolume
     (!is_being_made || !room.is_empty()).then_some(room)
 }
 
-/// Only labels count, as upstream. `matchFields` also applies to hostPath and default-class PVs, because several nodes
+/// Only labels count, as upstream. `matchFields` also applies to hostPath and built-in PVs, because several nodes
 /// can have the same hostname label.
 fn places(volume: &PersistentVolume) -> Places {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let provisioner = volume.metadata.annotations.as_ref().and_then(|all| all.get(api::volumes::PROVISIONED_BY));
-    let is_of_a_host =
-        volume.spec.as_ref()?.host_path.is_some() || provisioner.is_some_and(|by| by == api::volumes::LOCAL);
+    let is_of_a_host = volume.spec.as_ref()?.host_path.is_some() || local_volumes::is_provisioned(volume);
     let terms = affinity.node_selector_terms.iter().map(NodeTerm::new);
     terms.map(|term| if is_of_a_host { Some(term) } else { term.without_fields() }).collect()
 }
@@ -173,7 +176,10 @@ impl Plugin for VolumeBinding {
             return PreFilter::Skip;
         }
         match Needs::new(&snapshot.storage, pod) {
-            Ok(needs) => PreFilter::Check(Box::new(needs)),
+            Ok(needs) => {
+                let new = needs.waiting.iter().filter_map(|it| Some((&**it.claim, it.made_by?)));
+                PreFilter::Check(Box::new(Needs { local_room: LocalRoom::new(snapshot, new), ..needs }))
+            }
             Err(reason) => PreFilter::Reject(Rejection::unresolvable(reason)),
         }
     }
@@ -215,16 +221,26 @@ fn need<'a>(
     claim: &'a Arc<PersistentVolumeClaim>,
     needs: &mut Needs<'a>,
 ) -> Result<(), String> {
+    let check_hold = |volume: &PersistentVolume| {
+        let name = claim.metadata.name.as_deref().unwrap_or_default();
+        moves::hold(volume).map_or(Ok(()), |why| Err(format!("persistentvolumeclaim {name:?} {why}")))
+    };
     if is_bound(claim) {
         let found = storage
             .volumes
             .get(volume_name(claim))
             .ok_or_else(|| format!("persistentvolume {:?} not found", volume_name(claim)))?;
+        check_hold(found)?;
         let translated =
             csi_translation::persistent(found).map_err(|error| format!("could not translate pv: {error}"))?;
         needs.bound.push(places(&translated));
         return Ok(());
     }
+    storage
+        .volumes
+        .values()
+        .filter(|volume| moves::reserves(volume, claim))
+        .try_for_each(|volume| check_hold(volume))?;
     // One that names its volume waits for the binder, not for a pod.
     let class = storage.classes.get(class_of(claim)).filter(|_| volume_name(claim).is_empty());
     let Some(class) = class.filter(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")) else {
@@ -240,7 +256,7 @@ fn need<'a>(
     }
     // A gang cannot send one member ahead to have the volume made: the others wait on their own nodes, which it is hoped to reach.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
-    let is_shared = pod.group.is_some() && class.provisioner != LOCAL && modes.any(|mode| mode.ends_with("Many"));
+    let is_shared = pod.group.is_some() && !is_built_in(&class.provisioner) && modes.any(|mode| mode.ends_with("Many"));
     let room = room(storage, class, claim);
     let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
     needs.waiting.push(Waiting { claim, selected, is_shared, free, made_by, room });
@@ -250,8 +266,11 @@ fn need<'a>(
 impl Filter for Needs<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let is_far = !self.bound.iter().all(|places| reaches(places, node));
-        let both =
-            [is_far.then_some("node(s) didn't match PersistentVolume's node affinity"), self.matches(node).err()];
+        let unbound = self.matches(node).and_then(|matches| {
+            let is_new = |claim: &PersistentVolumeClaim| matches.iter().all(|(it, _)| !std::ptr::eq(&**it, claim));
+            self.local_room.as_ref().map_or(Ok(()), |room| room.check(&node.name, is_new))
+        });
+        let both = [is_far.then_some("node(s) didn't match PersistentVolume's node affinity"), unbound.err()];
         let reasons = Vec::from_iter(both.into_iter().flatten().map(Into::into));
         if reasons.is_empty() { Ok(()) } else { Err(Rejection { reasons, resolvable: false }) }
     }

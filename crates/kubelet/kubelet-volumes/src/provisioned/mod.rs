@@ -1,6 +1,11 @@
-//! Directories of the default StorageClass: creation, deletion and orphans. See `local_volumes` for the protocol.
+//! Volumes of the built-in StorageClasses: creation, usage, deletion and orphans. See `local_volumes` for the protocol.
 
+pub(crate) mod image_file;
+pub(crate) mod receivers;
 pub(crate) mod reclaim;
 pub(crate) mod records;
+pub(crate) mod room;
 #[cfg(test)]
 mod tests;
+pub(crate) mod usage;
+pub(crate) mod work_dir;

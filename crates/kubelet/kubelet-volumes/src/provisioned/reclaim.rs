@@ -1,10 +1,10 @@
-//! Compares the recorded directories with their PVs, and lists them on the Node for the PV controller.
+//! Compares the recorded directories with their PVs, and lists them on the Node for the PV controller, together
+//! with the room for further ones.
 //!
 //! Nodes may only get single PVs, so idle volumes are polled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use client::recorder::{Type, reference};
@@ -12,16 +12,19 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::{Api, Patch, PatchParams};
 use kubelet_common::blocking;
 use kubelet_common::events::{Events, node_reference};
-use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::metrics;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
+use local_volumes::limited::{REPORT, Report, Room};
 use local_volumes::{DEFAULT_PARENT, Decision, HELD, Record, decide, owns_legacy_directory};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::records::{Records, restrict};
+use super::receivers::Receiver;
+use super::records::{LOCKS, RECORDS_CHANGED, Records, restrict};
+use super::room::{self, Limits};
+use super::{image_file, work_dir};
 use crate::directory::apart;
 use crate::layout;
 use crate::volume::Result;
@@ -34,10 +37,14 @@ const REMINDER: Duration = Duration::from_secs(30 * 60);
 /// Keeps the Node's annotations below their size limit. Further volumes may become orphans instead of being deleted.
 const MAX_LISTED: usize = 4000;
 const STARTUP_ATTEMPTS: usize = 5;
+/// How often the room for limited volumes is measured.
+const ROOM_INTERVAL: Duration = Duration::from_secs(15);
+/// A Node annotation in which an administrator names further directories of limited volumes, separated by commas.
+const DIRECTORIES: &str = "local.coxswain.io/directories";
+/// In a node of a local cluster, a link to the directory that the built-in classes name.
+const LOCAL_CLUSTER_PARENT: &str = "/run/coxswain-volumes";
+const MAX_DIRECTORIES: usize = 32;
 
-/// Keyed by PV name while a record is read and acted on, and by path during IO that may hang.
-pub static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
-pub static RECORDS_CHANGED: Notify = Notify::const_new();
 pub static POD_REMOVED: Notify = Notify::const_new();
 
 pub struct Reclaimer<'a> {
@@ -67,12 +74,13 @@ impl Reclaimer<'_> {
     pub async fn run_once(&self) -> Result<()> {
         self.load().await?;
         self.poll(&mut BTreeMap::new()).await;
-        self.publish(&self.list()).await.map(drop)
+        self.publish(&self.list(), &self.measure(None).await).await.map(drop)
     }
 
     async fn load(&self) -> Result<()> {
         let (records, node) = (self.records(), self.settings.node_name.clone());
         records.migrate(&node)?;
+        work_dir::remove_stale(&self.settings.root_dir);
         let mut parents = BTreeSet::from([PathBuf::from(DEFAULT_PARENT)]);
         for record in records.all() {
             parents.extend(record.path.parent().map(PathBuf::from));
@@ -85,6 +93,7 @@ impl Reclaimer<'_> {
             let (records, node, dir) = (records.clone(), node.clone(), parent.clone());
             let repair = move || {
                 restrict(&dir);
+                image_file::remove_drafts(&dir);
                 records.recover(&dir, &node)
             };
             apart(&LOCKS, parent, repair).await?;
@@ -97,23 +106,57 @@ impl Reclaimer<'_> {
         Vec::from_iter(uids.into_iter().filter(|uid| !uid.is_empty()).take(MAX_LISTED)).join(",")
     }
 
-    async fn publish(&self, list: &str) -> Result<Node> {
+    /// Measures the room for limited volumes, and allocates any blocks that their images have lost.
+    async fn measure(&self, node: Option<&Node>) -> Report {
+        let (records, mut report) = (self.records().all(), Report::default());
+        let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES));
+        let named = named.into_iter().flat_map(|list| list.split(',')).map(|dir| dir.trim().trim_end_matches('/'));
+        let default = std::fs::read_link(LOCAL_CLUSTER_PARENT).into_iter().chain([DEFAULT_PARENT.into()]);
+        let recorded = records.iter().filter_map(|record| record.path.parent().map(PathBuf::from));
+        let all = default.chain(recorded).chain(named.map(PathBuf::from)).filter(|dir| dir.is_absolute());
+        for dir in BTreeSet::from_iter(all).into_iter().take(MAX_DIRECTORIES) {
+            let images = records.iter().filter(|record| record.is_limited && record.path.parent() == Some(&dir));
+            let (images, limits) = (Vec::from_iter(images.map(|it| it.path.clone())), Limits::of(self.settings));
+            let own = dir.clone();
+            let measure = move || {
+                for error in
+                    images.iter().filter(|it| it.is_file()).filter_map(|it| image_file::keep_reserved(it).err())
+                {
+                    tracing::warn!(error, "a limited volume is not fully allocated; free disk space");
+                }
+                Ok(limits.room(&own))
+            };
+            let room = apart(&LOCKS, &dir, measure).await.unwrap_or_else(Room::Problem);
+            report.directories.insert(dir.to_string_lossy().into_owned(), room);
+        }
+        report.problem = room::problem();
+        report
+    }
+
+    async fn publish(&self, list: &str, room: &Report) -> Result<Node> {
         let (nodes, params) = (Api::<Node>::all(self.client.clone()), PatchParams::default());
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {HELD: list}}}));
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {HELD: list, REPORT: json!(room).to_string()}}}));
         let answer = timeout(REQUEST_TIMEOUT, Box::pin(nodes.patch(&self.settings.node_name, &params, &patch))).await;
         answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
+    /// Keeps the Node's list of volumes and its room up to date.
     async fn keep_listing(&self, cache: &NodeCache) {
         loop {
+            // In this order, the room never includes the space of a listed volume.
             let list = self.list();
-            let differs = |node: &Node| node.metadata.annotations.as_ref().and_then(|all| all.get(HELD)) != Some(&list);
+            let room = Box::pin(self.measure(cache.get().as_deref())).await;
+            let differs = |node: &Node| {
+                node.metadata.annotations.as_ref().and_then(|all| all.get(HELD)) != Some(&list)
+                    || Report::of(&node.metadata).is_none_or(|published| published.is_outdated_by(&room))
+            };
             tokio::select! {
                 biased;
                 () = RECORDS_CHANGED.notified() => continue,
                 () = cache.until(differs) => {}
+                () = sleep(ROOM_INTERVAL) => continue,
             }
-            match self.publish(&list).await {
+            match self.publish(&list, &room).await {
                 Ok(node) => cache.learn(node.into()),
                 Err(error) => tracing::warn!(error, "failed to list local volumes on the Node"),
             }
@@ -189,6 +232,7 @@ impl Reclaimer<'_> {
         let Some(about) = volume.as_ref().filter(|_| decision != Decision::Orphaned).map(reference) else {
             return Ok(exists);
         };
+        let _no_copy = Receiver::replace(name).await;
         let (records, place) =
             (self.records(), format!("{} on node {}", record.path.display(), self.settings.node_name));
         let reclaim = move || match decision == Decision::Delete && records.delete(&record)? {

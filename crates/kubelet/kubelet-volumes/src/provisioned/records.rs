@@ -1,15 +1,27 @@
-//! Creates and deletes volume directories together with their records. Callers hold the volume's lock.
+//! Creates and deletes volumes together with their records. Callers of [`Records`] hold the volume's lock.
 
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
-use local_volumes::{LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kubelet_common::interrupt::interruptible;
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_config::settings::Settings;
+use local_volumes::{CREATED, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
+use tokio::sync::Notify;
 
-use crate::directory::{give, seclude};
+use super::image_file;
+use super::room::Limits;
+use crate::directory::{apart, give, seclude};
 use crate::mounts::{describe, mounts_below, remove_tree};
 use crate::volume::Result;
+
+/// Keyed by PV name while a record is read and acted on, and by path during IO that may hang.
+pub static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
+pub static RECORDS_CHANGED: Notify = Notify::const_new();
 
 /// The records in a kubelet's root directory.
 #[derive(Clone)]
@@ -36,7 +48,7 @@ impl Records {
 
     /// Writes a record and its copy. A volume on a full or read-only disk stays usable without the copy.
     pub fn save(&self, record: &Record) -> Result<()> {
-        if record.path.is_dir()
+        if record.path.exists()
             && let Err(error) = write(&Record::copy_path(&record.path), record)
         {
             tracing::warn!(error, pv = record.name(), "failed to write the copy of a volume's record");
@@ -44,20 +56,23 @@ impl Records {
         write(&self.file(record.name()), record)
     }
 
-    /// Creates the directory of a new volume, or checks that of a used one. `has_existed` comes from the PV.
-    pub fn prepare(&self, record: &Record, has_existed: bool, fs_group: Option<i64>) -> Result<()> {
-        let path = &record.path;
+    /// Creates the directory or image of a new volume, or checks that of a used one. `has_existed` comes from the PV.
+    pub fn prepare(&self, record: &Record, has_existed: bool, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
+        let (path, kind) = (&record.path, if record.is_limited { "image file" } else { "directory" });
         if !path.try_exists().map_err(describe(path))? {
             if has_existed || self.knows(path) || Record::copy_path(path).exists() {
                 return Err(format!(
-                    "directory {} of PersistentVolume {} is missing: mount its disk or restore it; to start with no \
+                    "{kind} {} of PersistentVolume {} is missing: mount its disk or restore it; to start with no \
                      data, recreate the PVC",
                     path.display(),
                     record.name()
                 ));
             }
-            create(path, fs_group)?;
-            tracing::info!(pv = record.name(), pvc = record.claim, path = %path.display(), "created volume directory");
+            create(record, fs_group, limits)?;
+            tracing::info!(pv = record.name(), pvc = record.claim, path = %path.display(), "created volume {kind}");
+        }
+        if path.is_file() != record.is_limited {
+            return Err(format!("PersistentVolume {} has no {kind} at {}", record.name(), path.display()));
         }
         path.parent().inspect(|parent| restrict(parent));
         self.save(record)
@@ -122,6 +137,22 @@ impl Records {
     }
 }
 
+/// Creates or checks the volume of a built-in PV, and records it. `was_linked` is true if a pod has had it before.
+pub async fn prepare(
+    settings: &Settings,
+    volume: &PersistentVolume,
+    was_linked: bool,
+    fs_group: Option<i64>,
+) -> Result<()> {
+    let record = Record::of(volume, &settings.node_name).ok_or("it is not a volume of a built-in StorageClass")?;
+    let has_existed = was_linked || volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATED));
+    let (records, limits, path) = (Records(settings.root_dir.clone()), Limits::of(settings), record.path.clone());
+    let _lock = interruptible(LOCKS.take(record.name())).await?;
+    let prepared = apart(&LOCKS, &path, move || records.prepare(&record, has_existed, fs_group, &limits)).await;
+    RECORDS_CHANGED.notify_one();
+    prepared
+}
+
 /// Keeps other users of the host out of the directory that holds the volumes, which are writable by any container user.
 pub fn restrict(parent: &Path) {
     let Some(mode) = parent.metadata().ok().map(|found| found.mode()).filter(|mode| mode & 0o007 != 0) else { return };
@@ -139,11 +170,16 @@ pub fn restrict(parent: &Path) {
     }
 }
 
-/// Creates the directory under another name first, so that a crash cannot leave it with the wrong permissions.
-fn create(path: &Path, fs_group: Option<i64>) -> Result<()> {
+/// Creates the volume under another name first, so that a crash cannot leave it incomplete.
+fn create(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
+    let path = &record.path;
     let (parent, draft) = (path.parent().unwrap_or(path), draft_of(path));
     if !parent.exists() {
         seclude(parent).map_err(describe(parent))?;
+    }
+    if record.is_limited {
+        let capacity = local_volumes::bytes(&record.capacity).ok_or("the PersistentVolume has no capacity")?;
+        return image_file::create(limits, path, &draft, capacity, fs_group);
     }
     let _ = std::fs::remove_dir(&draft);
     std::fs::create_dir(&draft).map_err(describe(path))?;

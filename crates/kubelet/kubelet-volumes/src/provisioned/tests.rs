@@ -4,13 +4,18 @@ use std::os::unix::fs::PermissionsExt as _;
 use local_volumes::Record;
 
 use super::records::Records;
+use super::room::Limits;
+
+fn limits() -> Limits {
+    Limits { root: "/".into(), eviction: Default::default() }
+}
 
 /// Returns a node with one volume that holds a file.
 fn node() -> (tempfile::TempDir, Records, Record) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (records, mut record) = (Records(dir.path().join("kubelet")), Record::at(dir.path().join("disk/pvc-1")));
     (record.uid, record.node) = ("u".into(), "n".into());
-    records.prepare(&record, false, None).expect("created");
+    records.prepare(&record, false, None, &limits()).expect("created");
     fs::write(record.path.join("rows"), "1").expect("writable");
     (dir, records, record)
 }
@@ -21,7 +26,7 @@ fn a_vanished_directory_is_not_created_again() {
     fs::rename(dir.path().join("disk"), dir.path().join("unmounted")).expect("moved");
     let reinstalled = Records(dir.path().join("empty"));
     for (records, has_existed) in [(&records, false), (&reinstalled, true)] {
-        assert!(records.prepare(&record, has_existed, None).expect_err("refused").contains("is missing"));
+        assert!(records.prepare(&record, has_existed, None, &limits()).expect_err("refused").contains("is missing"));
     }
     assert!(!record.path.exists());
     assert_eq!(records.delete(&record), Ok(false), "data on an unmounted disk does not count as deleted");
@@ -32,7 +37,7 @@ fn a_directory_that_another_cluster_has_used_since_is_not_deleted() {
     let (dir, records, record) = node();
     let (other_node, mut adopted) = (Records(dir.path().join("other")), record.clone());
     adopted.uid = "w".into();
-    other_node.prepare(&adopted, true, None).expect("adopted");
+    other_node.prepare(&adopted, true, None, &limits()).expect("adopted");
     assert_eq!(records.delete(&record), Ok(false));
     records.disown(record.clone()).expect("saved");
     assert!(record.path.join("rows").exists());
@@ -70,7 +75,14 @@ fn only_a_dedicated_parent_is_closed_to_other_users() {
     for (neighbor, expected) in [("lost+found", 0o750), ("www", 0o755)] {
         fs::create_dir(disk.join(neighbor)).expect("writable");
         fs::set_permissions(&disk, fs::Permissions::from_mode(0o755)).expect("its owner");
-        records.prepare(&record, true, None).expect("present");
+        records.prepare(&record, true, None, &limits()).expect("present");
         assert_eq!(disk.metadata().expect("present").permissions().mode() & 0o777, expected);
     }
+}
+
+#[test]
+fn a_limited_pv_never_gets_a_directory() {
+    let (_dir, records, mut record) = node();
+    record.is_limited = true;
+    assert!(records.prepare(&record, true, None, &limits()).expect_err("refused").contains("image file"));
 }

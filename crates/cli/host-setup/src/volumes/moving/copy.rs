@@ -1,0 +1,131 @@
+//! The passes that copy and verify a volume.
+//!
+//! All data is compared by checksum while the pods still run. During the pause, only the files that have changed since
+//! are compared again, and then the metadata of the whole tree.
+
+use std::io::{IsTerminal as _, Write as _};
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use local_volumes::format_bytes;
+use local_volumes::moves::{Progress, Space};
+
+use super::kubelets::{End, Kubelets};
+use super::objects::{checkpoint, say};
+use super::state::Job;
+
+/// rsync's exit codes for files that changed or vanished while it read them.
+const PARTIAL: i32 = 23;
+const VANISHED: i32 = 24;
+/// How often a pass is tried until it finds no difference.
+const ATTEMPTS: usize = 3;
+/// Between progress lines, if the output is no terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Creates the target, and checks that the data fits.
+pub fn prepare(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
+    measure(kubelets, job).map(|_| checkpoint("prepare"))
+}
+
+/// Returns the size of the source's data, if the target has room for it.
+fn measure(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
+    let source: Space = kubelets.call(job.source_node(), job.source_name(), "prepare")?;
+    let target: Space = kubelets.call(&job.state.node, &job.state.target, "prepare")?;
+    let room = target.used_bytes.saturating_add(target.free_bytes);
+    let is_limited = job.target.as_ref().is_some_and(local_volumes::limited::is_limited);
+    ensure!(
+        source.used_bytes <= room,
+        "PVC {} holds {}, but its new volume on {} has room for only {}{}",
+        job.key,
+        format_bytes(source.used_bytes),
+        job.state.node,
+        format_bytes(room),
+        if is_limited { "; pass a larger --size" } else { "" }
+    );
+    Ok(source.used_bytes)
+}
+
+/// Runs one pass, and shows its progress towards `total` bytes.
+fn pass(kubelets: &Kubelets, job: &Job<'_>, kind: &str, list: &[u8], total: Option<u64>) -> anyhow::Result<Progress> {
+    let (is_terminal, mut shown) = (std::io::stderr().is_terminal(), Instant::now());
+    let show = |progress: &Progress| {
+        let of = total.map(|total| format!(" of {}", format_bytes(total.max(progress.bytes)))).unwrap_or_default();
+        let line = format!("  {}{of} copied", format_bytes(progress.bytes));
+        if is_terminal {
+            let _ = write!(std::io::stderr(), "\r\x1b[K{line}");
+        } else if shown.elapsed() >= LOG_INTERVAL {
+            shown = Instant::now();
+            say(&line);
+        }
+    };
+    let source =
+        End { node: job.source_node(), volume: job.source_name(), operation: format!("send?run={}", job.state.run) };
+    let target = End { node: &job.state.node, volume: &job.state.target, operation: format!("receive?pass={kind}") };
+    let result = kubelets.copy(&source, &target, list, show);
+    if is_terminal {
+        let _ = write!(std::io::stderr(), "\r\x1b[K");
+    }
+    checkpoint("copy");
+    result
+}
+
+fn expect(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Progress> {
+    let code = progress.exit_code.unwrap_or(-1);
+    // The messages contain file names, which pods choose.
+    let messages =
+        String::from_iter(progress.messages.iter().map(|line| format!("\n  {}", line.replace(char::is_control, "?"))));
+    ensure!(code == 0 || tolerated.contains(&code), "rsync failed with exit code {code}{messages}");
+    Ok(progress)
+}
+
+/// Copies the volume while its pods run. Returns whether all files that stay unchanged from now on are verified.
+pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
+    let (key, total) = (&job.key, measure(kubelets, job)?);
+    let run = |kind: &str, total: Option<u64>| expect(pass(kubelets, job, kind, &[], total)?, &[PARTIAL, VANISHED]);
+    say(&format!("{key}: copying {} from {} to {}", format_bytes(total), job.source_node(), job.state.node));
+    run("quick", Some(total))?;
+    say(&format!("{key}: verifying checksums"));
+    let mut last = Progress::default();
+    for _ in 0..ATTEMPTS {
+        kubelets.call::<()>(job.source_node(), job.source_name(), &format!("inventory?run={}", job.state.run))?;
+        last = run("checksum", None)?;
+        if last.exit_code != Some(PARTIAL) {
+            break;
+        }
+    }
+    let is_verified = last.exit_code != Some(PARTIAL);
+    // A busy file can cause that exit code too. Pausing the pods is pointless if the target cannot hold a file at all.
+    if last.messages.iter().any(|line| ["No space left", "not supported"].iter().any(|text| line.contains(text))) {
+        expect(last, &[VANISHED])?;
+    }
+    // What is copied and written to disk now does not lengthen the pause.
+    run("quick", None)?;
+    kubelets.call::<u64>(&job.state.node, &job.state.target, "finish")?;
+    Ok(is_verified)
+}
+
+/// Makes the target an exact and durable copy of the paused source.
+pub fn last(kubelets: &Kubelets, job: &Job<'_>, is_verified: bool) -> anyhow::Result<()> {
+    say(&format!("{}: copying and verifying the last changes", job.key));
+    let changed = kubelets.post(job.source_node(), job.source_name(), &format!("changes?run={}", job.state.run))?;
+    let mut changed = changed.filter(|_| is_verified);
+    let changes = |kind: &str, list: &[u8]| anyhow::Ok(expect(pass(kubelets, job, kind, list, None)?, &[])?.changes);
+    for _ in 0..ATTEMPTS {
+        changes("quick", &[])?;
+        let differences = match &changed {
+            Some(list) if list.is_empty() => 0,
+            Some(list) => changes(&list.len().to_string(), list)?,
+            None => changes("checksum", &[])?,
+        };
+        // A checksum pass repairs what it finds, and the next attempt checks the repair.
+        let is_equal = differences == 0 && changes("compare", &[])? == 0;
+        let links = |node: &str, volume: &str| kubelets.call::<u64>(node, volume, "finish");
+        if links(job.source_node(), job.source_name())? != links(&job.state.node, &job.state.target)? {
+            changes("relink", &[])?;
+            changed = None;
+        } else if is_equal {
+            return Ok(());
+        }
+    }
+    bail!("the copy still differs from its source after {ATTEMPTS} attempts; does something on the host write to it?")
+}

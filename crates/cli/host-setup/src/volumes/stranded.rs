@@ -1,0 +1,83 @@
+//! The volumes that removing a node leaves without a way to reach their data.
+
+use api::meta;
+use serde_json::Value;
+
+use super::VOLUMES;
+use crate::rest::{Api, each};
+
+/// Prints the PVs that only `node` can mount. `command` is the program that has `volumes move`.
+///
+/// A failure is only a warning, because a node may have to be removed while the API server is unwell.
+pub fn warn_of_stranded(api: anyhow::Result<Api>, node: &str, command: &str) {
+    let list = |api: Api| {
+        let object = api.find(&format!("/api/v1/nodes/{node}"))?.unwrap_or_default();
+        let hostname = meta::label(&object, "kubernetes.io/hostname").unwrap_or(node);
+        anyhow::Ok(Vec::from_iter(api.list(VOLUMES)?.iter().filter_map(|volume| describe(volume, node, hostname))))
+    };
+    match api.and_then(list) {
+        Ok(lines) if lines.is_empty() => {}
+        Ok(lines) => eprintln!(
+            "warning: removing {node} strands these volumes; their data stays on its disk:\n  {}\nTo keep using those of \
+             the built-in StorageClasses, run `{command} volumes move --from-node {node}` while the node is in the cluster.",
+            lines.join("\n  ")
+        ),
+        Err(error) => eprintln!("warning: failed to list the volumes of {node}: {error:#}"),
+    }
+}
+
+/// Returns a line for a PV that is pinned to the node, unless its data has been moved or is being deleted.
+fn describe(volume: &Value, node: &str, hostname: &str) -> Option<String> {
+    let (spec, phase) = (&volume["spec"], volume["status"]["phase"].as_str().unwrap_or("Pending"));
+    let is = |requirement: &Value, key: &str, value: &str| {
+        requirement["key"] == key
+            && requirement["operator"] == "In"
+            && requirement["values"] == serde_json::json!([value])
+    };
+    let pins = |term: &Value| match term["matchFields"].get(0) {
+        Some(field) => is(field, "metadata.name", node),
+        // CSI drivers of node-local storage have topology keys of their own.
+        None => each(&term["matchExpressions"]).any(|it| {
+            let key = it["key"].as_str().unwrap_or_default();
+            is(it, "kubernetes.io/hostname", hostname) || (key.contains("node") && is(it, key, node))
+        }),
+    };
+    let terms = spec["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array().filter(|terms| !terms.is_empty())?;
+    let annotated = |key| meta::annotation(volume, key).is_some();
+    let is_spare = phase == "Released"
+        && (spec["persistentVolumeReclaimPolicy"] == "Delete"
+            || annotated(local_volumes::moves::MOVE)
+            || annotated(local_volumes::moves::INCOMING));
+    let claim = [&spec["claimRef"]["namespace"], &spec["claimRef"]["name"]].map(Value::as_str);
+    let [Some(namespace), Some(name)] = claim else { return None };
+    let size = spec["capacity"]["storage"].as_str().unwrap_or_default();
+    (terms.iter().all(pins) && !is_spare)
+        .then(|| format!("PVC {namespace}/{name}: {}, {size}, {phase}", meta::name(volume)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_data_that_no_other_node_can_reach_is_listed() {
+        let label = |key: &str, values: Value| json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": values}]}]}});
+        let (ours, moved) = (json!(local_volumes::affinity("n", Some("h"))), json!({local_volumes::moves::MOVE: "{}"}));
+        for (affinity, phase, annotations, expected) in [
+            (ours.clone(), "Bound", json!({}), true),
+            (ours.clone(), "Released", json!({}), true),
+            (ours, "Released", moved, false),
+            (json!(local_volumes::affinity("other", Some("h"))), "Bound", json!({}), false),
+            (label("kubernetes.io/hostname", json!(["h"])), "Bound", json!({}), true),
+            (label("topology.topolvm.io/node", json!(["n"])), "Bound", json!({}), true),
+            (label("kubernetes.io/hostname", json!(["h", "other"])), "Bound", json!({}), false),
+            (Value::Null, "Bound", json!({}), false),
+        ] {
+            let volume = json!({"metadata": {"name": "v", "annotations": annotations}, "status": {"phase": phase},
+                "spec": {"nodeAffinity": affinity, "claimRef": {"namespace": "a", "name": "b"}}});
+            assert_eq!(describe(&volume, "n", "h").is_some(), expected, "{volume}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! `POST /localVolumes/PV_NAME/OPERATION`, which `volumes move` calls through the API server's node proxy.
+//!
+//! The method makes every operation need the permission to create `nodes/proxy`, like running a command in a pod.
+
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use kubelet_common::object_cache::is_name;
+use kubelet_config::settings::Settings;
+use kubelet_volumes::transfer::{Copy, Pass, Volume};
+use local_volumes::moves::PROTOCOL;
+
+use crate::body::{self, Body, text};
+use crate::request::Query;
+
+pub async fn serve(
+    settings: &Settings,
+    client: Option<&kube::Client>,
+    request: Request<Incoming>,
+    name: &str,
+    operation: &str,
+) -> Response<Body> {
+    if request.method() != Method::POST {
+        return text(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed");
+    }
+    let Some(client) = client.filter(|_| is_name(name)) else { return not_found() };
+    let upgrades = request.headers().get(header::UPGRADE).is_some_and(|protocol| protocol == PROTOCOL);
+    if upgrades != matches!(operation, "send" | "receive") {
+        return text(StatusCode::BAD_REQUEST, format!("send and receive, and only they, upgrade to {PROTOCOL}"));
+    }
+    let query = Query::of(request.uri());
+    let (run, volume) = (query.get("run").unwrap_or_default(), Volume::get(settings, client, name));
+    let respond = async {
+        Ok::<_, String>(match (operation, query.get("pass").and_then(Pass::parse)) {
+            ("prepare", _) => body::json(&volume.await?.prepare().await?),
+            ("record", _) => body::json(&volume.await?.record().await?),
+            ("inventory", _) => body::json(&volume.await?.take_inventory(run).await?),
+            ("changes", _) => match volume.await?.changes(run).await? {
+                Some(list) => body::page(StatusCode::OK, "application/octet-stream", list),
+                None => text(StatusCode::NO_CONTENT, ""),
+            },
+            ("finish", _) => body::json(&volume.await?.finish().await?),
+            ("send", _) => upgrade(request, volume.await?.send(run).await?),
+            ("receive", Some(pass)) => upgrade(request, Volume::receive(settings, client, name, pass).await?),
+            _ => not_found(),
+        })
+    };
+    Box::pin(respond).await.unwrap_or_else(|error| text(StatusCode::CONFLICT, error))
+}
+
+fn not_found() -> Response<Body> {
+    text(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+fn upgrade(request: Request<Incoming>, copy: Copy) -> Response<Body> {
+    tokio::spawn(async move {
+        if let Ok(connection) = hyper::upgrade::on(request).await {
+            Box::pin(copy.run(TokioIo::new(connection))).await;
+        }
+    });
+    let mut response = Response::new(Body::default());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(PROTOCOL));
+    response
+}

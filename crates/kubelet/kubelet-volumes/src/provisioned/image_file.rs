@@ -1,0 +1,236 @@
+//! The image file of a limited volume: an ext4 file system whose blocks are all allocated on the host. All of it blocks.
+//!
+//! Every mount of an image shares one loop device, which the kernel detaches after the last one. A lock on the file
+//! orders these operations, also between the kubelets of a local cluster.
+
+use std::fs::File;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use local_volumes::format_bytes;
+use local_volumes::limited::image_bytes;
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::mount::MsFlags;
+
+use super::room::Limits;
+use super::work_dir::WorkDir;
+use crate::directory::give;
+use crate::local_device::{check, run};
+use crate::mounts::describe;
+use crate::volume::Result;
+
+/// The directory in the file system that pods see. It hides `lost+found`, which databases refuse in a new directory.
+const DATA: &str = "data";
+/// Discarding or lazily zeroing blocks would return them to the host.
+const EXTENDED_OPTIONS: &str = "nodiscard,lazy_itable_init=0,lazy_journal_init=0";
+/// The ratios of a large file system, because a small volume may grow.
+const FORMAT_OPTIONS: [&str; 7] = ["-q", "-F", "-m0", "-b4096", "-I256", "-i16384", "-eremount-ro"];
+
+/// Makes a check of the room and the allocation that follows it one step.
+static ALLOCATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+
+/// Creates the image as `draft`, and then renames it to `path`.
+pub fn create(limits: &Limits, path: &Path, draft: &Path, capacity: u64, fs_group: Option<i64>) -> Result<()> {
+    let (parent, bytes) = (path.parent().unwrap_or(path), image_bytes(capacity));
+    let _ = std::fs::remove_file(draft);
+    let file = File::options().write(true).create_new(true).mode(0o600).open(draft).map_err(describe(draft))?;
+    let format = || {
+        file.lock().map_err(describe(draft))?;
+        allocate(limits, &file, draft, bytes)?;
+        let content = WorkDir::new(&limits.root)?;
+        give(&content.subdirectory(DATA)?, fs_group)?;
+        let mut mkfs = Command::new("mkfs.ext4");
+        run(mkfs.args(FORMAT_OPTIONS).args(["-E", EXTENDED_OPTIONS, "-d"]).args([content.path(), draft]), 0)?;
+        fill_holes(&file, draft)?;
+        let published = file.sync_all().and_then(|()| std::fs::rename(draft, path));
+        published.and_then(|()| File::open(parent)?.sync_all()).map_err(describe(path))
+    };
+    format().inspect_err(|_| drop(std::fs::remove_file(draft)))
+}
+
+/// Removes the drafts in `parent` that a crash left behind.
+pub fn remove_drafts(parent: &Path) {
+    let entries = parent.read_dir().into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(".pvc-")) {
+        let is_file = entry.metadata().is_ok_and(|found| found.is_file() && found.len() > 0);
+        if is_file && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok()) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
+/// Extends the file to `bytes`, or leaves it as it was.
+fn allocate(limits: &Limits, file: &File, path: &Path, bytes: u64) -> Result<()> {
+    let (_guard, old) = (ALLOCATING.lock(), file.metadata().map_err(describe(path))?.len());
+    if bytes <= old {
+        return Ok(());
+    }
+    limits.check(path.parent().unwrap_or(path), bytes - old)?;
+    reserve(file, path, bytes).inspect_err(|_| drop(file.set_len(old)))
+}
+
+fn reserve(file: &File, path: &Path, bytes: u64) -> Result<()> {
+    let reserved = fallocate(file, FallocateFlags::empty(), 0, bytes.try_into().unwrap_or(i64::MAX));
+    reserved.map_err(|error| format!("failed to reserve {} for {}: {error}", format_bytes(bytes), path.display()))
+}
+
+/// Allocates the blocks that a sparse copy or a discard has freed.
+fn fill_holes(file: &File, path: &Path) -> Result<()> {
+    let found = file.metadata().map_err(describe(path))?;
+    if found.blocks() * 512 < found.len() { reserve(file, path, found.len()) } else { Ok(()) }
+}
+
+/// Like [`fill_holes`], unless another operation has the image.
+pub fn keep_reserved(path: &Path) -> Result<()> {
+    let file = File::options().write(true).open(path).map_err(describe(path))?;
+    if file.try_lock().is_ok() { fill_holes(&file, path) } else { Ok(()) }
+}
+
+/// An image that is mounted in a private directory until this is dropped. Bind mounts of it outlive that.
+pub struct Mounted {
+    dir: WorkDir,
+    device: PathBuf,
+    /// Holds the lock.
+    file: File,
+}
+
+impl Mounted {
+    /// `root` is the kubelet's root directory.
+    pub fn new(root: &Path, path: &Path) -> Result<Self> {
+        let file = File::options().write(true).open(path).map_err(describe(path))?;
+        file.lock().map_err(describe(path))?;
+        fill_holes(&file, path)?;
+        // The file system of a deleted pod can still be active, because pods are unmounted lazily.
+        if run(Command::new("losetup").arg("--associated").arg(path), 0)?.stdout.is_empty() {
+            check(path)?;
+        }
+        let dir = WorkDir::new(root)?;
+        let attach = ["--find", "--show", "--nooverlap", "--sector-size=4096"];
+        let device = run(Command::new("losetup").args(attach).arg(path), 0)?.stdout;
+        let device = PathBuf::from(String::from_utf8_lossy(&device).trim());
+        // While the device is open, a detach only marks it to be detached when its last user is gone.
+        let _open = File::open(&device).map_err(describe(&device))?;
+        run(Command::new("losetup").arg("--detach").arg(&device), 0)?;
+        tune(&device);
+        let point = dir.subdirectory("image")?;
+        nix::mount::mount(Some(&device), &point, Some("ext4"), MsFlags::empty(), Some("noinit_itable"))
+            .map_err(|error| format!("failed to mount {}: {error}", path.display()))?;
+        Ok(Self { dir, device, file })
+    }
+
+    /// Returns the volume's top directory.
+    pub fn data(&self) -> PathBuf {
+        self.dir.path().join("image").join(DATA)
+    }
+}
+
+/// Avoids caching each page twice, and keeps `fstrim` from freeing the image's blocks. The device works without either.
+fn tune(device: &Path) {
+    let queue = Path::new("/sys/block").join(device.file_name().unwrap_or_default()).join("queue");
+    let results = [
+        run(Command::new("losetup").arg("--direct-io=on").arg(device), 0).map(drop),
+        std::fs::write(queue.join("discard_max_bytes"), "0").map_err(describe(&queue)),
+    ];
+    for error in results.into_iter().filter_map(Result::err) {
+        tracing::debug!(error, device = %device.display(), "failed to tune the loop device of a volume");
+    }
+}
+
+/// Grows the image and its file system while it is mounted. An interrupted call can be repeated.
+pub fn grow(limits: &Limits, path: &Path, capacity: u64) -> Result<()> {
+    let mounted = Mounted::new(&limits.root, path)?;
+    allocate(limits, &mounted.file, path, image_bytes(capacity))?;
+    // After a power cut, the file system must not be larger than its file.
+    mounted.file.sync_all().map_err(describe(path))?;
+    run(Command::new("losetup").arg("--set-capacity").arg(&mounted.device), 0)?;
+    let grown = run(Command::new("resize2fs").arg(&mounted.device), 0);
+    fill_holes(&mounted.file, path).and(grown.map(drop))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{ErrorKind, Write as _};
+
+    use super::*;
+    use crate::disk::Disk;
+    use crate::mount_table::Scratch;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Returns a host disk of 128 MiB with a volume of 32 MiB.
+    fn host() -> (Scratch, Limits, PathBuf) {
+        let scratch = Scratch::new();
+        let (backing, disk) = (scratch.dir("backing").join("disk"), scratch.dir("disk"));
+        File::create(&backing).and_then(|file| file.set_len(128 * MIB)).expect("writable");
+        run(Command::new("mkfs.ext4").args(["-q", "-b4096"]).arg(&backing), 0).expect("formatted");
+        run(Command::new("mount").arg("-oloop").args([&backing, &disk]), 0).expect("the test runs as root");
+        let limits = Limits { root: scratch.dir("kubelet"), eviction: Default::default() };
+        let image = disk.join("pvc-1");
+        create(&limits, &image, &disk.join(".pvc-1"), 32 * MIB, Some(7)).expect("created");
+        (scratch, limits, image)
+    }
+
+    /// Writes until the file system is full, and returns how much fitted.
+    fn fill(path: &Path) -> u64 {
+        let mut file = File::create(path).expect("writable");
+        let error = std::iter::repeat_with(|| file.write_all(&[1; 4096])).find_map(std::io::Result::err);
+        assert_eq!(error.map(|error| error.kind()), Some(ErrorKind::StorageFull));
+        file.sync_all().expect("durable");
+        file.metadata().expect("present").len()
+    }
+
+    #[test]
+    fn as_root_a_volume_fills_up_safely_on_a_full_host_disk() {
+        let (_scratch, limits, image) = host();
+        let mounted = Mounted::new(&limits.root, &image).expect("mounted");
+        let top = mounted.data().metadata().expect("present");
+        assert_eq!(
+            (top.gid(), top.mode() & 0o7777, mounted.data().read_dir().expect("readable").count()),
+            (7, 0o2777, 0)
+        );
+        // The kernel refuses this if discards are turned off.
+        let _ = Command::new("fstrim").arg(mounted.data()).output();
+        fill(&image.with_file_name("other"));
+        let written = fill(&mounted.data().join("rows"));
+        assert!((24 * MIB..32 * MIB).contains(&written), "{written}");
+        assert!(
+            Disk::at(&mounted.data()).is_some_and(|disk| disk.capacity_bytes < 32 * MIB && disk.available_bytes < MIB)
+        );
+        drop(mounted);
+
+        run(Command::new("e2fsck").arg("-fn").arg(&image), 0).expect("consistent");
+        let rows = std::fs::read(Mounted::new(&limits.root, &image).expect("mounted").data().join("rows"));
+        assert!(rows.expect("readable") == vec![1; written.try_into().expect("small")]);
+    }
+
+    #[test]
+    fn as_root_mounts_of_one_image_share_its_device() {
+        let (scratch, limits, image) = host();
+        let pods = ["a", "b"].map(|name| {
+            let (mounted, pod) = (Mounted::new(&limits.root, &image).expect("mounted"), scratch.dir(name));
+            nix::mount::mount(Some(&mounted.data()), &pod, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+                .expect("bound");
+            pod.metadata().expect("mounted").dev()
+        });
+        assert_eq!(pods[0], pods[1]);
+    }
+
+    #[test]
+    fn as_root_what_does_not_fit_is_refused_and_leaves_nothing() {
+        let (_scratch, limits, image) = host();
+        let (other, draft) = (image.with_file_name("pvc-2"), image.with_file_name(".pvc-2"));
+        assert!(create(&limits, &other, &draft, 100 * MIB, None).expect_err("too large").contains("room for only"));
+        assert!(!other.exists() && !draft.exists());
+        assert!(grow(&limits, &image, 200 * MIB).expect_err("too large").contains("needs 168Mi more"));
+        assert_eq!(image.metadata().expect("present").len(), 32 * MIB);
+    }
+
+    #[test]
+    fn as_root_a_sparse_copy_is_allocated_again() {
+        let (_scratch, limits, image) = host();
+        run(Command::new("fallocate").arg("--dig-holes").arg(&image), 0).expect("sparse");
+        let _mounted = Mounted::new(&limits.root, &image).expect("mounted");
+        assert!(image.metadata().expect("present").blocks() * 512 >= 32 * MIB);
+    }
+}

@@ -1,0 +1,38 @@
+//! Lets at most one copy write to the target of a move, and lets a pod or a deletion end it.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use daemon::CancellationToken;
+use kubelet_common::keyed_mutex::KeyedMutex;
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+
+/// By PV name: the token of the latest receiver, which is cancelled once that has ended.
+static LATEST: Mutex<BTreeMap<String, CancellationToken>> = Mutex::new(BTreeMap::new());
+static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
+
+/// The right to write to a volume. Its holder must stop when `token` is cancelled.
+pub struct Receiver {
+    pub token: CancellationToken,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl Receiver {
+    /// Cancels the volume's earlier receivers, and waits until they have stopped.
+    pub async fn replace(name: &str) -> Self {
+        let token = CancellationToken::new();
+        {
+            let mut latest = LATEST.lock();
+            latest.insert(name.to_owned(), token.clone()).inspect(CancellationToken::cancel);
+            latest.retain(|_, token| !token.is_cancelled());
+        }
+        Self { token, _lock: LOCKS.take(name).await }
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.token.cancel();
+    }
+}

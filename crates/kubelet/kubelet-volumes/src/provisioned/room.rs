@@ -1,0 +1,89 @@
+//! Measures how much space a node can give to limited volumes, and whether it can enforce their sizes. All of it blocks.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use kubelet_config::settings::Settings;
+use local_volumes::format_bytes;
+use local_volumes::limited::Room;
+use nix::sys::statfs::{self, EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
+use podsync::eviction::{Signal, Thresholds};
+
+use crate::disk::Disk;
+use crate::mounts::describe;
+use crate::volume::Result;
+
+/// The programs that limited volumes need, with their Debian packages.
+const PROGRAMS: [(&str, &str); 3] = [("losetup", "mount"), ("mkfs.ext4", "e2fsprogs"), ("resize2fs", "e2fsprogs")];
+
+/// The kubelet's settings that decide the room.
+#[derive(Clone)]
+pub struct Limits {
+    pub root: PathBuf,
+    pub eviction: Thresholds,
+}
+
+impl Limits {
+    pub fn of(settings: &Settings) -> Self {
+        Self { root: settings.root_dir.clone(), eviction: settings.eviction.clone() }
+    }
+
+    /// Returns the bytes that `dir` can grow by. This leaves 1% of its file system free and, if that is the kubelet's,
+    /// the hard eviction threshold too.
+    pub fn free_bytes(&self, dir: &Path) -> Result<u64> {
+        let dir = existing(dir);
+        let disk = Disk::at(dir).ok_or_else(|| format!("{} is not a directory", dir.display()))?;
+        let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        let signals = [Signal::NodefsAvailable, Signal::ImagefsAvailable].into_iter();
+        let kept = signals.map(|signal| self.eviction.kept(signal, disk.capacity_bytes)).max();
+        let kept = kept.filter(|_| device(dir) == device(&self.root)).unwrap_or(0);
+        Ok(disk.available_bytes.saturating_sub(kept.saturating_add(disk.capacity_bytes / 100)))
+    }
+
+    pub fn room(&self, dir: &Path) -> Room {
+        check_file_system(dir).and_then(|()| self.free_bytes(dir)).map_or_else(Room::Problem, Room::Bytes)
+    }
+
+    /// Fails unless the image files in `dir` can grow by `bytes`.
+    pub fn check(&self, dir: &Path, bytes: u64) -> Result<()> {
+        problem()
+            .map_or_else(|| check_file_system(dir), Err)
+            .map_err(|why| format!("cannot enforce volume sizes: {why}"))?;
+        let free = self.free_bytes(dir)?;
+        if free < bytes {
+            let [bytes, free] = [bytes, free].map(format_bytes);
+            return Err(format!("the volume needs {bytes} more, but {} has room for only {free}", dir.display()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns why this node cannot have limited volumes at all.
+pub fn problem() -> Option<String> {
+    if let Some((program, package)) = PROGRAMS.into_iter().find(|(program, _)| !is_installed(program)) {
+        return Some(format!("{program} is missing; install the package {package}"));
+    }
+    let control = std::fs::File::options().read(true).write(true).open("/dev/loop-control");
+    control.err().map(|error| format!("loop devices are not available (/dev/loop-control: {error})"))
+}
+
+pub fn is_installed(program: &str) -> bool {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(program).is_file())
+}
+
+/// A copy-on-write file system needs new blocks for every write, so a full disk would break the volume.
+fn check_file_system(dir: &Path) -> Result<()> {
+    let found = statfs::statfs(existing(dir)).map_err(|error| describe(dir)(error.into()))?;
+    let is_suitable =
+        [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC].contains(&found.filesystem_type());
+    if is_suitable {
+        Ok(())
+    } else {
+        Err(format!("{} is not on ext4 or XFS, so space cannot be reserved", dir.display()))
+    }
+}
+
+/// Returns the directory, or the ancestor in which it would be created.
+fn existing(dir: &Path) -> &Path {
+    dir.ancestors().find(|it| it.exists()).unwrap_or(dir)
+}

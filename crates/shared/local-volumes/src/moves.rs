@@ -1,0 +1,170 @@
+//! The state of `volumes move`, and its requests to kubelets. See `docs/design/node.md`.
+//!
+//! The source PV holds a [`Move`] in its annotation [`MOVE`]. The target PV has [`INCOMING`] until it has replaced the
+//! source. The scheduler and the kubelet start no pod on a PV for which [`hold`] returns a reason.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::volume::annotation;
+
+/// Annotation of the source PV, with a [`Move`] in JSON.
+pub const MOVE: &str = "local.coxswain.io/move";
+/// Annotation of the target PV, with the name of the source PV.
+pub const INCOMING: &str = "local.coxswain.io/incoming";
+/// The first component of the kubelet's paths, `POST /localVolumes/PV_NAME/OPERATION`.
+pub const ROUTE: &str = "localVolumes";
+/// The protocol to which the operations `send` and `receive` upgrade.
+///
+/// The client writes rsync's bytes unchanged. The kubelet writes frames: a kind, a 32-bit big-endian length and a payload.
+pub const PROTOCOL: &str = "coxswain-volume-copy/1";
+/// A frame of rsync's bytes.
+pub const DATA_FRAME: u8 = 0;
+/// A frame with a [`Progress`] in JSON, which is sent at least every few seconds.
+pub const PROGRESS_FRAME: u8 = 1;
+/// The limit of a frame's payload.
+pub const MAX_FRAME_BYTES: usize = 256 << 10;
+/// The limit of a list of changed files. With more, all files are verified.
+pub const MAX_LIST_BYTES: usize = 8 << 20;
+
+/// How far a move has come. Each transition is a compare-and-swap on the source PV.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum Phase {
+    /// Pods run while the data is copied. Leads to `Paused` or `Aborting`.
+    #[default]
+    Copying,
+    /// No pod may start while the last changes are copied. Leads to `Switching`, back to `Copying`, or to `Aborting`.
+    Paused,
+    /// The copy is verified, the source has the policy `Retain`, and the PVC is being replaced. Leads only to `Moved`.
+    Switching,
+    /// The source is a stale copy.
+    Moved,
+    /// The target is being discarded. Afterwards, the annotation is removed.
+    Aborting,
+}
+
+/// A move, as its source PV records it.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Move {
+    /// The current phase.
+    pub phase: Phase,
+    /// Identifies the command that drives the move. A later command takes over by replacing it.
+    pub run: String,
+    /// The name of the target PV.
+    pub target: String,
+    /// The target's node.
+    pub node: String,
+    /// The target's StorageClass.
+    pub class: String,
+    /// The new storage request, if it changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<String>,
+    /// From `Switching` on, the reclaim policy that the source had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// While `Switching`, the PVC to create.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claim: Option<Value>,
+}
+
+impl Move {
+    /// Reads the annotation of a PV, if it has one.
+    pub fn of(volume: &PersistentVolume) -> Option<serde_json::Result<Self>> {
+        annotation(volume, MOVE).map(serde_json::from_str)
+    }
+}
+
+/// Whether the PV is the target of an unfinished move.
+pub fn is_incoming(volume: &PersistentVolume) -> bool {
+    annotation(volume, INCOMING).is_some()
+}
+
+/// Returns the PVC UID that a target PV names while it is copied. No PVC has it, so the PV binds to none.
+pub fn placeholder_uid(target: &str) -> &str {
+    target.trim_start_matches("pvc-")
+}
+
+/// Returns the namespace and name of the PVC that is being replaced for this target PV. No other volume may be bound
+/// to a PVC of that name, whoever creates it, or its pods would start without their data.
+pub fn reserved_name(volume: &PersistentVolume) -> Option<(&str, &str)> {
+    let claim = api::volumes::claim_ref(volume).filter(|_| is_incoming(volume))?;
+    (claim.uid.as_deref() != Some(placeholder_uid(volume.metadata.name.as_ref()?))).then_some(())?;
+    Some((claim.namespace.as_ref()?, claim.name.as_ref()?))
+}
+
+/// Whether [`reserved_name`] is that of this PVC.
+pub fn reserves(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let own = claim.metadata.namespace.as_deref().zip(claim.metadata.name.as_deref());
+    own.is_some() && reserved_name(volume) == own
+}
+
+/// Returns why no pod may start with this PV, as a predicate of its PVC.
+pub fn hold(volume: &PersistentVolume) -> Option<String> {
+    let moving = || "is being moved; if `volumes move` was interrupted, run it again".to_owned();
+    if is_incoming(volume) {
+        return Some(moving());
+    }
+    match Move::of(volume)? {
+        Ok(Move { phase: Phase::Copying | Phase::Aborting, .. }) => None,
+        Ok(Move { phase: Phase::Moved, target, .. }) => Some(format!(
+            "has a PersistentVolume whose data was moved to {target}; to use the stale copy, remove its annotation {MOVE}"
+        )),
+        _ => Some(moving()),
+    }
+}
+
+/// The response of the operation `prepare`.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Space {
+    /// What the volume's files occupy.
+    pub used_bytes: u64,
+    /// What can still be written to the volume without filling it or causing evictions.
+    pub free_bytes: u64,
+}
+
+/// The state of one rsync run.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Progress {
+    /// The size of the files that were transferred so far.
+    pub bytes: u64,
+    /// The number of files that differed.
+    pub changes: u64,
+    /// The first lines of rsync's other output.
+    pub messages: Vec<String>,
+    /// Set in the last frame.
+    pub exit_code: Option<i32>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn pods_start_only_while_the_source_is_the_current_copy() {
+        let phase = |name: &str| json!({MOVE: json!({"phase": name}).to_string()});
+        for (annotations, is_held) in [
+            (json!({}), false),
+            (phase("Copying"), false),
+            (phase("Aborting"), false),
+            (phase("Paused"), true),
+            (phase("Switching"), true),
+            (phase("Moved"), true),
+            (phase("AddedLater"), true),
+            (json!({MOVE: "{"}), true),
+            (json!({INCOMING: "pvc-1"}), true),
+        ] {
+            let volume = from_value(json!({"metadata": {"annotations": annotations}})).expect("a PV");
+            assert_eq!(hold(&volume).is_some(), is_held, "{annotations}");
+        }
+    }
+}
