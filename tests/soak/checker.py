@@ -5,6 +5,7 @@ Every event has a `type` and a time `at`, in seconds. A `db` is one replica, as 
     ack      db, row, sent          PostgreSQL acknowledged a row that was sent no earlier than `sent`
     rows     db, rows, began        all rows, from a query that started at `began`
     volume   db, path, exists       the directory of the replica's PV, and whether it holds a database
+    move     db                     the replica's volume is being moved, so its path may change
     running  db, containers         the containers that run the replica at the same time
     reached  source, target, host   a probe on `source` connected to the "open" or "denied" pod on `host`
     repair   fault, dbs             a fault ended, so these replicas must accept writes again
@@ -49,13 +50,16 @@ def violations(history: Sequence[Event]) -> list[str]:
     for read in select(history, "rows"):
         if lost := {ack["row"] for ack in acks[read["db"]] if ack["at"] < read["began"]} - set(read["rows"]):
             found.append(f"{read['db']} lost {len(lost)} acknowledged rows, starting with row {min(lost)}")
-    for db, volumes in by_db(history, "volume").items():
-        original = volumes[0]["path"]
-        for volume in volumes:
-            if not volume["exists"]:
-                found.append(f"{db} lost its volume: {volume['path']} was erased")
-            if volume["path"] != original:
-                found.append(f"{db} lost its volume: {volume['path']} replaced {original}")
+    paths: dict[str, str] = {}
+    for event in history:
+        if event["type"] == "move":
+            paths.pop(event["db"], None)
+        elif event["type"] == "volume":
+            db, path = event["db"], event["path"]
+            if not event["exists"]:
+                found.append(f"{db} lost its volume: {path} was erased")
+            if paths.setdefault(db, path) != path:
+                found.append(f"{db} lost its volume: {path} replaced {paths[db]}")
     for event in select(history, "running"):
         if len(event["containers"]) > 1:
             found.append(f"{event['db']} ran twice at {event['at']:.0f} s: {', '.join(event['containers'])}")
@@ -78,7 +82,8 @@ def gaps(history: Sequence[Event], dbs: Sequence[str], kinds: Sequence[str]) -> 
     repaired = {repair["fault"] for repair in select(history, "repair")}
     found = [f"the fault {kind} was not completed" for kind in kinds if kind not in repaired]
     # systemd repairs a killed daemon at once, and an upgrade leaves nothing to repair.
-    lasting = [kind for kind in kinds if kind != "upgrade" and not kind.startswith("kill-")]
+    # Volume faults concern one workload, so they ask `why` instead.
+    lasting = [kind for kind in kinds if kind != "upgrade" and not re.search("^kill-|-volume$", kind)]
     diagnosed = {run["fault"] for run in select(history, "doctor")}
     found += [f"doctor did not run during {kind}" for kind in lasting if kind not in diagnosed]
     for kind in ("ack", "volume", "running"):

@@ -95,13 +95,13 @@ class Environment:
     def apply(self, manifest: str) -> None:
         self.machines.kubectl("apply -f -", manifest)
 
-    def add_database(self, name: str, hosts: Sequence[str]) -> str:
-        """Returns the manifest once every replica has acknowledged a row."""
+    def add_database(self, name: str, hosts: Sequence[str], replicas: int | None = None) -> str:
+        """Returns the manifest once every replica has acknowledged a row. By default, each host has one."""
         self.history.log(f"  creating the database {name}")
-        first_port = FIRST_PORT + len(self.ports)
-        manifest = workloads.database(name, hosts, first_port)
+        first_port, replicas = FIRST_PORT + len(self.ports), replicas or len(hosts)
+        manifest = workloads.database(name, hosts, first_port, replicas)
         self.apply(manifest)
-        for i in range(len(hosts)):
+        for i in range(replicas):
             self.ports[f"{name}/db-{i}"] = first_port + i
             self.observers.start(self.observers.write_rows, f"{name}/db-{i}", first_port + i, self.machines.addresses)
         self.settle()
@@ -147,7 +147,9 @@ class Environment:
             if nodes.get(db):
                 self.volumes[db] = nodes[db], (spec.get("local") or spec["hostPath"])["path"]
         for db, (host, path) in self.volumes.items():
-            exists = (self.machines.work / f"{host}/upper{path}/data/PG_VERSION").exists()
+            volume = self.machines.work / f"{host}/upper{path}"
+            # A limited volume is an image file.
+            exists = volume.is_file() or (volume / "data/PG_VERSION").exists()
             self.history.add("volume", db=db, path=f"{host}:{path}", exists=exists)
 
     def audit(self) -> None:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 import doctor
+import volume_faults
 import workloads
 from environment import Environment
 from machines import WAIT_SECONDS, Failure, eventually, require, shell
@@ -292,6 +293,8 @@ INJECTORS = {
     "new-address": new_address,
     "store-quota": store_quota,
     "fleet-upgrade": fleet_upgrade,
+    "full-volume": volume_faults.fill,
+    "move-volume": volume_faults.move,
 }
 
 

@@ -14,8 +14,10 @@ CONTROL_PLANE_UNITS = (
     "kube-dashboard", "kube-virtual-ip",
 )  # fmt: skip
 ONCE = ("upgrade", "restore", "fleet-upgrade")
+VOLUME_KINDS = ("full-volume", "move-volume")
 KINDS = (
     *ONCE, "partition", "partition-all", "reboot", "power-cut", "drain", "full-disk", "new-address", "store-quota",
+    *VOLUME_KINDS,
     *(f"kill-{unit}" for unit in NODE_UNITS + CONTROL_PLANE_UNITS),
 )  # fmt: skip
 
@@ -51,6 +53,9 @@ def draw(kind: str, rng: random.Random) -> Fault:
         case "store-quota":
             # The host on which the operator recovers the store.
             return Fault(kind, some(CONTROL_PLANES, 1), rng.randint(20, 70))
+        case "full-volume" | "move-volume":
+            # The volume is on either worker.
+            return Fault(kind, WORKERS, rng.randint(20, 40))
         case "fleet-upgrade":
             # All hosts are upgraded. This one loses power during its turn.
             return Fault(kind, some(HOSTS, 1), rng.randint(5, 60))

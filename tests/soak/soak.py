@@ -14,10 +14,11 @@ import checker
 import doctor
 import faults
 import offline
+import volume_faults
 from environment import Environment
 from machines import Machines, require, shell
 from observers import History
-from schedule import KINDS, Fault, plan
+from schedule import KINDS, VOLUME_KINDS, Fault, plan
 from workloads import Images
 
 CLONE_NEWNS = 0x20000
@@ -91,6 +92,9 @@ def run(args: argparse.Namespace, env: Environment) -> list[str]:
         deadline = history.now() + 60 * args.minutes
         required, more = plan(args.seed, args.only)
         for fault in itertools.chain(required, itertools.takewhile(lambda _: history.now() < deadline, more)):
+            # The old release has no limited volumes. After the upgrade, one goes through all other faults too.
+            if fault.kind != "upgrade" and set(args.only) & set(VOLUME_KINDS):
+                volume_faults.ensure_database(env)
             run_fault(env, fault, reported)
         env.observers.stop()
         env.audit()

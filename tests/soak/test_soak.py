@@ -46,6 +46,11 @@ class Checker(unittest.TestCase):
                 [found] = violations(history)
                 self.assertIn(message, found)
 
+    def test_only_a_move_of_that_replica_changes_its_path_once(self):
+        other = {"type": "volume", "at": 321, "db": DB, "path": "/other", "exists": True}
+        for db, after, count in [(DB, [other], 0), ("late/db-0", [other], 1), (DB, [other, GOOD[7]], 1)]:
+            self.assertEqual(len(violations([*GOOD, {"type": "move", "at": 320, "db": db}, *after])), count)
+
     def test_a_row_acknowledged_during_a_read_needs_another_read(self):
         history = changed(6, rows=[1], began=309)
         self.assertEqual(violations(history), [])

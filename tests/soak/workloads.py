@@ -9,6 +9,8 @@ from images import BUSYBOX, file, text
 from stand_ins import StandIns, directory, link, program
 
 POSTGRES = Path("/usr/lib/postgresql/15")
+# The namespace of the database that has a limited volume.
+LIMITED = "limited"
 # Like the usual PostgreSQL images, this creates a new database if the volume is empty.
 DATABASE = f"""set -e
 if [ ! -d /volume/data ]; then
@@ -57,8 +59,9 @@ def namespace(name: str) -> str:
     return f"---\napiVersion: v1\nkind: Namespace\nmetadata: {{name: {name}}}\n"
 
 
-def database(name: str, hosts: Sequence[str], first_port: int) -> str:
-    """A StatefulSet with an independent database on each host, and a node port for each replica."""
+def database(name: str, hosts: Sequence[str], first_port: int, replicas: int) -> str:
+    """A StatefulSet with at most one independent database on each host, and a node port for each replica."""
+    storage_class, size = ("local-limited", "256Mi") if name == LIMITED else ("null", "1Gi")
     services = "".join(
         f"""---
 apiVersion: v1
@@ -69,14 +72,14 @@ spec:
   selector: {{statefulset.kubernetes.io/pod-name: db-{i}}}
   ports: [{{port: 5432, nodePort: {first_port + i}}}]
 """
-        for i in range(len(hosts))
+        for i in range(replicas)
     )
     return f"""{namespace(name)}{services}---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{name: db, namespace: {name}}}
 spec:
-  replicas: {len(hosts)}
+  replicas: {replicas}
   podManagementPolicy: Parallel
   selector: {{matchLabels: {{app: db}}}}
   template:
@@ -105,7 +108,10 @@ spec:
         volumeMounts: [{{name: data, mountPath: /volume}}]
   volumeClaimTemplates:
   - metadata: {{name: data}}
-    spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 1Gi}}}}}}
+    spec:
+      accessModes: [ReadWriteOnce]
+      storageClassName: {storage_class}
+      resources: {{requests: {{storage: {size}}}}}
 """
 
 

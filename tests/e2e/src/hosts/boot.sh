@@ -37,6 +37,9 @@ done <<<"$hierarchies"
 mount -t tmpfs -o mode=755 tmpfs run
 mount -t tmpfs -o mode=755 tmpfs dev
 for device in null zero full random urandom tty; do cp -a "/dev/$device" dev/; done
+# For limited volumes. In a container, systemd leaves this machine's loop devices alone.
+mknod -m 600 dev/loop-control c 10 237
+for number in {0..63}; do mknod -m 600 "dev/loop$number" b 7 "$number"; done
 mkdir dev/pts
 mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx

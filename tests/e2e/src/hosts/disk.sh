@@ -9,7 +9,7 @@ mirror="$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -
 # SELinux is inactive unless a case boots the machine with it.
 mmdebstrap --quiet --variant=apt --hook-dir=/usr/share/mmdebstrap/hooks/file-mirror-automount \
     --include="linux-image-amd64,systemd-sysv,udev,dbus,kmod,apparmor,procps,nfs-kernel-server,docker.io,systemd-resolved,busybox-static" \
-    ${package:+"--include=$package" "--include=tcpdump,selinux-policy-default,policycoreutils"} \
+    ${package:+"--include=$package" "--include=tcpdump,selinux-policy-default,policycoreutils,e2fsprogs,postgresql-15"} \
     bookworm "$root" "deb $mirror bookworm main"
 cd "$root"
 cp "$(realpath "$(command -v kubectl)")" usr/local/bin/kubectl
@@ -19,7 +19,7 @@ rm -f etc/resolv.conf && : >etc/resolv.conf
 [ -z "$package" ] || cp "$dir"/coxswain-*.tar.gz* root
 # Only the local-cluster case starts these.
 chroot . systemctl --quiet disable docker.service docker.socket
-chroot . systemctl --quiet mask systemd-resolved
+chroot . systemctl --quiet mask systemd-resolved postgresql
 cat >etc/systemd/network/eth0.network <<'END'
 [Match]
 Name=eth0

@@ -19,6 +19,7 @@ mod inventory;
 mod kernel;
 mod kubespray;
 mod lease_store;
+mod limited_volume;
 mod living;
 mod load;
 mod machine;
@@ -188,6 +189,7 @@ pub const MACHINE: &[Case] = cases![
     wireguard::wireguard_keeps_network_policy,
     wireguard::wireguard_blocks_the_traffic_that_it_cannot_encrypt,
     wireguard::wireguard_is_removed_by_a_rollback_and_a_reset,
+    limited_volume::limited_volumes_grow_online_and_survive_a_power_cut,
     selinux::selinux_is_enforced_while_the_installer_serves_a_deployment,
 ];
 
