@@ -36,7 +36,7 @@ fn query(h: &Hosts, sql: &str) -> anyhow::Result<String> {
 
 /// Inserts consecutive rows, and prints each one after its commit.
 fn start_writer() -> anyhow::Result<Background> {
-    let statements = r#"seq 1000000 | sed "s/.*/insert into ledger values (&, repeat('x', 1500));\n\\echo &/""#;
+    let statements = r#"seq 1000000 | sed "s/.*/insert into ledger values (&, repeat('x', 1500)); select &;/""#;
     let mut writer = Command::new("bash");
     writer.args(["-c", &format!("exec {} < <({statements})", psql())]);
     Background::start(writer)
