@@ -85,6 +85,12 @@ kubectl taint node node-2 reserved-
 kubectl create pdb db --selector app=db --min-available 1
 refuses 'cannot evict' coxswain volumes move default/data-db-0 --to-node node-2
 kubectl delete pdb db
+kubectl create quota low --hard requests.storage=1Mi
+eventually refuses 'ResourceQuota low' coxswain volumes move default/data-db-0 --to-node node-2 --dry-run
+kubectl delete quota low
+touch "$data"/dir/{1..2100}
+refuses 'files, but its new volume' coxswain volumes move default/data-db-0 --to-class local-limited --size 32Mi
+rm "$data"/dir/{1..2100} && before="$(describe "$data")"
 # A kubelet serves only volumes that are being moved.
 refuses conflict kubectl create --raw "/api/v1/nodes/node-1/proxy/localVolumes/$(pv wal-db-0)/prepare" -f /dev/null
 [[ $(field pod/db-0 .metadata.uid) == "$uid" ]]
@@ -112,6 +118,7 @@ eventually is_on db-0 node-2
 kubectl patch pvc v-small-0 -p '{"spec": {"resources": {"requests": {"storage": "48Mi"}}}}'
 FAILPOINTS='volume-move-Delete=return' refuses 'replacing the PVC' coxswain volumes move default/v-small-0 --to-class local
 refuses NotFound kubectl get pvc v-small-0
+prints Incoming coxswain volumes list
 claim v-small-0
 eventually prints Bound field pvc/v-small-0 .status.phase
 refuses 'without --abort' coxswain volumes move default/v-small-0 --abort
@@ -119,11 +126,21 @@ coxswain volumes move default/v-small-0 --delete-source
 eventually prints rows inside small-0 'cat /v/table'
 [[ $(field pvc/v-small-0 .spec.storageClassName) == local ]]
 
+# The volumes of a stopped workload stay together too.
+kubectl scale statefulset db --replicas 0 && kubectl wait --for=delete pod/db-0
+prints 'Would move PVC default/wal-db-0' coxswain volumes move default/data-db-0 --to-node node-1 --dry-run
 coxswain volumes move --from-node node-2 --to-node node-1 --to-class local --delete-source
+kubectl scale statefulset db --replicas 1
 eventually is_on db-0 node-1
 data="$cluster/volumes/$(pv data-db-0)"
 after="$(describe "$data")"
 diff <(echo "$before") <(echo "$after")
 (($(du -sm "$data" | cut -f1) < 25))
-eventually has_volumes 3
+
+# A PVC is deleted while its move is interrupted.
+FAILPOINTS='volume-move-copy=return' refuses copying coxswain volumes move default/v-small-0 --to-node node-2
+old="$(pv v-small-0)"
+kubectl delete statefulset small && kubectl delete pvc v-small-0 && kubectl wait --for=delete "pv/$old" --timeout=90s
+prints 'Deleted the partial copy' coxswain volumes move default/v-small-0 --abort
+eventually has_volumes 2
 prints 'PVC default/data-db-0' coxswain node remove node-1

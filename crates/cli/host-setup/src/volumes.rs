@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use local_volumes::moves::{INCOMING, MOVE};
 use local_volumes::{CLAIM_LINKS, LEGACY_RECORDS, RECORDS, Record};
 use serde_json::Value;
 
@@ -44,7 +45,7 @@ pub struct Volume {
     record: Record,
     /// The directory on this host.
     pub host_path: PathBuf,
-    /// The PV's phase, [`ORPHANED`], [`IN_USE`] or [`MISSING`].
+    /// The PV's phase or its part in a move, [`ORPHANED`], [`IN_USE`] or [`MISSING`].
     pub state: String,
 }
 
@@ -169,6 +170,10 @@ fn state<'a>(path: &Path, exists: bool, live: &'a [Value]) -> Option<&'a str> {
         named.any(|named| Path::new(named).starts_with(path))
     };
     match live.iter().find(refers) {
+        Some(volume) if exists && api::meta::annotation(volume, INCOMING).is_some() => Some("Incoming"),
+        Some(volume) if exists && api::meta::annotation(volume, MOVE).is_some() => {
+            Some(if volume["status"]["phase"] == "Bound" { "Moving" } else { "OldCopy" })
+        }
         Some(volume) if exists => volume["status"]["phase"].as_str().or(Some("Pending")),
         Some(_) => Some(MISSING),
         None => exists.then_some(ORPHANED),

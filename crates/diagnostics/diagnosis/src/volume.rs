@@ -46,6 +46,11 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
         match cx.get(PVC, namespace, &name) {
             Lookup::Found(claim) if claim.is_deleted() => _ = cx.follow(&claim),
             Lookup::Found(claim) => _ = cx.within(&claim, &mut |cx| check_for_pod(cx, &claim, pod)),
+            Lookup::Missing if is_being_replaced(cx, namespace, &name) => {
+                cx.report(Cause::VolumeFailed, &format!("PVC {name} is being replaced by a volume move")).fix(&format!(
+                    "Wait for the move. If its command has ended, run `kubeadm volumes move {namespace}/{name}` to finish it."
+                ));
+            }
             Lookup::Missing => {
                 let events = Events::of(cx, pod);
                 missing::report(cx, Cause::MissingPVC, PVC, namespace, &name)
@@ -57,6 +62,14 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
             Lookup::Unchecked => {}
         }
     }
+}
+
+fn is_being_replaced(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> bool {
+    let reserves = |volume: &Value| {
+        volume.text("/spec/claimRef/name") == name
+            && decode(volume).is_ok_and(|it| local_volumes::moves::reserved_name(&it) == Some((namespace, name)))
+    };
+    cx.select(PV.within(""), &reserves).is_some_and(|found| !found.is_empty())
 }
 
 /// Describes the nodes to which a pod's bound volumes tie it.

@@ -126,6 +126,10 @@ pub struct Space {
     pub used_bytes: u64,
     /// What can still be written to the volume without filling it or causing evictions.
     pub free_bytes: u64,
+    /// The number of files and directories in the volume.
+    pub files: u64,
+    /// How many it can have, or 0 if that is not known.
+    pub max_files: u64,
 }
 
 /// The state of one rsync run.

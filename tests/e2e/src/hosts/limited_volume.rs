@@ -65,11 +65,10 @@ pub fn limited_volumes_grow_online_and_survive_a_power_cut(h: &Hosts) -> anyhow:
     std::fs::write(h.shared().join("postgres.yaml"), manifest)?;
     h.sh("cp-1", "kubectl apply -f /mnt/shared/postgres.yaml")?;
     query(h, "create table if not exists ledger (id bigint primary key, pad text)")?;
-    h.sh(NAME, "sync")?;
+    h.refused(NAME, &format!("({ENTER}; fallocate -l 200M filler; status=$?; rm filler; sync; exit $status)"))?;
 
     let (writer, container) = (start_writer()?, h.awaits("cp-1", &format!("{CONTAINER} | grep ."))?);
     await_rows(&writer, 100)?;
-    h.refused(NAME, &format!("({ENTER}; fallocate -l 200M filler; status=$?; rm filler; exit $status)"))?;
     h.sh("cp-1", EXPAND)?;
     h.sh(NAME, &format!("{ENTER}; fallocate -l 200M filler"))?;
     await_rows(&writer, 100)?;

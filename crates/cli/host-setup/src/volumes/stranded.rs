@@ -19,7 +19,8 @@ pub fn warn_of_stranded(api: anyhow::Result<Api>, node: &str, command: &str) {
         Ok(lines) if lines.is_empty() => {}
         Ok(lines) => eprintln!(
             "warning: removing {node} strands these volumes; their data stays on its disk:\n  {}\nTo keep using those of \
-             the built-in StorageClasses, run `{command} volumes move --from-node {node}` while the node is in the cluster.",
+             the built-in StorageClasses, run `{command} volumes move --from-node {node}`. If the node is gone by then, \
+             first add it again under the same name.",
             lines.join("\n  ")
         ),
         Err(error) => eprintln!("warning: failed to list the volumes of {node}: {error:#}"),

@@ -120,6 +120,14 @@ interrupted volume move:
     - PersistentVolume/v:
         metadata:
           annotations: {pv.kubernetes.io/provisioned-by: coxswain.io/local, local.coxswain.io/move: '{"phase": "Paused"}'}
+volume move interrupted without a PVC:
+  expect: VolumeFailed
+  prints: ['run `kubeadm volumes move ns/data` to finish it']
+  objects:
+    - Claiming/p: {}
+    - PersistentVolume/v:
+        metadata: {annotations: {local.coxswain.io/incoming: old}}
+        spec: {claimRef: {namespace: ns, name: data}}
 no controller manager:
   expect: NoController
   objects:

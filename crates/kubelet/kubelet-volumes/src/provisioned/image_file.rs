@@ -144,7 +144,10 @@ pub fn grow(limits: &Limits, path: &Path, capacity: u64) -> Result<()> {
     // After a power cut, the file system must not be larger than its file.
     mounted.file.sync_all().map_err(describe(path))?;
     run(Command::new("losetup").arg("--set-capacity").arg(&mounted.device), 0)?;
-    let grown = run(Command::new("resize2fs").arg(&mounted.device), 0);
+    let grown = run(Command::new("resize2fs").arg(&mounted.device), 0).map_err(|error| {
+        let advice = "a kubelet that lacks CAP_SYS_RESOURCE; use `volumes move --size` instead";
+        if error.contains("Permission denied") { advice.to_owned() } else { error }
+    });
     fill_holes(&mounted.file, path).and(grown.map(drop))
 }
 

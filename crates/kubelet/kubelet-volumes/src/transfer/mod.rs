@@ -116,10 +116,12 @@ impl<'a> Volume<'a> {
         self.record().await?;
         let (limits, record) = (Limits::of(self.settings), self.record.clone());
         let measure = move |view: View| {
-            let mut space = Space::default();
-            space.used_bytes = disk::walk(&view.data()).bytes;
+            let (mut space, used, disk) = (Space::default(), disk::walk(&view.data()), Disk::at(&view.data()));
+            (space.used_bytes, space.files) = (used.bytes, used.inodes);
+            space.max_files =
+                disk.as_ref().filter(|disk| disk.inodes > 0).map_or(0, |disk| used.inodes + disk.inodes_free);
             space.free_bytes = match record.is_limited {
-                true => Disk::at(&view.data()).map_or(0, |disk| disk.available_bytes),
+                true => disk.map_or(0, |disk| disk.available_bytes),
                 false => limits.free_bytes(&record.path)?,
             };
             Ok(space)

@@ -33,6 +33,7 @@ fn measure(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
     let target: Space = kubelets.call(&job.state.node, &job.state.target, "prepare")?;
     let room = target.used_bytes.saturating_add(target.free_bytes);
     let is_limited = job.target.as_ref().is_some_and(local_volumes::limited::is_limited);
+    let advice = if is_limited { "; pass a larger --size" } else { "" };
     ensure!(
         source.used_bytes <= room,
         "PVC {} holds {}, but its new volume on {} has room for only {}{}",
@@ -40,7 +41,17 @@ fn measure(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
         format_bytes(source.used_bytes),
         job.state.node,
         format_bytes(room),
-        if is_limited { "; pass a larger --size" } else { "" }
+        advice
+    );
+    // A file system without a fixed number of inodes reports none.
+    ensure!(
+        target.max_files == 0 || source.files <= target.max_files,
+        "PVC {} holds {} files, but its new volume on {} has room for only {}{}",
+        job.key,
+        source.files,
+        job.state.node,
+        target.max_files,
+        advice
     );
     Ok(source.used_bytes)
 }
@@ -71,6 +82,10 @@ fn pass(kubelets: &Kubelets, job: &Job<'_>, kind: &str, list: &[u8], total: Opti
 
 fn expect(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Progress> {
     let code = progress.exit_code.unwrap_or(-1);
+    ensure!(
+        code == 0 || tolerated.contains(&code) || !progress.messages.iter().any(|line| line.contains("No space left")),
+        "the new volume is full; free space on its node, or pass --abort and move again with a larger --size"
+    );
     // The messages contain file names, which pods choose.
     let messages =
         String::from_iter(progress.messages.iter().map(|line| format!("\n  {}", line.replace(char::is_control, "?"))));

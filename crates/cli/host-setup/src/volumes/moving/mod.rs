@@ -4,12 +4,14 @@
 //! order of the steps.
 
 mod copy;
+mod groups;
 mod kubelets;
 mod manifests;
 mod objects;
 mod placement;
 mod pods;
 mod preflight;
+mod quota;
 mod state;
 mod switch;
 
@@ -50,10 +52,10 @@ pub struct Options {
     /// Delete pods instead of evicting them, which ignores PodDisruptionBudgets
     #[arg(long)]
     disable_eviction: bool,
-    /// Move even if a pod has no controller to recreate it, or does not fit on the new node
+    /// Move even if a pod has no controller, belongs to a Job, or does not fit on the new node
     #[arg(long)]
     force: bool,
-    /// Run the checks and print the moves, without changing anything
+    /// Run the checks and print the moves, without changing anything. The data is not measured
     #[arg(long)]
     dry_run: bool,
     /// Cancel unfinished moves, and delete their partial copies
@@ -72,22 +74,22 @@ fn object_name(text: &str) -> Result<String, String> {
 }
 
 fn size(text: &str) -> Result<String, String> {
-    let is_valid = local_volumes::bytes(text).is_some_and(|bytes| bytes > 0);
-    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected a positive quantity, such as 10Gi".to_owned())
+    let is_valid = local_volumes::bytes(text).is_some_and(|bytes| bytes >= 1 << 20);
+    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected a quantity of at least 1Mi, such as 10Gi".to_owned())
 }
 
 /// Runs the command, and returns its output as JSON and as text. A group that fails does not stop the others.
 pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
     let _failpoints = fail::FailScenario::setup();
     let named = match &options.from_node {
-        Some(node) => preflight::claims_on(api, node)?,
+        Some(node) => preflight::claims_on(api, node, options.abort)?,
         None => BTreeSet::from_iter(options.claims.iter().cloned()),
     };
     let kubelets = Kubelets::new(api)?;
     let mut mover = Mover { api, options, kubelets: &kubelets, named: &named, results: Vec::new() };
     let (mut left, mut failures) = (named.clone(), Vec::new());
     while let Some(key) = left.pop_first() {
-        let group = pods::group_of(api, &key)?;
+        let group = groups::group_of(api, &key)?;
         left.retain(|other| !group.contains(other));
         failures.extend(mover.group(&group).with_context(|| format!("failed to move PVC {key}")).err());
         if kubelets.is_interrupted() {
@@ -118,6 +120,10 @@ impl<'a> Mover<'a> {
     fn group(&mut self, group: &BTreeSet<String>) -> anyhow::Result<()> {
         let settled = self.settle(group)?;
         if self.options.abort {
+            for name in state::discard_abandoned(self.api, group)? {
+                let line = format!("Deleted the partial copy {name}, whose source is gone");
+                self.results.push((json!({"result": "cancelled", "volume": name}), line));
+            }
             return Ok(());
         }
         let mut jobs = preflight::plan(self.api, self.options, self.named, group, settled)?;
@@ -137,6 +143,9 @@ impl<'a> Mover<'a> {
         }
         let paused = self.copy_and_commit(&mut jobs).map_err(|error| {
             jobs.iter_mut().filter(|job| job.state.phase == Phase::Paused).for_each(|job| drop(job.resume()));
+            if error.to_string().contains("has taken over") {
+                return error;
+            }
             anyhow!("{error:#}\nNo data was lost. Run the command again to continue, or with --abort to cancel")
         })?;
         jobs.iter_mut().try_for_each(|job| self.finish(job))?;
@@ -187,18 +196,23 @@ impl<'a> Mover<'a> {
         let finished = switch::run(self.kubelets, job).and_then(|()| job.retire(self.options.delete_source));
         finished.context("the copy is verified, but pods cannot start until you run the command again")?;
         let policy = r#"'{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'"#;
-        let note = match self.options.delete_source {
+        let mut note = match self.options.delete_source {
             true => String::new(),
             false => {
                 format!("\nThe old copy is kept. To delete it: kubectl patch pv {} -p {policy}", job.source_name())
             }
         };
+        let old_class = job.source.spec.as_ref().and_then(|spec| spec.storage_class_name.as_ref());
+        if job.state.size.is_some() || old_class != Some(&job.state.class) {
+            note += "\nIf a manifest or chart defines this PVC, update its class and size there too.";
+        }
         self.report(job, "Moved", note);
         Ok(())
     }
 
     fn report(&mut self, job: &Job<'_>, result: &str, note: String) {
-        let Move { target, node, class, .. } = &job.state;
+        let Move { target, node, class, size, .. } = &job.state;
+        let size = size.as_ref().map(|size| format!(", size {size}")).unwrap_or_default();
         let state = if self.options.dry_run {
             "planned"
         } else if job.state.phase == Phase::Moved {
@@ -208,7 +222,7 @@ impl<'a> Mover<'a> {
         };
         let object = json!({"claim": job.key, "result": state, "source": job.source_name(),
             "sourceNode": job.source_node(), "volume": target, "node": node, "storageClass": class});
-        let line = format!("{result} PVC {} from {} to {node}, class {class}{note}", job.key, job.source_node());
+        let line = format!("{result} PVC {} from {} to {node}, class {class}{size}{note}", job.key, job.source_node());
         self.results.push((object, line));
     }
 }

@@ -3,21 +3,26 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use api::meta;
+use api::selector::Selector;
 use serde_json::{Value, json};
 
 use super::Options;
 use super::objects::{self, checkpoint, say};
-use crate::rest::{Api, each};
+use crate::rest::{Api, each, has_condition};
 
 /// How long a pod may take to go after its grace period.
 const STOP_PATIENCE: Duration = Duration::from_secs(120);
 
-/// Returns the keys of the PVCs that a pod names. Those of its ephemeral volumes end with the pod.
+/// Returns the PVCs that a pod or a template names. Those of its ephemeral volumes end with the pod.
+pub fn claim_names(pod: &Value) -> impl Iterator<Item = &str> {
+    each(&pod["spec"]["volumes"]).filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str())
+}
+
+/// Like [`claim_names`], as `NAMESPACE/NAME`.
 pub fn claims(pod: &Value) -> impl Iterator<Item = String> {
-    let names = each(&pod["spec"]["volumes"]).filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str());
-    names.map(|name| format!("{}/{name}", meta::namespace(pod)))
+    claim_names(pod).map(|name| format!("{}/{name}", meta::namespace(pod)))
 }
 
 pub fn is_finished(pod: &Value) -> bool {
@@ -36,42 +41,53 @@ fn path(pod: &Value) -> String {
     format!("/api/v1/namespaces/{}/pods/{}", meta::namespace(pod), meta::name(pod))
 }
 
-fn select(api: &Api, claim: &str, is_wanted: impl Fn(&Value) -> bool) -> anyhow::Result<Vec<Value>> {
-    let (namespace, mut found) = (claim.split('/').next().unwrap_or_default(), Vec::new());
+/// Returns the unfinished pods that use any of these PVCs, which are in one namespace.
+pub fn users(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
+    let mut found = Vec::new();
+    let Some((namespace, _)) = keys.first().and_then(|key| key.split_once('/')) else { return Ok(found) };
     objects::for_each(api, &format!("/api/v1/namespaces/{namespace}/pods"), |pod| {
-        found.extend((!is_finished(pod) && is_wanted(pod)).then(|| pod.clone()));
+        found.extend((!is_finished(pod) && claims(pod).any(|key| keys.contains(&key))).then(|| pod.clone()));
         Ok(())
     })?;
     Ok(found)
 }
 
-/// Returns the unfinished pods that use any of these PVCs, which are in one namespace.
-pub fn users(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
-    keys.first().map_or(Ok(Vec::new()), |first| select(api, first, |pod| claims(pod).any(|key| keys.contains(&key))))
-}
-
-/// Returns a PVC and those that pods use together with it, directly or through others.
-pub fn group_of(api: &Api, key: &str) -> anyhow::Result<BTreeSet<String>> {
-    let mut group = BTreeSet::from([key.to_owned()]);
-    let mut pods = select(api, key, |pod| claims(pod).nth(1).is_some())?;
-    while let Some(index) = pods.iter().position(|pod| claims(pod).any(|key| group.contains(&key))) {
-        group.extend(claims(&pods.swap_remove(index)));
-    }
-    Ok(group)
-}
-
 /// Fails if stopping these pods would lose one, or would be refused.
 pub fn check(api: &Api, options: &Options, pods: &[Value]) -> anyhow::Result<()> {
-    for pod in pods.iter().filter(|pod| node(pod).is_some() && !meta::is_deleting(pod)) {
-        ensure!(
-            options.force || meta::controller(pod).is_some(),
-            "pod {} has no controller, so nothing would recreate it; delete it first, or pass --force",
-            key(pod)
-        );
+    let running = Vec::from_iter(pods.iter().filter(|pod| node(pod).is_some() && !meta::is_deleting(pod)));
+    for pod in &running {
+        if let Some(why) = loss(pod).filter(|_| !options.force) {
+            bail!("pod {} {why}; wait for it to end or delete it, or pass --force", key(pod));
+        }
         if !options.disable_eviction {
             evict(api, pod, "?dryRun=All")?;
         }
     }
+    let Some(first) = running.first().filter(|_| !options.disable_eviction) else { return Ok(()) };
+    let budgets = format!("/apis/policy/v1/namespaces/{}/poddisruptionbudgets", meta::namespace(first));
+    objects::for_each(api, &budgets, |budget| check_budget(budget, &running))
+}
+
+/// Returns why a pod may not return after an eviction.
+fn loss(pod: &Value) -> Option<&'static str> {
+    let mut owners = each(&pod["metadata"]["ownerReferences"]);
+    match owners.find(|owner| owner["controller"] == true) {
+        None => Some("has no controller, so nothing would recreate it"),
+        Some(owner) if owner["kind"] == "Job" => Some("belongs to a Job, which would count its eviction as a failure"),
+        Some(_) => None,
+    }
+}
+
+/// A dry run tries one eviction at a time, but all pods must be down together.
+fn check_budget(budget: &Value, pods: &[&Value]) -> anyhow::Result<()> {
+    let selector = Selector::from_value(&budget["spec"]["selector"])?;
+    let counts = |pod: &&&Value| has_condition(pod, "Ready") && selector.matches_by(|name| meta::label(pod, name));
+    let (needed, allowed) = (pods.iter().filter(counts).count(), budget["status"]["disruptionsAllowed"].as_u64());
+    ensure!(
+        needed as u64 <= allowed.unwrap_or_default(),
+        "{needed} pods must stop together, which PodDisruptionBudget {} forbids (--disable-eviction ignores it)",
+        meta::name(budget)
+    );
     Ok(())
 }
 
@@ -114,4 +130,24 @@ pub fn delete_misplaced(api: &Api, claim: &str, new_node: &str) -> anyhow::Resul
     let pods = users(api, &BTreeSet::from([claim.to_owned()]))?;
     let mut misplaced = pods.iter().filter(|pod| node(pod).is_some_and(|name| name != new_node));
     misplaced.try_for_each(|pod| api.delete_uid(&path(pod), meta::uid(pod)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_budget_must_allow_all_evictions_at_once() {
+        let pod = |app: &str, ready: &str| json!({"metadata": {"labels": {"app": app}}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+        let budget = json!({"spec": {"selector": {"matchLabels": {"app": "a"}}}, "status": {"disruptionsAllowed": 1}});
+        for (second, is_allowed) in [(pod("a", "True"), false), (pod("a", "False"), true), (pod("b", "True"), true)] {
+            assert_eq!(check_budget(&budget, &[&pod("a", "True"), &second]).is_ok(), is_allowed, "{second}");
+        }
+    }
+
+    #[test]
+    fn only_pods_that_are_replaced_without_harm_are_evicted() {
+        let owned = |kind: &str| json!({"metadata": {"ownerReferences": [{"kind": kind, "controller": true}]}});
+        assert_eq!([json!({}), owned("Job"), owned("ReplicaSet")].map(|pod| loss(&pod).is_some()), [true, true, false]);
+    }
 }

@@ -14,18 +14,22 @@ use serde_json::json;
 
 use super::objects::{self, claim_key, claim_path, say};
 use super::state::Job;
-use super::{Options, manifests, placement, pods};
+use super::{Options, manifests, placement, pods, quota};
 use crate::rest::{Api, has_condition};
 use crate::volumes::VOLUMES;
 
 const PROTECTION: &str = "kubernetes.io/pvc-protection";
 
-/// Returns the PVCs whose built-in volumes are on a node.
-pub fn claims_on(api: &Api, node: &str) -> anyhow::Result<BTreeSet<String>> {
+/// Returns the PVCs whose built-in volumes are on a node. An abort also concerns those that are being copied there.
+pub fn claims_on(api: &Api, node: &str, aborts: bool) -> anyhow::Result<BTreeSet<String>> {
     let mut keys = BTreeSet::new();
     for volume in objects::list::<PersistentVolume>(api, VOLUMES)? {
         let is_here = local_volumes::is_provisioned(&volume) && node_name(&volume) == Some(node);
-        let Some(key) = claim_key(&volume).filter(|_| is_here && !moves::is_incoming(&volume)) else { continue };
+        let Some(key) = claim_key(&volume).filter(|_| is_here) else { continue };
+        if moves::is_incoming(&volume) {
+            keys.extend(aborts.then_some(key));
+            continue;
+        }
         let name = volume.metadata.name.as_deref().unwrap_or_default();
         match (Move::of(&volume), objects::bound(api, &key)?.filter(|(claim, _)| volume_name(claim) == name)) {
             (Some(Ok(Move { phase: Phase::Moved, .. })), None) => {}
@@ -79,10 +83,11 @@ impl Member {
     }
 
     fn ensure_same(&self, is_same: bool, earlier: &Move) -> anyhow::Result<()> {
-        let Move { node, class, .. } = earlier;
+        let Move { node, class, size, .. } = earlier;
+        let size = size.as_ref().map(|size| format!(", size {size}")).unwrap_or_default();
         ensure!(
             is_same,
-            "PVC {} is already moving to {node}, class {class}; finish that move, or pass --abort",
+            "PVC {} is already moving to {node}, class {class}{size}; finish that move, or pass --abort",
             self.key
         );
         Ok(())
@@ -157,6 +162,7 @@ pub fn plan<'a>(
         None => choose(&nodes, options.from_node.as_deref(), room)?,
     };
     pods::check(api, options, &users)?;
+    check_quotas(api, &members)?;
     let job = |(mut member, class): (Member, StorageClass)| {
         let name = chosen.metadata.name.clone().unwrap_or_default();
         member.ensure_same(!member.is_resumed || member.state.node == name, &member.state)?;
@@ -250,20 +256,24 @@ fn check_member(api: &Api, member: &Member, nodes: &[Node]) -> anyhow::Result<St
     Ok(class)
 }
 
+fn check_quotas(api: &Api, members: &[Member]) -> anyhow::Result<()> {
+    let namespace = members.first().and_then(|member| member.claim.metadata.namespace.as_deref()).unwrap_or_default();
+    let replacements = Vec::from_iter(members.iter().map(|member| {
+        let old = (class_of(&member.claim), local_volumes::request(&member.claim).unwrap_or_default());
+        [old, (&*member.state.class, member.bytes())]
+    }));
+    objects::for_each(api, &format!("/api/v1/namespaces/{namespace}/resourcequotas"), |it| {
+        quota::check(it, &replacements)
+    })
+}
+
 /// Tries to create the new objects in a dry run. If admission refused the PVC later, its pods would stay paused.
 fn check_admission(api: &Api, member: &Member, target: &PersistentVolume) -> anyhow::Result<()> {
     let (path, state) = (claim_path(&member.key), &member.state);
     let claim = manifests::claim(&json!(member.claim), state);
-    let grows = Some(member.bytes()) > local_volumes::request(&member.claim);
-    let is_harmless = |error: &anyhow::Error| match error.to_string().split_once("exceeded quota") {
-        // The old PVC still counts, except against the quota of another class.
-        Some((_, what)) => {
-            let is_new_class =
-                state.class != class_of(&member.claim) && what.contains(&format!("{}.storageclass.", state.class));
-            !is_new_class && !grows
-        }
-        None => error.to_string().contains("already exists"),
-    };
+    // The old PVC has the same name, and still counts against quotas.
+    let is_harmless =
+        |error: &anyhow::Error| ["already exists", "exceeded quota"].iter().any(|it| error.to_string().contains(it));
     for (list, object) in [(path.rsplit_once('/').unwrap_or_default().0, claim), (VOLUMES, json!(target))] {
         if let Some(error) = api.post(&format!("{list}?dryRun=All"), &object).err().filter(|error| !is_harmless(error))
         {

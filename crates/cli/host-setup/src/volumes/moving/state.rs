@@ -44,6 +44,27 @@ pub fn unfinished<'a>(api: &'a Api, keys: &BTreeSet<String>) -> anyhow::Result<V
     Ok(jobs)
 }
 
+/// Has nodes delete the partial copies of these PVCs whose source PV is gone, and returns their names.
+pub fn discard_abandoned(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<String>> {
+    let (volumes, mut names) = (objects::list::<PersistentVolume>(api, VOLUMES)?, Vec::new());
+    for target in volumes.iter().filter(|volume| claim_key(volume).is_some_and(|key| keys.contains(&key))) {
+        let source = target.metadata.annotations.as_ref().and_then(|all| all.get(moves::INCOMING));
+        let is_abandoned = source.is_some() && volumes.iter().all(|it| it.metadata.name.as_ref() != source);
+        // A copy that is reserved for its PVC is complete, and may be the only one.
+        if let Some(name) =
+            target.metadata.name.clone().filter(|_| is_abandoned && moves::reserved_name(target).is_none())
+        {
+            let metadata = json!({"resourceVersion": target.metadata.resource_version});
+            api.merge(
+                &volume_path(&name),
+                &json!({"metadata": metadata, "spec": {"persistentVolumeReclaimPolicy": "Delete"}}),
+            )?;
+            names.push(name);
+        }
+    }
+    Ok(names)
+}
+
 pub fn is_conflict(error: &anyhow::Error) -> bool {
     error.to_string().contains(": 409 Conflict")
 }

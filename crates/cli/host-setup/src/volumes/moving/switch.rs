@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::kubelets::Kubelets;
 use super::objects::{self, checkpoint, claim_path, say, volume_path};
 use super::pods;
-use super::state::Job;
+use super::state::{self, Job};
 
 /// Long enough for an API server to restart, and for a ResourceQuota to notice the deleted PVC.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -60,7 +60,12 @@ pub fn run(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
     let (mut last_error, mut deletions) = (None, 0);
     let switched = objects::wait(PATIENCE, "the new PVC to be bound", || {
         loop {
-            let step = advance(kubelets, job, deletions < MAX_DELETIONS).map_err(|error| last_error = Some(error));
+            let step = advance(kubelets, job, deletions < MAX_DELETIONS).map_err(|error| {
+                if last_error.is_none() && !state::is_conflict(&error) {
+                    say(&format!("warning: {error:#}; retrying"));
+                }
+                last_error = Some(error);
+            });
             match step {
                 Ok(Step::Done) => return Ok(Some(())),
                 Ok(Step::Foreign) => bail!("a PVC of that name is bound to another PersistentVolume; delete it"),
@@ -114,7 +119,7 @@ fn advance(kubelets: &Kubelets, job: &Job<'_>, insists: bool) -> anyhow::Result<
             api.merge(&claim_path, &json!({"metadata": {"managedFields": wanted["metadata"]["managedFields"]}}))?;
             // Without this, a PVC that is deleted before its next pod starts leaves an orphaned volume.
             if let Err(error) = kubelets.call::<()>(&state.node, &state.target, "record") {
-                say(&format!("warning: {error:#}"));
+                say(&format!("warning: node {} records the new PVC only when a pod starts: {error:#}", state.node));
             }
             pods::delete_misplaced(api, &job.key, &state.node)?;
             let metadata = json!({"resourceVersion": version, "annotations": {INCOMING: null}});
