@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
@@ -21,11 +22,13 @@ pub struct Client {
     address: SocketAddr,
     tls: Arc<ClientConfig>,
     current: Mutex<Option<Connection>>,
+    /// The milliseconds of each request of [`Self::send_all`] since [`Self::take_latencies`].
+    latencies: Mutex<Vec<f64>>,
 }
 
 impl Client {
     pub fn new(address: SocketAddr, tls: Arc<ClientConfig>) -> Self {
-        Self { address, tls, current: Mutex::default() }
+        Self { address, tls, current: Mutex::default(), latencies: Mutex::default() }
     }
 
     /// Returns the client's connection, and replaces it if it has closed.
@@ -80,11 +83,17 @@ impl Client {
         let connections = self.connections(WRITERS / WRITERS_PER_CONNECTION).await?;
         let writers = (0..WRITERS).map(async |writer| {
             for n in (writer..count).step_by(WRITERS) {
-                connections[writer % connections.len()].ask(request(n)).await?;
+                let (request, sent) = (request(n), Instant::now());
+                connections[writer % connections.len()].ask(request).await?;
+                self.latencies.lock().await.push(sent.elapsed().as_secs_f64() * 1e3);
             }
             Ok(())
         });
         try_join_all(writers).await.map(drop)
+    }
+
+    pub async fn take_latencies(&self) -> Vec<f64> {
+        std::mem::take(&mut *self.latencies.lock().await)
     }
 
     /// Counts the objects of a collection without listing them.

@@ -114,6 +114,12 @@ impl Cost {
     }
 }
 
+/// Returns the smallest value that at most 1% of the values exceed.
+pub fn p99(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    values.get(values.len().checked_sub(1 + values.len() / 100)?).copied()
+}
+
 /// Runs `work`, which consists of so many operations, between two quiet periods.
 pub async fn measure(
     plane: &ControlPlane,
@@ -126,6 +132,7 @@ pub async fn measure(
     // Upstream collects the garbage of those requests in the background.
     sleep(SECOND).await;
     let profile = plane.record_profile(&row.name()).await?;
+    plane.api.take_latencies().await;
     let start = Snapshot::take(plane).await?;
     work.await?;
     let seconds = start.at.elapsed().as_secs_f64();
@@ -142,10 +149,21 @@ pub async fn measure(
         "cpu_ms_each": cpu_ms, "store_writes_each": (drained.revision - start.revision) as f64 / operations,
         "stored_events": stored.len().saturating_sub(stored_before.len()),
         "dropped_events": dropped.contains_key("scheduler").then_some(dropped_events),
-        "node_events": counted.get("events_written"),
+        "node_events": counted.get("events_written"), "p99_ms": p99(plane.api.take_latencies().await),
     });
     let events = by_reason(stored).since(&by_reason(stored_before));
     let mut cost = Cost { seconds, per_second: operations / seconds, cpu_ms, details, events, dropped_events };
     cost.expect_events(&[]);
     Ok(cost)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_p99_leaves_out_one_value_in_a_hundred() {
+        let of = |count: u32| p99((1..=count).rev().map(f64::from).collect());
+        assert_eq!([0, 1, 99, 100, 1000].map(of), [None, Some(1.0), Some(99.0), Some(99.0), Some(990.0)]);
+    }
 }

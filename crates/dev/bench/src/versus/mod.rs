@@ -203,8 +203,8 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "heartbeats",
-        rows: &[Row::LeaseRenewal, Row::NodeMemory, Row::NodeAnonymousMemory],
-        run: |plane, flags| Box::pin(node_scenarios::heartbeats(plane, &flags.sizes)),
+        rows: &[Row::LeaseRenewal, Row::NodeMemory, Row::NodeAnonymousMemory, Row::LeaseP99],
+        run: |plane, flags| Box::pin(node_scenarios::heartbeats(plane, flags)),
     },
     Scenario {
         name: "watch-event",

@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use http::Method;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, interval, sleep};
 
-use super::meter::{Snapshot, measure, quiet};
+use super::meter::{Snapshot, measure, p99, quiet};
+use super::operator_scenarios::LEASES;
 use super::report::{Figure, Figures, Row};
-use super::{NO_HEARTBEATS, Sizes};
+use super::{Flags, NO_HEARTBEATS, Sizes};
+use crate::api::connection::Ask;
 use crate::control_plane::requests::{merge_patch, post};
 use crate::control_plane::{ControlPlane, Daemon, HEARTBEAT_SECONDS, NodeMode, PerDaemon, SECOND};
+use crate::measure::median;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 /// The kernel reports CPU time in steps of 10 ms, so this many events are needed for two significant digits.
@@ -18,6 +22,7 @@ const WATCH_EVENTS: usize = 200_000;
 const MAX_SERVICE_UPDATES: usize = 500;
 const DELIVERY_POLL: Duration = Duration::from_millis(10);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// A side that serves a smaller share of the renewals that were due is overloaded.
 const MIN_RENEWAL_SHARE: f64 = 0.8;
 
@@ -53,8 +58,8 @@ fn increase(before: &PerDaemon<f64>, after: &PerDaemon<f64>, scale: f64) -> Figu
 }
 
 /// Measures what the nodes add to a cluster of one node, so that upstream's idle cost does not count against it.
-pub(super) async fn heartbeats(plane: &ControlPlane, sizes: &Sizes) -> Result<Figures> {
-    let settle = Duration::from_secs(sizes.settle_seconds);
+pub(super) async fn heartbeats(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+    let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));
     plane.start_nodes_in(NodeMode::Separate, 1, HEARTBEAT_SECONDS).await?;
     quiet(plane).await?;
     let idle = observe(plane, sizes.settle_seconds).await?;
@@ -74,7 +79,26 @@ pub(super) async fn heartbeats(plane: &ControlPlane, sizes: &Sizes) -> Result<Fi
         "idle_cores": idle.cores.values().sum::<f64>(), "load": busy.end.load_since(&busy.start),
         "watches_per_node": plane.node_counters().await?.get("open_watches") as f64 / (nodes + 1.0)});
     let [resident, anonymous] = [0, 1].map(|kind| increase(&idle.memory[kind], &busy.memory[kind], 1024.0 / nodes));
-    Ok([(Row::LeaseRenewal, cpu), (Row::NodeMemory, resident), (Row::NodeAnonymousMemory, anonymous)].into())
+    let mut figures =
+        Figures::from([(Row::LeaseRenewal, cpu), (Row::NodeMemory, resident), (Row::NodeAnonymousMemory, anonymous)]);
+    if flags.wants(Row::LeaseP99) {
+        figures.insert(Row::LeaseP99, renewal_latency(plane, sizes.lease_seconds).await?);
+    }
+    Ok(figures)
+}
+
+/// Renews a Lease at a fixed rate. A latency counts from when its request was due, so a stall delays all that it should.
+async fn renewal_latency(plane: &ControlPlane, seconds: u64) -> Result<Figure> {
+    let mut lease = plane.api.read(post(LEASES, &json!({"metadata": {"name": "probe"}, "spec": {}}))).await?;
+    let (mut latencies, mut ticks) = (Vec::new(), interval(PROBE_INTERVAL));
+    for _ in 0..Duration::from_secs(seconds).as_millis() / PROBE_INTERVAL.as_millis() {
+        let due = ticks.tick().await;
+        lease["spec"]["renewTime"] = format!("{:.6}", jiff::Timestamp::now()).into();
+        lease = plane.api.read(Ask::json(Method::PUT, format!("{LEASES}/probe"), lease.to_string())).await?;
+        latencies.push(due.elapsed().as_secs_f64() * 1e3);
+    }
+    let details = json!({"median_ms": median(latencies.iter().copied()), "renewals": latencies.len()});
+    Ok(Figure { value: p99(latencies).context("no Lease was renewed")?, details })
 }
 
 /// Updates a Service that every node watches. Each update is delivered before the next, so no side can batch them.

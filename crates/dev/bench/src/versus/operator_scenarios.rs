@@ -29,7 +29,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Helm stores a release compressed. This is 100 kB in base64.
 const RELEASE_BYTES: usize = 75_000;
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+pub const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const LEADERS: usize = 30;
 const RENEWALS: usize = 100;
 

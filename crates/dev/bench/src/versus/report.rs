@@ -40,6 +40,8 @@ pub enum Row {
     NodeMemory,
     /// The anonymous part of that memory
     NodeAnonymousMemory,
+    /// The p99 latency of another client's Lease renewals while those nodes are connected
+    LeaseP99,
     /// CPU time of the API server per Service event that it delivers to a separately connected node
     WatchEvent,
     /// Server-side applies that each change a label of a Deployment
@@ -97,6 +99,7 @@ impl Row {
             | Row::ListProtobuf
             | Row::ListTable
             | Row::WatchFanOut
+            | Row::LeaseP99
             | Row::CrdCreate
             | Row::CrdFirstWrite
             | Row::CustomCreate
@@ -130,6 +133,7 @@ impl Row {
             Row::WatchEvent => "CPU per watch event".into(),
             Row::Apply => "Server-side apply".into(),
             Row::Httproute => "HTTPRoute create".into(),
+            Row::LeaseP99 => "p99 of a Lease renewal".into(),
             Row::Scheduling => "Scheduling".into(),
             Row::Preemption => "Preemption".into(),
             Row::Rollout => format!("Rollout of {deployments} Deployments"),
