@@ -83,14 +83,26 @@ pub(super) fn zero(scalar: Scalar) -> Option<Value> {
 const LENIENT: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
+/// Secrets can be large, and are nearly always canonical already. Then only their last group needs decoding.
 fn bytes(text: &str) -> Result<Value, Refusal> {
-    match go::base64_error(text) {
-        Some(at) => Err(Refusal::Text(format!("illegal base64 data at input byte {at}"))),
-        // As Go writes it back: bits beyond the last byte do not count.
-        None => Ok(LENIENT
-            .decode(text.replace(['\r', '\n'], ""))
-            .map_or_else(|error| Err(Refusal::Text(error.to_string())), |bytes| Ok(STANDARD.encode(bytes).into()))?),
+    let length = text.len().saturating_sub(1) / 4 * 4;
+    // Without early exits, the compiler checks many bytes at once.
+    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() | (*byte == b'+') | (*byte == b'/');
+    if text.as_bytes()[..length].iter().fold(true, |all, byte| all & is_digit(byte))
+        && let Ok(last) = canonical_base64(&text[length..])
+    {
+        return Ok([&text[..length], &last].concat().into());
     }
+    canonical_base64(text).map(Value::from).map_err(Refusal::Text)
+}
+
+/// Returns the text as Go writes it back: without line breaks, and without bits beyond the last byte.
+fn canonical_base64(text: &str) -> Result<String, String> {
+    if let Some(at) = go::base64_error(text) {
+        return Err(format!("illegal base64 data at input byte {at}"));
+    }
+    let bytes = LENIENT.decode(text.replace(['\r', '\n'], "")).map_err(|error| error.to_string())?;
+    Ok(STANDARD.encode(bytes))
 }
 
 fn quantity(found: &Found<'_>) -> Result<Value, Refusal> {
@@ -128,5 +140,22 @@ fn time(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> {
         Ok(time) if wanted == Scalar::MicroTime => Ok(meta::format_micro_time(time).into()),
         Ok(time) => Ok(meta::format_time(time).into()),
         Err(text) => Err(Refusal::Text(text)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortcut_for_base64_changes_no_result() {
+        const ALPHABET: [char; 5] = ['A', '/', '=', '\n', 'é'];
+        for (length, number) in (0..=6).flat_map(|length| (0..5_usize.pow(length)).map(move |n| (length, n))) {
+            let tail = String::from_iter((0..length).map(|place| ALPHABET[number / 5_usize.pow(place) % 5]));
+            for text in [format!("QUJD{tail}"), format!("{tail}QQ=="), tail] {
+                let found = bytes(&text).map_err(|(Refusal::Text(why) | Refusal::Mismatch(why))| why);
+                assert_eq!(found, canonical_base64(&text).map(Value::from), "{text:?}");
+            }
+        }
     }
 }
