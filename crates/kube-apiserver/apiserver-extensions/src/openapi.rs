@@ -1,4 +1,4 @@
-//! Serves `/openapi/v2` and the index at `/openapi/v3`.
+//! Serves `/openapi/v2` and `/openapi/v3`.
 
 use apiserver_model::catalog::Catalog;
 use apiserver_model::catalog::documents::Document;
@@ -6,20 +6,33 @@ use apiserver_model::http::parts::Parts;
 use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
 use bytes::Bytes;
-use http::{HeaderValue, header};
+use http::{HeaderValue, StatusCode, header};
 
 use crate::aggregation;
 use crate::etag::{document, tagged};
 
 /// Serves the index of OpenAPI v3 documents, including those of aggregated APIs.
 pub fn openapi_v3(aggregated: &aggregation::Aggregated, catalog: &Catalog, request: &Request) -> Reply {
-    let (own, versions) = (&catalog.documents.openapi_v3(catalog).0, aggregated.versions());
+    let (own, versions) = (&catalog.documents.packed_v3(catalog).0, aggregated.versions());
     if versions.remotes().next().is_none() {
         return document(request, own, None);
     }
     let mut index = serde_json::from_slice(&own.bytes).expect("the index was made here, as JSON");
     aggregation::merge_index(&mut index, &versions);
     document(request, &Document::json(&index), None)
+}
+
+/// Serves the OpenAPI v3 document at `path`, such as `apis/apps/v1`.
+pub fn openapi_v3_document(catalog: &Catalog, request: &Request, path: &str) -> Reply {
+    let Some(found) = catalog.documents.packed_v3(catalog).1.get(path) else { return Reply::not_found() };
+    let is_packed = request.accept.gzip && !request.accept.pretty;
+    let payload = || Payload::Bytes(if is_packed { found.gzip.clone() } else { found.json() });
+    let reply = tagged(request, &found.hash, request.query.filled("hash"), payload);
+    if is_packed && reply.code == StatusCode::OK {
+        let reply = reply.with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        return reply.with(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+    }
+    reply
 }
 
 /// Serves the OpenAPI v2 document. kubectl requests protobuf under two different media types.
@@ -117,7 +130,7 @@ mod tests {
     fn the_documents_of_a_deleted_group_are_freed() {
         let builtin = Catalog::builtin();
         let catalog = builtin.with(&served("sea.io", "Tide"), []);
-        let document = catalog.documents.openapi_v3(&catalog).1["apis/sea.io/v1"].bytes.clone();
+        let document = catalog.documents.packed_v3(&catalog).1["apis/sea.io/v1"].gzip.clone();
         let row = Arc::downgrade(catalog.table.by_plural("sea.io", "v1", "tides").expect("it is served"));
         drop(catalog);
         assert!(!document.is_unique(), "the next catalog may need it");
@@ -138,12 +151,12 @@ mod tests {
         let definition = serde_json::from_value(definition).expect("a definition");
         let defined = CrdKinds::new(&definition).expect("it can be served");
         let before = Catalog::builtin();
-        let (_, old) = before.documents.openapi_v3(&before);
+        let (_, old) = before.documents.packed_v3(&before);
         let after = before.with(&defined.served, &defined.unserved);
-        let (_, new) = after.documents.openapi_v3(&after);
+        let (_, new) = after.documents.packed_v3(&after);
         assert_eq!(new.len(), old.len() + 1);
         for (path, document) in new {
-            let made_anew = old.get(path).is_none_or(|old| old.bytes.as_ptr() != document.bytes.as_ptr());
+            let made_anew = old.get(path).is_none_or(|old| old.gzip.as_ptr() != document.gzip.as_ptr());
             assert_eq!(made_anew, path == "apis/sea.example.com/v1", "{path}");
         }
     }

@@ -24,6 +24,7 @@ pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
     address: SocketAddr,
     token: Option<Arc<str>>,
+    accepts_gzip: bool,
 }
 
 /// A request as it goes out.
@@ -59,12 +60,17 @@ impl Connection {
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         // Its end is seen by those who ask.
         tokio::spawn(connection);
-        Ok(Connection { sender, address, token: None })
+        Ok(Connection { sender, address, token: None, accepts_gzip: false })
     }
 
     /// Sends a bearer token with every request.
     pub(crate) fn with_token(self, token: &str) -> Connection {
         Connection { token: Some(token.into()), ..self }
+    }
+
+    /// Asks for compressed responses, as client-go does. They are not decompressed.
+    pub(crate) fn with_gzip(self) -> Connection {
+        Connection { accepts_gzip: true, ..self }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -81,6 +87,9 @@ impl Connection {
             .body(Full::new(ask.body))?;
         if let Some(token) = &self.token {
             request.headers_mut().insert(header::AUTHORIZATION, format!("Bearer {token}").try_into()?);
+        }
+        if self.accepts_gzip {
+            request.headers_mut().insert(header::ACCEPT_ENCODING, header::HeaderValue::from_static("gzip"));
         }
         let mut sender = self.sender.clone();
         sender.ready().await?;

@@ -174,6 +174,7 @@ const OPERATOR_ROWS: &[Row] = &[
     Row::CustomStatus,
     Row::LeaderRenewal,
     Row::OpenapiDocument,
+    Row::OpenapiReread,
     Row::CrdMemory,
     Row::CrdAnonymousMemory,
     Row::SecretCreate,

@@ -30,6 +30,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
 const RELEASE_BYTES: usize = 75_000;
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 pub const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+const OPENAPI_READS: usize = 10;
 const LEADERS: usize = 30;
 const RENEWALS: usize = 100;
 
@@ -42,7 +43,9 @@ pub async fn operators(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     figures.insert(Row::CrdFirstWrite, first_writes(plane, &set, sizes.crds).await?);
     figures.extend(certificates(plane, &set.certificates(sizes.crds), sizes.custom_resources).await?);
     figures.insert(Row::LeaderRenewal, leader_renewals(plane).await?);
-    figures.insert(Row::OpenapiDocument, openapi(plane, &set, sizes.crds).await?);
+    for (row, reads) in [(Row::OpenapiDocument, 1), (Row::OpenapiReread, OPENAPI_READS)] {
+        figures.insert(row, openapi(plane, &set, sizes.crds, row, reads).await?);
+    }
     sleep(settle).await;
     figures.extend(memory(plane, Row::CrdMemory, Row::CrdAnonymousMemory)?);
     if flags.wants_any(&[Row::SecretCreate, Row::HelmUpgrade, Row::HelmMemory, Row::HelmAnonymousMemory]) {
@@ -158,20 +161,21 @@ async fn leader_renewals(plane: &ControlPlane) -> Result<Figure> {
     Ok(cpu(measure(plane, Row::LeaderRenewal, LEADERS * RENEWALS, work).await?))
 }
 
-/// Reads the index, and then the OpenAPI v3 document of each group once.
-async fn openapi(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
+/// Reads the index, and then the OpenAPI v3 document of each group so many times, with gzip.
+async fn openapi(plane: &ControlPlane, set: &CrdSet, count: usize, row: Row, reads: usize) -> Result<Figure> {
+    let connection = plane.api.connection().await?.with_gzip();
     let versions: BTreeSet<String> = (0..count).map(|n| set.get(n).api_version()).collect();
     let work = async {
         let index = plane.api.read(Ask::get("/openapi/v3")).await?;
-        for version in &versions {
+        for version in std::iter::repeat_n(&versions, reads).flatten() {
             let url = index["paths"][format!("apis/{version}")]["serverRelativeURL"].as_str();
             let url = url.with_context(|| format!("{version} is not in /openapi/v3"))?;
             // The hash in the index may be a placeholder, which would lead to a redirect.
-            plane.api.send(Ask::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
+            connection.ask(Ask::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
         }
         Ok(())
     };
-    Ok(cpu(measure(plane, Row::OpenapiDocument, versions.len(), work).await?))
+    Ok(cpu(measure(plane, row, versions.len() * reads, work).await?))
 }
 
 fn release_name(n: usize, version: usize) -> String {
@@ -195,10 +199,13 @@ async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figu
         let superseded = Ask::json(Method::PUT, &old, release(n, 1, "superseded").to_string());
         [post(SECRETS, &release(n, 2, "deployed")), superseded, Ask::json(Method::DELETE, old, "")]
     };
-    let upgrades: Vec<[Ask; 3]> = (0..count).map(upgrade).collect();
+    let mut steps = [Vec::new(), Vec::new(), Vec::new()];
+    for requests in (0..count).map(upgrade) {
+        steps.iter_mut().zip(requests).for_each(|(step, request)| step.push(request));
+    }
     let work = async {
-        for step in 0..3 {
-            plane.api.send_all(count, &|n| upgrades[n][step].clone()).await?;
+        for step in &steps {
+            plane.api.send_all(count, &|n| step[n].clone()).await?;
         }
         Ok(())
     };

@@ -66,6 +66,8 @@ pub enum Row {
     LeaderRenewal,
     /// The same per first read of a group's OpenAPI v3 document
     OpenapiDocument,
+    /// The same per later read
+    OpenapiReread,
     /// Resident memory of the four daemons after all that
     CrdMemory,
     /// The anonymous part of that memory
@@ -106,6 +108,7 @@ impl Row {
             | Row::CustomStatus
             | Row::LeaderRenewal
             | Row::OpenapiDocument
+            | Row::OpenapiReread
             | Row::SecretCreate
             | Row::HelmUpgrade => "ms",
             Row::Apply | Row::Httproute => "writes/s",
@@ -142,7 +145,8 @@ impl Row {
             Row::CustomCreate => "CPU per custom resource".into(),
             Row::CustomStatus => "CPU per status patch".into(),
             Row::LeaderRenewal => "CPU per leader renewal".into(),
-            Row::OpenapiDocument => "CPU per OpenAPI document".into(),
+            Row::OpenapiDocument => "CPU per first OpenAPI read".into(),
+            Row::OpenapiReread => "CPU per later OpenAPI read".into(),
             Row::CrdMemory => format!("Memory with {crds} CRDs"),
             Row::CrdAnonymousMemory => format!("Anonymous with {crds} CRDs"),
             Row::SecretCreate => "CPU per Helm Secret".into(),

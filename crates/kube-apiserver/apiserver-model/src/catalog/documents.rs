@@ -11,6 +11,7 @@ use schema::Schemas;
 use schema::openapi::{self, Release, V2Encoding, V2Fragment, V2Pieces};
 use serde_json::Value;
 
+use super::packed_document::PackedDocument;
 use super::packed_schema::PackedSchema;
 use super::{Catalog, Kind};
 use crate::blocking::apart;
@@ -40,6 +41,7 @@ impl Document {
 pub struct Documents {
     openapi_v2: Mutex<Arc<OpenApiV2>>,
     /// By path below `/openapi/v3/`.
+    packed_v3: OnceLock<(Document, HashMap<String, PackedDocument>)>,
     openapi_v3: OnceLock<(Document, HashMap<String, Document>)>,
     shared: Shared,
 }
@@ -83,7 +85,7 @@ type Rows = Vec<Arc<Resource>>;
 #[derive(Default)]
 struct Made {
     /// By path below `/openapi/v3/`.
-    v3: HashMap<String, (Rows, Document)>,
+    v3: HashMap<String, (Rows, PackedDocument)>,
     builtin_v2: [Option<(Rows, Arc<V2Fragment>)>; 2],
 }
 
@@ -143,7 +145,7 @@ impl Documents {
 
     fn from_shared(shared: Shared) -> Self {
         let v2 = OpenApiV2 { shared: shared.clone(), ..OpenApiV2::default() };
-        Self { openapi_v2: Mutex::new(Arc::new(v2)), openapi_v3: OnceLock::new(), shared }
+        Self { openapi_v2: Mutex::new(Arc::new(v2)), packed_v3: OnceLock::new(), openapi_v3: OnceLock::new(), shared }
     }
 
     /// For a catalog that has most rows in common with this one's.
@@ -172,19 +174,29 @@ impl Documents {
         known.clone()
     }
 
-    /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
+    /// Like [`Self::packed_v3`], but keeps the documents uncompressed too.
     pub fn openapi_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, Document>) {
+        let (index, packed) = self.packed_v3(catalog);
         once(&self.openapi_v3, || {
+            let unpack = |it: &PackedDocument| Document { bytes: it.json(), hash: it.hash.clone() };
+            (index.clone(), packed.iter().map(|(path, it)| (path.clone(), unpack(it))).collect())
+        })
+    }
+
+    /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
+    pub fn packed_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, PackedDocument>) {
+        once(&self.packed_v3, || {
             let Sources { builtin, customs } = self.shared.sources(&catalog.table);
             let mut versions: BTreeMap<(&str, &str), Vec<&Kind>> =
                 builtin.iter().map(|row| ((&*row.group, &*row.version), Vec::new())).collect();
             for kind in customs {
                 versions.entry((&kind.row.group, &kind.row.version)).or_default().push(kind);
             }
-            let mut all: HashMap<String, Document> =
+            let mut all: HashMap<String, PackedDocument> =
                 versions.iter().map(|(version, customs)| self.of(catalog, *version, &builtin, customs)).collect();
             let release = release(catalog.features.version());
-            let make = || (Vec::new(), Document::new(Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
+            let make =
+                || (Vec::new(), PackedDocument::new(&Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
             let version = self.shared.made.lock().v3.entry("version".to_owned()).or_insert_with(make).1.clone();
             all.insert("version".to_owned(), version);
             let index = openapi::v3_index_of_paths(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
@@ -199,7 +211,7 @@ impl Documents {
         (group, version): (&str, &str),
         builtin: &[Arc<Resource>],
         customs: &[&Kind],
-    ) -> (String, Document) {
+    ) -> (String, PackedDocument) {
         let own = builtin.iter().filter(|row| row.group == group && row.version == version);
         let rows: Rows = own.chain(customs.iter().map(|kind| &kind.row)).cloned().collect();
         let path = openapi::document_path(group, version);
@@ -209,7 +221,7 @@ impl Documents {
             return (path, document.clone());
         }
         let (release, table) = (release(catalog.features.version()), described_table(builtin, customs));
-        let document = Document::new(Release(&release).v3(Schemas::builtin(), &table, group, version));
+        let document = PackedDocument::new(&Release(&release).v3(Schemas::builtin(), &table, group, version));
         self.shared.made.lock().v3.insert(path.clone(), (rows, document.clone()));
         (path, document)
     }

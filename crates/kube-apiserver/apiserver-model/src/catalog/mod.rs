@@ -4,6 +4,7 @@ pub mod converter;
 pub mod custom_strategy;
 pub mod default_strategy;
 pub mod documents;
+pub mod packed_document;
 pub mod packed_schema;
 pub mod reset_fields;
 

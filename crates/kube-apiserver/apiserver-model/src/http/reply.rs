@@ -111,8 +111,9 @@ pub fn respond(
     warnings: &[String],
 ) -> Response<Sent> {
     let mut reply = result.unwrap_or_else(|error| Reply::failure(&error));
+    let is_compressed = reply.headers.iter().any(|(name, _)| name == header::CONTENT_ENCODING);
     match accept.encoding {
-        _ if reply.content_type != JSON => {}
+        _ if reply.content_type != JSON || is_compressed => {}
         Encoding::Json if accept.pretty => reply.payload = indented(reply.payload),
         // A long table is not gathered to be written again: JSON is YAML.
         Encoding::Yaml if matches!(&reply.payload, Payload::Parts(parts) if parts.is_longer_than(GZIP_FROM)) => {
@@ -122,7 +123,7 @@ pub fn respond(
         Encoding::Protobuf => recode(&mut reply, protobuf::MEDIA_TYPE, wire::object),
         Encoding::Json => reply.payload = as_line(reply.payload),
     }
-    let (body, gzipped) = body(reply.payload, accept.gzip);
+    let (body, gzipped) = body(reply.payload, accept.gzip && !is_compressed);
     let mut response = Response::new(body);
     *response.status_mut() = reply.code;
     let headers = response.headers_mut();

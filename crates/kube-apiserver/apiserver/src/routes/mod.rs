@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use api::ApiError;
 use apiserver_extensions::discovery::discover;
-use apiserver_extensions::etag::document;
-use apiserver_extensions::openapi::{openapi_v2, openapi_v3};
+use apiserver_extensions::openapi::{openapi_v2, openapi_v3, openapi_v3_document};
 use apiserver_model::catalog::Catalog;
 use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
@@ -53,13 +52,7 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
         ["apis", group, version] => resources(group, version),
         ["openapi", "v2"] => openapi_v2(&api.aggregated, &catalog, request),
         ["openapi", "v3"] => openapi_v3(&api.aggregated, &catalog, request),
-        ["openapi", "v3", ..] => {
-            let below = trimmed.trim_start_matches("/openapi/v3/");
-            match catalog.documents.openapi_v3(&catalog).1.get(below) {
-                Some(found) => document(request, found, request.query.filled("hash")),
-                None => Reply::not_found(),
-            }
-        }
+        ["openapi", "v3", ..] => openapi_v3_document(&catalog, request, trimmed.trim_start_matches("/openapi/v3/")),
         ["debug", "api_priority_and_fairness", what] => {
             api.flow.dump(what).map_or_else(Reply::not_found, |text| Reply::text(StatusCode::OK, text))
         }

@@ -168,6 +168,23 @@ async fn documents_are_negotiated() {
     assert_eq!(raw(&c, "/openapi/v3/apis/apps/v1?hash=OLD", "*/*").await.0, 301);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_openapi_document_is_the_same_with_gzip() {
+    const PATH: &str = "/openapi/v3/apis/apps/v1";
+    let h = Harness::start().await;
+    let get = async |etag: &str| {
+        let request = Request::get(PATH).header("accept-encoding", "gzip").header("if-none-match", etag);
+        h.admin().0.send(request.body(Body::empty()).expect("a request")).await.expect("a response").into_parts()
+    };
+    let (parts, body) = get("none").await;
+    assert_eq!([&parts.headers["content-type"], &parts.headers["content-encoding"]], ["application/json", "gzip"]);
+    let gzip = http_body_util::BodyExt::collect(body).await.expect("a whole response").to_bytes();
+    let json = std::io::read_to_string(flate2::read::GzDecoder::new(&gzip[..])).expect("gzip");
+    assert!(json.ends_with("}\n") && json.as_bytes() == raw(&h.admin(), PATH, "application/json").await.2);
+    let (unchanged, _) = get(parts.headers["etag"].to_str().expect("text")).await;
+    assert_eq!((unchanged.status.as_u16(), unchanged.headers.get("content-encoding")), (304, None));
+}
+
 #[tokio::test]
 async fn json_ends_its_line() {
     let h = Harness::start().await;

@@ -18,7 +18,7 @@ pub(super) fn value(json: &Value, place: Option<&Place>, shapes: &mut Shapes) ->
     match json {
         Value::Object(members) => {
             // A field that is null is absent; a map's value is not.
-            let present = members.iter().filter(|(name, of)| !of.is_null() || !place.properties.contains_key(*name));
+            let present = members.iter().filter(|(name, of)| !of.is_null() || !place.properties.contains_key(name));
             let members = present.map(|(name, of)| (Key::from(name.as_str()), value(of, place.member(name), shapes)));
             let members = Map { map: Arc::new(members.collect()) };
             if !place.properties.is_empty() {
