@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use packed::{Packed, Packer};
+use packed::{Packed, Packer, Splice};
 
 use crate::kv::{Event, KeyValue};
+
+/// A value of this size is too large for a dictionary, and is compared with an earlier version of its key instead.
+const SPLICED_BYTES: usize = 60_000;
 
 /// One version of a key. Cloning it does not copy or decompress the value.
 #[derive(Debug, Clone)]
@@ -15,6 +18,15 @@ pub struct Record(Form);
 enum Form {
     Plain(Arc<KeyValue>),
     Packed(Arc<PackedVersion>),
+    Spliced(Arc<SplicedVersion>),
+}
+
+#[derive(Debug)]
+struct SplicedVersion {
+    /// Its value is empty.
+    head: KeyValue,
+    base: Bytes,
+    splice: Splice,
 }
 
 #[derive(Debug)]
@@ -74,6 +86,7 @@ impl Head for Record {
     fn head(&self) -> Fields<'_> {
         match &self.0 {
             Form::Plain(kv) => Fields::of(kv),
+            Form::Spliced(spliced) => Fields::of(&spliced.head),
             Form::Packed(packed) => {
                 let PackedVersion { create_revision, mod_revision, version, lease, .. } = **packed;
                 Fields { key: &packed.key, value: &[], create_revision, mod_revision, version, lease }
@@ -113,6 +126,18 @@ impl Record {
         }
     }
 
+    /// Like [`Self::new`]. A large value may share most of its memory with the `previous` version of its key.
+    pub(crate) fn after(previous: Option<&Self>, kv: KeyValue, packer: Option<&mut Packer>) -> Self {
+        let base = match previous.filter(|_| packer.is_some() && kv.value.len() >= SPLICED_BYTES) {
+            Some(Self(Form::Plain(previous))) => &previous.value,
+            Some(Self(Form::Spliced(previous))) => &previous.base,
+            Some(Self(Form::Packed(_))) | None => return Self::new(kv, packer),
+        };
+        let Some(splice) = Splice::new(base, &kv.value) else { return Self::new(kv, packer) };
+        let head = KeyValue { value: Bytes::new(), ..kv };
+        Self(Form::Spliced(Arc::new(SplicedVersion { head, base: base.clone(), splice })))
+    }
+
     fn packed(kv: KeyValue, value: Packed) -> Self {
         let KeyValue { key, create_revision, mod_revision, version, lease, .. } = kv;
         Self(Form::Packed(Arc::new(PackedVersion { key, value, create_revision, mod_revision, version, lease })))
@@ -123,6 +148,7 @@ impl Record {
         let own = match &mut self.0 {
             Form::Plain(kv) => Arc::get_mut(kv).map(|kv| &mut kv.key),
             Form::Packed(packed) => Arc::get_mut(packed).map(|packed| &mut packed.key),
+            Form::Spliced(spliced) => Arc::get_mut(spliced).map(|spliced| &mut spliced.head.key),
         };
         if let Some(own) = own {
             *own = shared;
@@ -135,6 +161,9 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.clone(),
             Form::Packed(packed) => packed.with_value(packed.value.unpack().into()),
+            Form::Spliced(spliced) => {
+                Arc::new(KeyValue { value: spliced.splice.apply(&spliced.base).into(), ..spliced.head.clone() })
+            }
         }
     }
 
@@ -143,6 +172,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.clone(),
             Form::Packed(packed) => packed.with_value(Bytes::new()),
+            Form::Spliced(spliced) => Arc::new(spliced.head.clone()),
         }
     }
 
@@ -151,6 +181,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.bytes(),
             Form::Packed(packed) => packed.key.len() + packed.value.size(),
+            Form::Spliced(spliced) => spliced.head.key.len() + spliced.splice.size(),
         }
     }
 }

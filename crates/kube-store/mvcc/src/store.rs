@@ -528,7 +528,8 @@ impl Write<'_> {
     fn push(&mut self, key: Bytes, next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue) -> Option<Record> {
         let sub = i64::try_from(self.events.len()).expect("fewer changes than i64 can count");
         let (at, key) = (Revision { main: self.main, sub }, Bytes::copy_from_slice(&key));
-        let (event, prev) = self.store.insert(at, key, |key, prev, packer| Record::new(next(key, prev), packer));
+        let (event, prev) =
+            self.store.insert(at, key, |key, prev, packer| Record::after(prev, next(key, prev), packer));
         self.store.changes.written.push((at, event.kv.clone()));
         self.store.changes.written_bytes += cost(&event.kv);
         self.events.push(event);

@@ -77,3 +77,14 @@ fn a_compressing_store_releases_the_request() {
     store.put(Put { key: request.slice(..3), value: request.slice(3..), ..Put::default() }).expect("no lease");
     assert!(request.is_unique());
 }
+
+#[test]
+fn an_edit_of_a_large_value_is_not_held_whole() {
+    let values = ["deployed", "superseded"].map(|status| Bytes::from(format!("{}{status}", "release".repeat(10_000))));
+    let mut store = Store::compressed();
+    for value in &values {
+        store.put(Put { key: "key".into(), value: value.clone(), ..Put::default() }).expect("no lease");
+    }
+    assert_eq!(Vec::from_iter(store.records().iter().map(|(_, kv)| kv.value.clone())), values);
+    assert!(values[1].is_unique());
+}

@@ -4,11 +4,14 @@
 //! a dictionary is freed with its last user. The packed form is never written to disk or sent to a peer.
 
 mod delta;
+mod splice;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
+
+pub use self::splice::Splice;
 
 /// Smaller objects gain nothing, and positions in larger ones do not fit into 16 bits.
 const SIZES: Range<usize> = 256..60_000;
