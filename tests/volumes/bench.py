@@ -58,7 +58,8 @@ def compare_classes(rounds: int, seconds: int) -> None:
         for turn in range(rounds):
             for name in CLASSES[:: -1 if turn % 2 else 1]:
                 subprocess.run(["sync"], check=True)
-                [rate] = re.findall(r"tps = ([\d.]+)", pgbench(name, f"--no-vacuum --client {clients} --time {seconds}"))
+                output = pgbench(name, f"--no-vacuum --client {clients} --time {seconds}")
+                [rate] = re.findall(r"tps = ([\d.]+)", output)
                 rates[name].append(float(rate))
         ratios = [limited / plain for plain, limited in zip(*rates.values(), strict=True)]
         medians = {f"{name}_tps": round(statistics.median(rates[name])) for name in CLASSES}
