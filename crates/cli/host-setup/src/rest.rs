@@ -55,7 +55,7 @@ pub struct Api {
     timeout: Duration,
     /// The time that is left of [`Api::with_write_limit`].
     write_limit: Option<Mutex<Duration>>,
-    /// What the client was made from, for connections of another kind.
+    /// The configuration of the client, for connections that upgrade.
     context: Option<Box<kubeconfig::Context>>,
 }
 

@@ -37,7 +37,7 @@ pub fn promised<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(&'a s
     Some((node_name(volume)?, image_bytes(capacity(volume)?)))
 }
 
-/// What a node can offer in one directory.
+/// A node's free space for limited volumes in one directory.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 #[non_exhaustive]

@@ -122,9 +122,9 @@ pub fn hold(volume: &PersistentVolume) -> Option<String> {
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Space {
-    /// What the volume's files occupy.
+    /// The disk usage of the volume's files.
     pub used_bytes: u64,
-    /// What can still be written to the volume without filling it or causing evictions.
+    /// The bytes that can still be written to the volume without filling it or causing evictions.
     pub free_bytes: u64,
     /// The number of files and directories in the volume.
     pub files: u64,

@@ -43,7 +43,7 @@ pub struct Custom {
     /// What is typed in every object: kind, version and metadata; the rest is anything.
     envelope: Node,
     compiled: OnceLock<Compiled>,
-    /// What a [deferred](Self::deferred) schema is compiled from.
+    /// The source of a [deferred](Self::deferred) schema.
     deferred: Option<Deferred>,
     has_excused: AtomicBool,
 }

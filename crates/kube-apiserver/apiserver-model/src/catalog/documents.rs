@@ -46,7 +46,7 @@ pub struct Documents {
     shared: Shared,
 }
 
-/// What the documents of a catalog are made from, besides its table.
+/// The inputs of a catalog's documents, besides its table.
 #[derive(Clone, Default)]
 struct Shared {
     version: Version,
@@ -81,7 +81,7 @@ impl CustomDocuments {
 
 type Rows = Vec<Arc<Resource>>;
 
-/// What was rendered, with the rows that it was made of: when a custom resource comes or goes, all others stay as they are.
+/// Rendered documents with their source rows, so that a changed CRD invalidates only its own.
 #[derive(Default)]
 struct Made {
     /// By path below `/openapi/v3/`.
