@@ -138,7 +138,7 @@ impl<'a> Volume<'a> {
     }
 
     /// Returns the paused source's files that may differ from the inventory, each followed by a NUL. Returns `None` if
-    /// that is not known.
+    /// the inventory is missing or the list is too long.
     pub async fn changes(&self, run: &str) -> Result<Option<Vec<u8>>> {
         if self.as_source(run)? != Phase::Paused {
             return Err("the volume is not paused".to_owned());
