@@ -23,7 +23,7 @@ spec:
   instances: 2
   imageName: coxswain.test/postgresql:15
   storage: {size: 1Gi}
-  affinity: {podAntiAffinityType: required}
+  affinity: {podAntiAffinityType: ${database_anti_affinity:-required}}
   postgresql: {synchronous: {method: any, number: 1}}
 END
     patiently kubectl apply -f database.yaml
