@@ -80,8 +80,8 @@ measure() {
     # Backups run twice a day. One that fell into the window would be extrapolated to many more.
     on "$host" systemctl stop kube-backup.timer
     sleep "$settle"
-    setpriv --pdeathsig TERM python3 -B "$checkout/tests/hosts/bench/measure.py" "$1" "$seconds" "$cgroup" "$disk" \
-        "${host_command[@]}" run "$host" >&3
+    TMPDIR="$work" setpriv --pdeathsig TERM python3 -B "$checkout/tests/hosts/bench/measure.py" \
+        "$1" "$seconds" "$cgroup" "$disk" "${host_command[@]}" run "$host" >&3
     "${host_command[@]}" journals "$logs/$1."
 }
 
