@@ -32,6 +32,8 @@ use crate::watch::Filter;
 const MAX_SCANNED: usize = 16_384;
 /// What is kept of compacted transactions, for watchers who are about to read them.
 const KEPT_BYTES: usize = 16 << 20;
+/// The same limit for events that were written before the previous compaction, which watchers have had time to read.
+const KEPT_OLD_BYTES: usize = 1 << 20;
 /// What an event costs beside its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
 
@@ -118,6 +120,8 @@ pub struct History {
     oldest: i64,
     /// What the transactions before `compacted` come to.
     kept_bytes: usize,
+    /// The newest revision at the time of the last compaction.
+    newest_at_compaction: i64,
 }
 
 /// What one reading of the history gave.
@@ -178,7 +182,9 @@ impl History {
         list.sort_unstable();
         self.kept_bytes += self.transactions.range(from..gone).map(|t| t.bytes()).sum::<usize>();
         self.compacted = at;
-        self.keep(KEPT_BYTES);
+        let newest = self.transactions.back().map_or(at, Events::revision);
+        let is_old = at <= std::mem::replace(&mut self.newest_at_compaction, newest);
+        self.keep(if is_old { KEPT_OLD_BYTES } else { KEPT_BYTES });
         list
     }
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use packed::{Packed, Packer, Splice};
+use packed::{Dense, Packed, Packer, Splice};
 
 use crate::kv::{Event, KeyValue};
 
-/// A value of this size is too large for a dictionary, and is compared with an earlier version of its key instead.
-const SPLICED_BYTES: usize = 60_000;
+/// A value of this size is too large for a dictionary. It is compared with an earlier version of its key instead, or
+/// compressed by itself.
+const LARGE_BYTES: usize = 60_000;
 
 /// One version of a key. Cloning it does not copy or decompress the value.
 #[derive(Debug, Clone)]
@@ -18,15 +19,47 @@ pub struct Record(Form);
 enum Form {
     Plain(Arc<KeyValue>),
     Packed(Arc<PackedVersion>),
-    Spliced(Arc<SplicedVersion>),
+    Large(Arc<LargeVersion>),
 }
 
 #[derive(Debug)]
-struct SplicedVersion {
+struct LargeVersion {
     /// Its value is empty.
     head: KeyValue,
-    base: Bytes,
-    splice: Splice,
+    base: Base,
+    /// `None` if the value is the base.
+    splice: Option<Splice>,
+}
+
+impl LargeVersion {
+    fn value(&self) -> Bytes {
+        let base = self.base.load();
+        self.splice.as_ref().map(|splice| splice.apply(&base).into()).unwrap_or(base)
+    }
+
+    fn size(&self) -> usize {
+        match (&self.splice, &self.base) {
+            (Some(splice), _) => splice.size(),
+            (None, Base::Dense(dense)) => dense.size(),
+            (None, Base::Plain(value)) => value.len(),
+        }
+    }
+}
+
+/// A large value that later versions of its key can share.
+#[derive(Debug, Clone)]
+enum Base {
+    Plain(Bytes),
+    Dense(Arc<Dense>),
+}
+
+impl Base {
+    fn load(&self) -> Bytes {
+        match self {
+            Self::Plain(value) => value.clone(),
+            Self::Dense(dense) => dense.unpack().into(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -86,7 +119,7 @@ impl Head for Record {
     fn head(&self) -> Fields<'_> {
         match &self.0 {
             Form::Plain(kv) => Fields::of(kv),
-            Form::Spliced(spliced) => Fields::of(&spliced.head),
+            Form::Large(large) => Fields::of(&large.head),
             Form::Packed(packed) => {
                 let PackedVersion { create_revision, mod_revision, version, lease, .. } = **packed;
                 Fields { key: &packed.key, value: &[], create_revision, mod_revision, version, lease }
@@ -95,13 +128,20 @@ impl Head for Record {
     }
 }
 
-/// Compresses only Kubernetes objects in JSON or protobuf. Encrypted values would not shrink.
-fn pack(packer: &mut Packer, key: &[u8], value: &[u8]) -> Option<Packed> {
+/// Returns `kv` with a compressed `value`. Only Kubernetes objects in JSON or protobuf are compressed, because encrypted
+/// values would not shrink.
+fn compress(packer: &mut Packer, kv: &KeyValue, value: &[u8]) -> Option<Record> {
     if !value.starts_with(b"{\"") && !value.starts_with(b"k8s\0") {
         return None;
     }
+    if value.len() >= LARGE_BYTES {
+        return Some(Record::large(kv, Base::Dense(Dense::if_smaller(value)?.into()), None));
+    }
     // The resource in /registry/RESOURCE/...
-    packer.pack(key.split(|byte| *byte == b'/').nth(2).unwrap_or_default(), value)
+    let value = packer.pack(kv.key.split(|byte| *byte == b'/').nth(2).unwrap_or_default(), value)?;
+    let KeyValue { create_revision, mod_revision, version, lease, .. } = *kv;
+    let packed = PackedVersion { key: kv.key.clone(), value, create_revision, mod_revision, version, lease };
+    Some(Record(Form::Packed(Arc::new(packed))))
 }
 
 /// Prepares records for [`Store::from_records`](crate::Store::from_records). Each thread can have its own.
@@ -111,36 +151,32 @@ pub struct Compressor(Packer);
 impl Compressor {
     /// Returns `kv` with `value` in place of its own value, compressed if possible.
     pub fn record(&mut self, kv: KeyValue, value: &[u8]) -> Record {
-        match pack(&mut self.0, &kv.key, value) {
-            Some(value) => Record::packed(kv, value),
-            None => Record::new(KeyValue { value: Bytes::copy_from_slice(value), ..kv }, None),
-        }
+        compress(&mut self.0, &kv, value)
+            .unwrap_or_else(|| Record::new(KeyValue { value: Bytes::copy_from_slice(value), ..kv }, None))
     }
 }
 
 impl Record {
     pub(crate) fn new(kv: KeyValue, packer: Option<&mut Packer>) -> Self {
-        match packer.and_then(|packer| pack(packer, &kv.key, &kv.value)) {
-            Some(value) => Self::packed(kv, value),
-            None => Self(Form::Plain(Arc::new(kv))),
-        }
+        packer.and_then(|packer| compress(packer, &kv, &kv.value)).unwrap_or_else(|| Self(Form::Plain(Arc::new(kv))))
     }
 
     /// Like [`Self::new`]. A large value may share most of its memory with the `previous` version of its key.
     pub(crate) fn after(previous: Option<&Self>, kv: KeyValue, packer: Option<&mut Packer>) -> Self {
-        let base = match previous.filter(|_| packer.is_some() && kv.value.len() >= SPLICED_BYTES) {
-            Some(Self(Form::Plain(previous))) => &previous.value,
-            Some(Self(Form::Spliced(previous))) => &previous.base,
+        let base = match previous.filter(|_| packer.is_some() && kv.value.len() >= LARGE_BYTES) {
+            Some(Self(Form::Plain(previous))) => Base::Plain(previous.value.clone()),
+            Some(Self(Form::Large(previous))) => previous.base.clone(),
             Some(Self(Form::Packed(_))) | None => return Self::new(kv, packer),
         };
-        let Some(splice) = Splice::new(base, &kv.value) else { return Self::new(kv, packer) };
-        let head = KeyValue { value: Bytes::new(), ..kv };
-        Self(Form::Spliced(Arc::new(SplicedVersion { head, base: base.clone(), splice })))
+        match Splice::new(&base.load(), &kv.value) {
+            Some(splice) => Self::large(&kv, base, Some(splice)),
+            None => Self::new(kv, packer),
+        }
     }
 
-    fn packed(kv: KeyValue, value: Packed) -> Self {
-        let KeyValue { key, create_revision, mod_revision, version, lease, .. } = kv;
-        Self(Form::Packed(Arc::new(PackedVersion { key, value, create_revision, mod_revision, version, lease })))
+    fn large(kv: &KeyValue, base: Base, splice: Option<Splice>) -> Self {
+        let head = KeyValue { key: kv.key.clone(), value: Bytes::new(), ..*kv };
+        Self(Form::Large(Arc::new(LargeVersion { head, base, splice })))
     }
 
     /// Replaces the key with an equal one that other versions share, unless this record is shared itself.
@@ -148,7 +184,7 @@ impl Record {
         let own = match &mut self.0 {
             Form::Plain(kv) => Arc::get_mut(kv).map(|kv| &mut kv.key),
             Form::Packed(packed) => Arc::get_mut(packed).map(|packed| &mut packed.key),
-            Form::Spliced(spliced) => Arc::get_mut(spliced).map(|spliced| &mut spliced.head.key),
+            Form::Large(large) => Arc::get_mut(large).map(|large| &mut large.head.key),
         };
         if let Some(own) = own {
             *own = shared;
@@ -161,9 +197,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.clone(),
             Form::Packed(packed) => packed.with_value(packed.value.unpack().into()),
-            Form::Spliced(spliced) => {
-                Arc::new(KeyValue { value: spliced.splice.apply(&spliced.base).into(), ..spliced.head.clone() })
-            }
+            Form::Large(large) => Arc::new(KeyValue { value: large.value(), ..large.head.clone() }),
         }
     }
 
@@ -172,7 +206,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.clone(),
             Form::Packed(packed) => packed.with_value(Bytes::new()),
-            Form::Spliced(spliced) => Arc::new(spliced.head.clone()),
+            Form::Large(large) => Arc::new(large.head.clone()),
         }
     }
 
@@ -181,7 +215,7 @@ impl Record {
         match &self.0 {
             Form::Plain(kv) => kv.bytes(),
             Form::Packed(packed) => packed.key.len() + packed.value.size(),
-            Form::Spliced(spliced) => spliced.head.key.len() + spliced.splice.size(),
+            Form::Large(large) => large.head.key.len() + large.size(),
         }
     }
 }

@@ -274,6 +274,7 @@ impl Store {
             self.compact_key(&key, at);
         }
         self.cancel_unsaved(known_removals);
+        self.packer.iter_mut().for_each(Packer::forget_unused);
         Ok(())
     }
 

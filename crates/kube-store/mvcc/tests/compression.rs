@@ -88,3 +88,24 @@ fn an_edit_of_a_large_value_is_not_held_whole() {
     assert_eq!(Vec::from_iter(store.records().iter().map(|(_, kv)| kv.value.clone())), values);
     assert!(values[1].is_unique());
 }
+
+#[test]
+fn a_large_object_is_compressed() {
+    let value = Bytes::from(format!(r#"{{"{}":1}}"#, "schema".repeat(20_000)));
+    let mut store = Store::compressed();
+    store.put(Put { key: "key".into(), value: value.clone(), ..Put::default() }).expect("no lease");
+    assert!(value.is_unique());
+    assert_eq!(store.records()[0].1.value, value);
+}
+
+#[test]
+fn periodic_compaction_frees_old_events() {
+    let (mut store, values) = (Store::compressed(), [1, 2, 3, 4].map(|byte| Bytes::from(vec![byte; 3 << 20])));
+    for value in &values {
+        store.put(Put { key: "key".into(), value: value.clone(), ..Put::default() }).expect("no lease");
+    }
+    store.compact(4).expect("a past revision");
+    assert!(!values[0].is_unique(), "a watcher may be about to read it");
+    store.compact(5).expect("the newest revision");
+    assert!(values[0].is_unique());
+}

@@ -1,9 +1,11 @@
 //! Compresses objects in memory, using an earlier, similar object as the dictionary.
 //!
 //! Replicas of a workload differ in little more than names, UIDs and times. Each object can be unpacked by itself, and
-//! a dictionary is freed with its last user. The packed form is never written to disk or sent to a peer.
+//! a dictionary is freed with its last user. Large objects need none: see [`Dense`] and [`Splice`]. No packed form is
+//! ever written to disk or sent to a peer.
 
 mod delta;
+mod dense;
 mod splice;
 
 use std::collections::BTreeMap;
@@ -11,6 +13,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::dense::Dense;
 pub use self::splice::Splice;
 
 /// Smaller objects gain nothing, and positions in larger ones do not fit into 16 bits.
@@ -67,6 +70,14 @@ struct Candidate {
 }
 
 impl Packer {
+    /// Frees the dictionaries that no object uses.
+    pub fn forget_unused(&mut self) {
+        self.slots.retain(|_, set| {
+            set.retain(|candidate| Arc::strong_count(&candidate.dictionary) > 1);
+            !set.is_empty()
+        });
+    }
+
     /// Compresses an object against one of the same group, such as its kind, and of about the same size.
     /// Returns `None` if it is too small or too large.
     pub fn pack(&mut self, group: &[u8], object: &[u8]) -> Option<Packed> {
@@ -143,6 +154,16 @@ mod tests {
             let packed = packer.pack(b"pods", template).expect("a supported size");
             assert_eq!((packed.size(), (1..10).contains(&packed.block.len())), (3000, n >= WAYS), "object {n}");
         }
+    }
+
+    #[test]
+    fn unused_dictionaries_are_forgotten() {
+        let mut packer = Packer::default();
+        let [kept, dropped] = [1000, 5000].map(|size| packer.pack(b"", &vec![0; size]).expect("a supported size"));
+        let dictionary = Arc::downgrade(&dropped.dictionary);
+        drop(dropped);
+        packer.forget_unused();
+        assert_eq!((Arc::strong_count(&kept.dictionary), dictionary.strong_count()), (2, 0));
     }
 
     #[test]
