@@ -132,7 +132,7 @@ impl Controller {
             self.follow();
             self.is_settled = false;
         }
-        if !self.synopses.update(self.api.cached(crd::PATH).all()).is_empty() {
+        if !self.synopses.update(self.api.cached(crd::PATH).handles()).is_empty() {
             let served = local::served(self.synopses.iter().map(|(_, definition)| definition));
             self.is_settled &= !local::update_custom(&mut self.custom, &served);
         }

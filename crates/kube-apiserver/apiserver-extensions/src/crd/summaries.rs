@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use apiserver_storage::cache::Entry;
+use apiserver_storage::cache::{Entry, Handle};
 use skim::{Fields, Skim};
 
 use super::names;
@@ -21,44 +21,44 @@ const SUMMARY: Fields = Fields::Except(&[
     ("spec", Fields::Except(&[("versions", Fields::Except(&[("schema", Fields::None)]))])),
 ]);
 
-/// Cache entries, and their summaries in the same order.
-pub(super) type Members = (Vec<Arc<Entry>>, Vec<CustomResourceDefinition>);
+/// Cached CRDs, and their summaries in the same order.
+pub(super) type Members = (Vec<Handle>, Vec<CustomResourceDefinition>);
 
 /// In the order of the last entries. `None`: it does not decode, which has been logged.
 #[derive(Default)]
-pub struct CrdSummaries(Vec<(Arc<Entry>, Option<Box<CustomResourceDefinition>>)>);
+pub struct CrdSummaries(Vec<(Handle, Option<Box<CustomResourceDefinition>>)>);
 
 impl CrdSummaries {
     /// Of these entries, in their order; all others are forgotten.
     pub fn of(&mut self, entries: Vec<Arc<Entry>>) -> (Vec<Arc<Entry>>, Vec<CustomResourceDefinition>) {
-        self.update(entries);
-        self.iter().map(|(entry, summary)| (entry.clone(), summary.clone())).unzip()
+        self.update(entries.into_iter().map(Handle::from).collect());
+        self.iter().map(|(handle, summary)| (handle.entry(), summary.clone())).unzip()
     }
 
     /// Replaces the entries, and returns the groups in which a CRD was added, changed or removed. It relies on the
     /// cache's order by name; entries in another order may be decoded again.
-    pub(crate) fn update(&mut self, entries: Vec<Arc<Entry>>) -> BTreeSet<String> {
+    pub(crate) fn update(&mut self, entries: Vec<Handle>) -> BTreeSet<String> {
         let mut before = std::mem::replace(&mut self.0, Vec::with_capacity(entries.len())).into_iter().peekable();
         let mut groups = BTreeSet::new();
         let mut changed =
             |summary: Option<&CustomResourceDefinition>| groups.extend(summary.map(|crd| crd.spec.group.clone()));
         for entry in entries {
             let mut same = None;
-            while let Some((known, summary)) = before.next_if(|(known, _)| known.key <= entry.key) {
-                if known.revision == entry.revision && known.key == entry.key {
+            while let Some((known, summary)) = before.next_if(|(known, _)| known.key() <= entry.key()) {
+                if known.revision() == entry.revision() && known.key() == entry.key() {
                     same = Some(summary);
                 } else {
                     changed(summary.as_deref());
                 }
             }
-            let summary = same.unwrap_or_else(|| summarize(&entry).inspect(|summary| changed(Some(summary))));
+            let summary = same.unwrap_or_else(|| summarize(&entry.entry()).inspect(|summary| changed(Some(summary))));
             self.0.push((entry, summary));
         }
         before.for_each(|(_, summary)| changed(summary.as_deref()));
         groups
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<Entry>, &CustomResourceDefinition)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Handle, &CustomResourceDefinition)> {
         self.0.iter().filter_map(|(entry, summary)| Some((entry, summary.as_deref()?)))
     }
 
@@ -127,7 +127,7 @@ mod tests {
             (&[("b", 5, "y"), ("c", 3, "x")], &["x", "z"]),
             (&[("a", 6, "w"), ("b", 5, "y"), ("c", 7, "y")], &["w", "x", "y"]),
         ] {
-            let entries = crds.iter().map(|&(name, revision, group)| named(name, revision, group)).collect();
+            let entries = crds.iter().map(|&(name, revision, group)| named(name, revision, group).into()).collect();
             assert_eq!(Vec::from_iter(summaries.update(entries)), expected, "{crds:?}");
         }
         let members = summaries.in_groups(&["x", "y"].map(str::to_owned).into());

@@ -43,9 +43,10 @@ impl Contents {
     pub(super) fn add(&mut self, kind: &Kind, key: &str, stored: &Stored) {
         match Entry::decode(kind, EventType::Added, key, &stored.value, stored.revision) {
             Ok((entry, _)) => {
+                let entry = Arc::new(entry);
                 let is_packed = slot::is_packed(kind, self.total.max(self.slots.len()));
-                let packed = is_packed.then(|| self.packer.pack(kind, &entry)).flatten();
-                self.slots.push(packed.unwrap_or_else(|| Slot::Decoded(Arc::new(entry))));
+                let packed = if is_packed { self.packer.pack(kind, &entry) } else { slot::pack_large(kind, &entry) };
+                self.slots.push(packed.unwrap_or(Slot::Decoded(entry)));
             }
             Err(error) => {
                 tracing::error!(key = stored.key, %error, "failed to decode object stored in etcd");

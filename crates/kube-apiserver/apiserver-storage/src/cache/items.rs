@@ -13,6 +13,47 @@ pub(super) const MAX_UNPACKED: usize = 500;
 /// Decoding more Events than this would delay the other requests of a runtime thread.
 pub(super) const DECODED_INLINE: usize = 100;
 
+/// The same limit for large Secrets and CRDs.
+const LARGE_INLINE: usize = 10;
+
+/// One version of a cached object, which stays compressed if it is.
+#[derive(Clone)]
+pub struct Handle {
+    slot: Slot,
+    /// Set if it is compressed.
+    packed_kind: Option<Arc<Kind>>,
+}
+
+impl Handle {
+    pub(super) fn new(kind: &Arc<Kind>, slot: Slot) -> Self {
+        Self { packed_kind: matches!(slot, Slot::Packed(_)).then(|| kind.clone()), slot }
+    }
+
+    /// Returns `namespace/name`, or the name alone.
+    pub fn key(&self) -> &str {
+        self.slot.key()
+    }
+
+    /// Returns the revision of this version.
+    pub fn revision(&self) -> u64 {
+        self.slot.revision()
+    }
+
+    /// Returns the object, unpacking it if necessary.
+    pub fn entry(&self) -> Arc<Entry> {
+        match &self.slot {
+            Slot::Decoded(entry) => entry.clone(),
+            Slot::Packed(_) => self.slot.entry(self.packed_kind.as_ref().expect("set for a compressed object")),
+        }
+    }
+}
+
+impl From<Arc<Entry>> for Handle {
+    fn from(entry: Arc<Entry>) -> Self {
+        Self { slot: Slot::Decoded(entry), packed_kind: None }
+    }
+}
+
 /// An iterator over listed objects. Later changes of the cache do not affect it.
 #[derive(Clone, Default)]
 pub struct Items {
@@ -24,8 +65,9 @@ pub struct Items {
 impl Items {
     pub(super) fn new(kind: &Arc<Kind>, slots: Vec<Slot>) -> Self {
         let packed = slots.iter().filter(|slot| matches!(slot, Slot::Packed(_))).count();
+        let is_short = (1..=MAX_UNPACKED).contains(&packed) && (packed == 1 || !slots.iter().any(Slot::is_large));
         let items = Self { slots: slots.into_iter(), packed_kind: (packed > 0).then(|| kind.clone()) };
-        if (1..=MAX_UNPACKED).contains(&packed) { items.into_vec().into() } else { items }
+        if is_short { items.into_vec().into() } else { items }
     }
 
     /// Returns whether each pass over the objects has to unpack them.
@@ -45,7 +87,8 @@ impl Items {
     /// Unpacks all objects.
     pub fn into_vec(self) -> Vec<Arc<Entry>> {
         let inline = |kind: &Kind| if slot::is_events(kind) { DECODED_INLINE } else { MAX_UNPACKED };
-        let is_slow = self.packed_kind.as_ref().is_some_and(|kind| self.len() > inline(kind));
+        let large = || self.slots.as_slice().iter().filter(|slot| slot.is_large()).count();
+        let is_slow = self.packed_kind.as_ref().is_some_and(|kind| self.len() > inline(kind) || large() > LARGE_INLINE);
         if is_slow { blocking::apart(|| self.collect()) } else { self.collect() }
     }
 

@@ -48,7 +48,7 @@ use self::watch_notifier::WatchNotifier;
 pub use self::caches::Caches;
 pub use self::entry::{Entry, Event, message_frame};
 pub use self::feed::Feed;
-pub use self::items::Items;
+pub use self::items::{Handle, Items};
 pub use self::pages::{Listed, Snapshot};
 pub use self::resource_store::ResourceStore;
 pub use self::selection::Selection;
@@ -156,6 +156,11 @@ impl Cache {
 
     pub fn all(&self) -> Vec<Arc<Entry>> {
         self.state.read().objects.iter().map(|slot| slot.entry(&self.kind)).collect()
+    }
+
+    /// Like [`Self::all`], without unpacking any object.
+    pub fn handles(&self) -> Vec<Handle> {
+        self.state.read().objects.iter().map(|slot| Handle::new(&self.kind, slot.clone())).collect()
     }
 
     /// What was written or deleted after a revision; `None` when that is not known any more.
@@ -299,7 +304,7 @@ impl State {
     fn record(&mut self, kind: &Kind, event: Event, object: Slot, previous: Option<Slot>) -> Arc<Event> {
         let (event, objects) = (Arc::new(event), self.ring_scale(kind));
         self.revision = event.revision;
-        if slot::is_events(kind) {
+        if slot::is_events(kind) || object.is_large() || previous.as_ref().is_some_and(Slot::is_large) {
             self.ring.push_packed(event.clone(), object, previous, objects);
         } else {
             self.ring.push(event.clone(), objects);
@@ -349,7 +354,8 @@ impl State {
             }
         };
         let entry = Arc::new(entry);
-        let packed = slot::is_events(kind).then(|| self.packer.pack(kind, &entry)).flatten();
+        let packed =
+            if slot::is_events(kind) { self.packer.pack(kind, &entry) } else { slot::pack_large(kind, &entry) };
         let object = packed.unwrap_or_else(|| Slot::Decoded(entry.clone()));
         self.put(object.clone());
         self.sweep(kind);
@@ -359,5 +365,7 @@ impl State {
     }
 }
 
+#[cfg(test)]
+mod large_tests;
 #[cfg(test)]
 mod tests;

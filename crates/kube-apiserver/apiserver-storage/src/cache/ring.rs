@@ -26,8 +26,10 @@ const MIN_EVENTS: usize = 100;
 const READ_BYTES: usize = 256 << 10;
 /// Smaller resources are cheap to relist, and keep no summary of evicted events.
 const MIN_OBJECTS_FOR_SUMMARY: usize = 1000;
-/// The newest events also stay uncompressed.
+/// The newest events also stay uncompressed, until the next tick.
 const RECENT: usize = 256;
+/// The same for events of large objects.
+const RECENT_LARGE: usize = 32;
 /// The first sequence number. Lower ones are for prepended events.
 const START: u64 = 1 << 32;
 
@@ -76,13 +78,16 @@ impl Ring {
 
     /// Like [`Self::push`], but soon keeps only the cache's slots of the object and of its previous version.
     pub fn push_packed(&mut self, event: Arc<Event>, object: Slot, previous: Option<Slot>, objects: usize) {
-        if let Some(Record::Packed(_, recent)) = self.events.len().checked_sub(RECENT).map(|at| &mut self.events[at]) {
-            *recent = None;
-        }
         self.append(Bloom::of_event(&event), Record::new_packed(event, object, previous), objects);
     }
 
     fn append(&mut self, filter: Bloom, record: Record, objects: usize) {
+        if let Some(older) = self.events.iter_mut().nth_back(RECENT - 1) {
+            older.drop_uncompressed();
+        }
+        if let Some(older) = self.events.iter_mut().nth_back(RECENT_LARGE - 1).filter(|older| older.is_large()) {
+            older.drop_uncompressed();
+        }
         self.bytes += record.weight();
         self.filters.push_back(filter);
         self.events.push_back(record);
@@ -136,6 +141,7 @@ impl Ring {
     pub fn tick(&mut self, max_age: usize) {
         self.ticks.truncate(max_age);
         self.ticks.push_front(self.end());
+        self.events.iter_mut().rev().take(RECENT).for_each(Record::drop_uncompressed);
     }
 
     /// Evicts events that are at least `age` whole ticks old, until at most `max_bytes` are left.
@@ -153,12 +159,9 @@ impl Ring {
     fn evict(&mut self, objects: usize) {
         let oldest = self.events.pop_front().expect("the caller has found an event to evict");
         self.filters.pop_front();
-        match &oldest {
-            Record::Plain(event) if self.evicted.is_some() || objects >= MIN_OBJECTS_FOR_SUMMARY => {
-                self.evicted.get_or_insert_with(|| Evicted::new(self.floor)).record(event);
-            }
-            // A compressed event would have to be decoded for the summary.
-            _ => self.evicted = None,
+        if self.evicted.is_some() || objects >= MIN_OBJECTS_FOR_SUMMARY {
+            let floor = self.floor;
+            self.evicted = oldest.add_to(self.evicted.take(), floor);
         }
         self.bytes -= oldest.weight();
         self.floor = oldest.revision();

@@ -1,6 +1,7 @@
 //! How the cache holds an object: ready to serve, or compressed.
 //!
-//! Events are always compressed, because few are ever read. Pods and their owners are compressed in large clusters.
+//! Events are always compressed, because few are ever read. Pods and their owners are compressed in large clusters,
+//! and Secrets and CRDs if they are large themselves.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -8,7 +9,8 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Weak};
 
 use apiserver_model::catalog::Kind;
-use packed::{Packed, Packer};
+use bytes::Bytes;
+use packed::{Dense, Packed, Packer};
 use parking_lot::Mutex;
 
 use super::entry::index::{Index, Indexer};
@@ -20,6 +22,8 @@ const HASHED_FIELDS: usize = 12;
 /// Fewer pods stay uncompressed, so that listing them copies nothing.
 const PACK_PODS_FROM: usize = 16_384;
 const PACK_WORKLOADS_FROM: usize = 2048;
+/// Secrets of this size are mostly Helm releases. The smaller ones that pods mount stay ready to serve.
+const LARGE_BYTES: usize = 16 << 10;
 
 /// One cached object. Slots are ordered by key.
 #[derive(Clone)]
@@ -31,10 +35,16 @@ pub(super) enum Slot {
 pub(super) struct PackedEntry {
     key: Box<str>,
     revision: u64,
-    body: Packed,
+    body: Body,
     summary: Summary,
     /// Lets concurrent readers share one decoded copy.
     decoded: Mutex<Weak<Entry>>,
+}
+
+enum Body {
+    /// Differences from a similar object.
+    Similar(Packed),
+    Large(Box<Dense>),
 }
 
 /// The information that selectors have without unpacking the body.
@@ -64,6 +74,21 @@ pub(super) fn is_packed(kind: &Kind, objects: usize) -> bool {
     pack_from(kind).is_some_and(|least| objects >= least)
 }
 
+/// Compresses a large Secret or CRD, unless that saves little.
+pub(super) fn pack_large(kind: &Kind, entry: &Arc<Entry>) -> Option<Slot> {
+    let is_rarely_read = || kind.is("", "secrets") || kind.is("apiextensions.k8s.io", "customresourcedefinitions");
+    if entry.body.len() < LARGE_BYTES || !is_rarely_read() {
+        return None;
+    }
+    Some(Slot::Packed(Arc::new(PackedEntry {
+        key: entry.key.clone(),
+        revision: entry.revision,
+        body: Body::Large(Dense::if_smaller(&entry.body)?.into()),
+        summary: Summary::Index(Box::new(Indexer::default().index(entry))),
+        decoded: Mutex::new(Arc::downgrade(entry)),
+    })))
+}
+
 fn hash(field: &str) -> u8 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(field).to_le_bytes()[0]
 }
@@ -80,7 +105,7 @@ impl SlotPacker {
     pub fn pack(&mut self, kind: &Kind, entry: &Entry) -> Option<Slot> {
         // Events with the same reason have most of their text in common.
         let group = selection::source(&kind.row, "reason").map_or("", |reason| reason.read(entry));
-        let body = self.bodies.pack(group.as_bytes(), &entry.body)?;
+        let body = Body::Similar(self.bodies.pack(group.as_bytes(), &entry.body)?);
         let summary = if is_events(kind) {
             Summary::Hashes(std::array::from_fn(|field| hash(Source::Selectable(field).read(entry))))
         } else {
@@ -92,6 +117,11 @@ impl SlotPacker {
 }
 
 impl Slot {
+    /// Returns whether it was compressed by [`pack_large`].
+    pub fn is_large(&self) -> bool {
+        matches!(self, Self::Packed(packed) if matches!(packed.body, Body::Large(_)))
+    }
+
     /// Returns a selectable field, or `None` if that takes decoding.
     pub fn field(&self, field: usize) -> Option<&str> {
         match self {
@@ -150,7 +180,10 @@ impl PackedEntry {
     }
 
     fn decode(&self, kind: &Kind) -> Arc<Entry> {
-        let body = self.body.unpack().into();
+        let body = Bytes::from(match &self.body {
+            Body::Similar(packed) => packed.unpack(),
+            Body::Large(dense) => dense.unpack(),
+        });
         Arc::new(match self.index() {
             Some(index) => index.entry(&self.key, self.revision, body),
             None => Entry::from_body(kind, &self.key, self.revision, body),

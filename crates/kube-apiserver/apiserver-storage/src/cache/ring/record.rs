@@ -1,10 +1,11 @@
-//! How the ring holds a watch event. Changes of Events share the cache's compressed objects.
+//! How the ring holds a watch event. Changes of Events and of large objects share the cache's compressed objects.
 
 use std::sync::Arc;
 
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::{self, EventType};
 
+use super::summary::{Evicted, ValueHash};
 use crate::cache::Event;
 use crate::cache::slot::Slot;
 
@@ -22,12 +23,38 @@ pub(in crate::cache) struct PackedEvent {
     /// The object after the change, or before a deletion.
     object: Slot,
     previous: Option<Slot>,
+    /// Set for large objects. For the many Events, they would take as much memory as the compressed objects.
+    values: Option<Box<[ValueHash]>>,
 }
 
 impl Record {
     pub fn new_packed(event: Arc<Event>, object: Slot, previous: Option<Slot>) -> Self {
         let (event_type, revision, weight) = (event.event_type, event.revision, event.weight());
-        Self::Packed(Arc::new(PackedEvent { event_type, revision, weight, object, previous }), Some(event))
+        let is_large = object.is_large() || previous.as_ref().is_some_and(Slot::is_large);
+        let values = is_large.then(|| ValueHash::of_event(&event).collect());
+        Self::Packed(Arc::new(PackedEvent { event_type, revision, weight, object, previous, values }), Some(event))
+    }
+
+    pub fn is_large(&self) -> bool {
+        matches!(self, Self::Packed(packed, _) if packed.values.is_some())
+    }
+
+    pub fn drop_uncompressed(&mut self) {
+        if let Self::Packed(_, recent) = self {
+            *recent = None;
+        }
+    }
+
+    /// Adds the event to the summary of evicted events, or starts one at `floor`. Returns `None` if it would have to be
+    /// decoded for that.
+    pub(super) fn add_to(&self, evicted: Option<Evicted>, floor: u64) -> Option<Evicted> {
+        let values = match self {
+            Self::Plain(event) => &Vec::from_iter(ValueHash::of_event(event)),
+            Self::Packed(packed, _) => packed.values.as_deref()?,
+        };
+        let mut evicted = evicted.unwrap_or_else(|| Evicted::new(floor));
+        evicted.record_values(self.revision(), values.iter().copied());
+        Some(evicted)
     }
 
     pub fn revision(&self) -> u64 {

@@ -25,7 +25,7 @@ impl ValueHash {
     }
 
     /// Returns the hashes of all values that the object has before or after the event.
-    fn of_event(event: &Event) -> impl Iterator<Item = Self> {
+    pub(super) fn of_event(event: &Event) -> impl Iterator<Item = Self> {
         let fields = (0..event.entry.fields.len()).map(Source::Selectable);
         let values = [Source::Key, Source::Name, Source::Namespace].into_iter().chain(fields).flat_map(move |source| {
             let after = source.read(&event.entry);
@@ -73,9 +73,13 @@ impl Evicted {
     }
 
     pub fn record(&mut self, event: &Event) {
-        for hash in ValueHash::of_event(event) {
+        self.record_values(event.revision, ValueHash::of_event(event));
+    }
+
+    pub fn record_values(&mut self, revision: u64, values: impl Iterator<Item = ValueHash>) {
+        for hash in values {
             let last = &mut self.revisions[hash.bucket()];
-            *last = event.revision.max(*last);
+            *last = revision.max(*last);
         }
     }
 
