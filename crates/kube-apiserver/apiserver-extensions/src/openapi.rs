@@ -1,5 +1,7 @@
 //! Serves `/openapi/v2` and `/openapi/v3`.
 
+use std::sync::Arc;
+
 use apiserver_model::catalog::Catalog;
 use apiserver_model::catalog::documents::Document;
 use apiserver_model::http::parts::Parts;
@@ -26,7 +28,7 @@ pub fn openapi_v3(aggregated: &aggregation::Aggregated, catalog: &Catalog, reque
 pub fn openapi_v3_document(catalog: &Catalog, request: &Request, path: &str) -> Reply {
     let Some(found) = catalog.documents.packed_v3(catalog).1.get(path) else { return Reply::not_found() };
     let is_packed = request.accept.gzip && !request.accept.pretty;
-    let payload = || Payload::Bytes(if is_packed { found.gzip.clone() } else { found.json() });
+    let payload = || if is_packed { joined(found.gzip.clone(), b"") } else { Payload::Bytes(found.json()) };
     let reply = tagged(request, &found.hash, request.query.filled("hash"), payload);
     if is_packed && reply.code == StatusCode::OK {
         let reply = reply.with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -44,22 +46,23 @@ pub fn openapi_v2(aggregated: &aggregation::Aggregated, catalog: &Catalog, reque
     let others = aggregated.versions().remotes().filter_map(|remote| remote.known().openapi_v2.clone()).collect();
     let v2 = catalog.documents.openapi_v2(others);
     let made = v2.pieces(&catalog.table, protobuf);
-    let mut reply = tagged(request, &made.hash, None, || {
-        // Like every JSON response, it ends with a line break.
-        let (pieces, end) = (made.pieces.clone(), Bytes::from_static(if protobuf { b"" } else { b"\n" }));
-        let length = pieces.iter().map(Bytes::len).sum::<usize>() + end.len();
-        Payload::Parts(Parts::sized(length, (0..pieces.len()).map(move |at| pieces[at].clone()).chain([end])))
-    });
+    // Like every JSON response, it ends with a line break.
+    let mut reply =
+        tagged(request, &made.hash, None, || joined(made.pieces.clone(), if protobuf { b"" } else { b"\n" }));
     if protobuf {
         reply.content_type = HeaderValue::from_static(PROTOBUF);
     }
     reply.with(header::VARY, HeaderValue::from_static("Accept"))
 }
 
+fn joined(pieces: Arc<[Bytes]>, end: &'static [u8]) -> Payload {
+    let length = pieces.iter().map(Bytes::len).sum::<usize>() + end.len();
+    let end = (!end.is_empty()).then(|| Bytes::from_static(end));
+    Payload::Parts(Parts::sized(length, (0..pieces.len()).map(move |at| pieces[at].clone()).chain(end)))
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
     use schema::Schemas;
     use schema::openapi::{self, Foreign};
@@ -75,7 +78,8 @@ mod tests {
             "pods": {"type": "array", "items": {"type": "object", "x-kubernetes-embedded-resource": true}},
         }}});
         let scale = json!({"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"});
-        let version = |name: &str| json!({"name": name, "served": true, "storage": name == "v1", "schema": schema, "subresources": {"scale": scale}});
+        let subresources = if kind == "Wind" { json!({}) } else { json!({"scale": scale}) };
+        let version = |name: &str| json!({"name": name, "served": true, "storage": name == "v1", "schema": schema, "subresources": subresources});
         let names = json!({"plural": format!("{}s", kind.to_lowercase()), "kind": kind});
         let spec =
             json!({"group": group, "scope": "Namespaced", "names": names, "versions": [version("v1"), version("v2")]});
@@ -106,7 +110,10 @@ mod tests {
         assert!(v2.document(&catalog.table, true).bytes == openapi::v2_protobuf(schemas, &whole, &others));
         let (_, v3) = catalog.documents.openapi_v3(&catalog);
         for (group, _) in names {
-            assert!(v3[&format!("apis/{group}/v1")].bytes == openapi::v3(schemas, &whole, group, "v1"), "{group}");
+            let (served, expected) =
+                (&v3[&format!("apis/{group}/v1")].bytes[..], &openapi::v3(schemas, &whole, group, "v1")[..]);
+            let parse = |json| serde_json::from_slice::<serde_json::Value>(json).expect("JSON");
+            assert!(served.len() == expected.len() && parse(served) == parse(expected), "{group}");
         }
     }
 
@@ -130,10 +137,10 @@ mod tests {
     fn the_documents_of_a_deleted_group_are_freed() {
         let builtin = Catalog::builtin();
         let catalog = builtin.with(&served("sea.io", "Tide"), []);
-        let document = catalog.documents.packed_v3(&catalog).1["apis/sea.io/v1"].gzip.clone();
+        let document = catalog.documents.packed_v3(&catalog).1["apis/sea.io/v1"].gzip[2].clone();
         let row = Arc::downgrade(catalog.table.by_plural("sea.io", "v1", "tides").expect("it is served"));
+        assert!(!document.is_unique());
         drop(catalog);
-        assert!(!document.is_unique(), "the next catalog may need it");
         let _next = builtin.with(&[], []);
         assert!(document.is_unique() && row.upgrade().is_none());
     }
@@ -156,7 +163,7 @@ mod tests {
         let (_, new) = after.documents.packed_v3(&after);
         assert_eq!(new.len(), old.len() + 1);
         for (path, document) in new {
-            let made_anew = old.get(path).is_none_or(|old| old.gzip.as_ptr() != document.gzip.as_ptr());
+            let made_anew = old.get(path).is_none_or(|old| !Arc::ptr_eq(&old.gzip, &document.gzip));
             assert_eq!(made_anew, path == "apis/sea.example.com/v1", "{path}");
         }
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const MAX_AUTHORS: usize = 30_000;
 /// Longer than a change stays in the buffer.
-const MAX_AGE: Duration = Duration::from_secs(40);
+pub const MAX_AGE: Duration = Duration::from_secs(40);
 const MAX_NAME_BYTES: usize = 256;
 const API_SERVER: &str = "system:apiserver";
 /// The ServiceAccounts of built-in controllers whose names do not end in `-controller`.
@@ -70,6 +70,10 @@ pub struct RecentAuthors(BTreeMap<u64, (Arc<str>, Instant)>);
 impl RecentAuthors {
     pub fn insert(&mut self, revision: u64, user: Arc<str>, now: Instant) {
         self.0.insert(revision, (user, now));
+        self.expire(now);
+    }
+
+    pub fn expire(&mut self, now: Instant) {
         while self.0.len() > MAX_AUTHORS || self.0.values().next().is_some_and(|(_, at)| now - *at > MAX_AGE) {
             self.0.pop_first();
         }

@@ -86,7 +86,9 @@ fn split(body: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Returns the offset of the comma before `status`, if that is the last member of the outermost object.
 pub fn status_offset(body: &[u8]) -> Option<usize> {
-    STATUS.find_iter(body).take(MAX_STATUS_CANDIDATES).find(|offset| {
+    // In a CRD, many schemas named `status` come first.
+    let last = std::iter::once_with(|| memchr::memmem::rfind(body, STATUS.needle())).flatten();
+    STATUS.find_iter(body).take(MAX_STATUS_CANDIDATES).chain(last).find(|offset| {
         let value = &body[offset + STATUS.needle().len() - 1..body.len() - 1];
         serde_json::from_slice::<IgnoredAny>(value).is_ok()
     })
@@ -107,6 +109,12 @@ mod tests {
             1 => json!([random_value(rng, depth - 1)]),
             _ => (0..3).map(|_| (word(rng), random_value(rng, depth - 1))).collect(),
         }
+    }
+
+    #[test]
+    fn the_status_is_found_after_many_nested_ones() {
+        let body = json!({"spec": vec![json!({"a": 1, "status": {}}); 10], "status": {}}).to_string();
+        assert_eq!(status_offset(body.as_bytes()), Some(body.len() - r#","status":{}}"#.len()));
     }
 
     #[test]

@@ -103,7 +103,10 @@ impl Recorder {
             let mut delay = BATCH_DELAY;
             loop {
                 match self.time_until_due(delay) {
-                    None => self.wake.notified().await,
+                    None => {
+                        self.authors.lock().expire(Instant::now());
+                        _ = tokio::time::timeout(author::MAX_AGE, self.wake.notified()).await;
+                    }
                     Some(Duration::ZERO) => match self.write(&*listers, false).await {
                         Ok(next) => delay = next,
                         Err(error) => {

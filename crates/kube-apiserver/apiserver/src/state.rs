@@ -294,7 +294,8 @@ impl ControlPlaneContext for Api {
 
 impl CrdContext for Api {
     fn set_catalog(&self, catalog: Arc<Catalog>) {
-        self.catalogs.store(catalog);
+        let old = self.catalogs.swap(catalog.clone());
+        self.metrics.forget_deleted(&old.table, &catalog.table);
     }
 
     fn report_served(&self, revision: u64) {

@@ -319,6 +319,11 @@ pub fn check_size(object: &Value) -> Result<(), serde_json::Error> {
     Ok(())
 }
 
+/// Returns false if encoded JSON is certain to pass [`check_size`].
+pub fn may_exceed_size(json: &[u8]) -> bool {
+    json.len() > MAX_PARTS && json.iter().filter(|byte| **byte == b'{').nth(MAX_PARTS).is_some()
+}
+
 /// The JSON objects in a value.
 fn parts(value: &Value) -> usize {
     match value {

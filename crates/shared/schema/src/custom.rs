@@ -15,6 +15,7 @@ mod past;
 mod place;
 mod prune;
 mod quick;
+mod repeats;
 mod rules;
 pub mod structural;
 mod typed;
@@ -55,6 +56,8 @@ struct Compiled {
     root: Place,
     has_rules: bool,
     has_embedded: bool,
+    /// Whether the root or the spec has CEL rules.
+    has_spec_rules: bool,
     is_simple: bool,
 }
 
@@ -65,6 +68,7 @@ impl Compiled {
             node: model::node(schema),
             has_rules: root.has_rules(),
             has_embedded: root.has_embedded(),
+            has_spec_rules: !root.rules.is_empty() || root.member("spec").is_some_and(Place::has_rules),
             is_simple: quick::is_simple(&root),
             root,
         })
@@ -239,25 +243,41 @@ impl Custom {
         errors
     }
 
-    /// Of a write to `/status`, which could not mend what the rest of the object lacks.
+    /// Validates a write to `/status`. Outside the status, only CEL rules and list types are checked.
     pub fn validate_status(&self, object: &Value, old: &Value) -> ErrorList {
+        self.check_status(object, old, Effort::Full)
+    }
+
+    /// Like [`Self::is_quickly_valid`], for a write to `/status`.
+    pub fn is_status_quickly_valid(&self, object: &Value, old: &Value) -> bool {
+        self.is_quick(object, Some(old)) && self.check_status(object, old, Effort::Quick).is_empty()
+    }
+
+    /// Returns whether a CEL rule can make a write to `/status` fail because of the spec.
+    pub fn status_reads_spec(&self) -> bool {
+        self.compiled().has_spec_rules
+    }
+
+    fn check_status(&self, object: &Value, old: &Value, effort: Effort) -> ErrorList {
         let status = object.get("status").zip(self.root().member("status"));
         let errors =
             status.map(|(status, place)| checks::check_below(status, old.get("status"), place, &Path::new("status")));
-        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), Effort::Full)
+        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), effort)
     }
 
     /// Validates within a small budget. If this returns false, the object is invalid or needs more time.
     pub fn is_quickly_valid(&self, object: &Value, old: Option<&Value>) -> bool {
-        self.compiled().is_simple
-            && quick::is_small(object)
-            && old.is_none_or(quick::is_small)
+        self.is_quick(object, old)
             && self.with_lists_and_rules(self.check_values(object, old), object, old, Effort::Quick).is_empty()
+    }
+
+    fn is_quick(&self, object: &Value, old: Option<&Value>) -> bool {
+        self.compiled().is_simple && quick::is_small(object) && old.is_none_or(quick::is_small)
     }
 
     /// The rules that an update may go on breaking, because it leaves their values as they were.
     pub fn excused(&self, object: &Value, old: &Value) -> ErrorList {
-        rules::check(&self.seen_by_rules(object), Some(&self.seen_by_rules(old)), self.root()).excused
+        self.check_rules(Effort::Full, object, Some(old)).excused
     }
 
     /// Whether any validation has met such a rule. For most kinds none ever does, and `excused` need not be asked.
@@ -281,15 +301,25 @@ impl Custom {
         if self.compiled().has_rules && errors.iter().any(blocks_rules) {
             errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
         } else if self.compiled().has_rules {
-            let old = old.map(|old| self.seen_by_rules(old));
-            let verdict = rules::check_with(effort, &self.seen_by_rules(object), old.as_ref(), self.root());
+            let verdict = self.check_rules(effort, object, old);
             self.has_excused.fetch_or(!verdict.excused.is_empty(), Ordering::Relaxed);
             errors.extend(verdict.errors);
         }
         errors
     }
 
-    /// Of an object's metadata rules see the names only.
+    /// Evaluates the CEL rules. The objects are copied only if a rule can read the fields that [`Self::seen_by_rules`] changes.
+    fn check_rules(&self, effort: Effort, object: &Value, old: Option<&Value>) -> rules::Verdict {
+        let root = self.root();
+        let has_rules = |name| root.member(name).is_some_and(Place::has_rules);
+        if root.rules.is_empty() && !["apiVersion", "kind", "metadata"].into_iter().any(has_rules) {
+            return rules::check_with(effort, object, old, root);
+        }
+        let old = old.map(|old| self.seen_by_rules(old));
+        rules::check_with(effort, &self.seen_by_rules(object), old.as_ref(), root)
+    }
+
+    /// Returns a copy whose metadata has only the names, as CEL rules see it.
     fn seen_by_rules(&self, object: &Value) -> Value {
         let others = object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata");
         let (mut seen, meta) =

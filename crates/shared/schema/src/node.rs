@@ -164,9 +164,16 @@ impl Node {
         }
     }
 
+    /// Moves the node behind a reference without a name, so that its clones share it.
+    pub(crate) fn into_shared(self) -> Self {
+        let definition = Definition { name: Arc::default(), gvks: Vec::new(), node: self.into() };
+        Self { shape: Shape::Ref(Arc::new(definition)), description: None }
+    }
+
+    /// Returns the named type that it refers to.
     pub fn definition(&self) -> Option<&Arc<Definition>> {
         match &self.shape {
-            Shape::Ref(definition) => Some(definition),
+            Shape::Ref(definition) if !definition.name.is_empty() => Some(definition),
             _ => None,
         }
     }

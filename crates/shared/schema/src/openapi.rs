@@ -9,6 +9,7 @@ mod parameters;
 mod paths;
 mod protobuf;
 mod upgrade;
+mod v3_fragments;
 mod yaml;
 
 use std::fmt::Write as _;
@@ -21,6 +22,7 @@ use sha2::{Digest, Sha512};
 use crate::builtin::Schemas;
 pub use foreign::Foreign;
 pub use fragments::{V2Encoding, V2Fragment, V2Pieces};
+pub use v3_fragments::v3_fragment;
 
 /// The Kubernetes release that documents name in `info.version`, such as `v1.37.0`.
 #[derive(Clone, Copy, Debug)]

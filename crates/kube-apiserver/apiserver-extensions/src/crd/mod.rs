@@ -19,7 +19,7 @@ use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_rest::write::crd::{GROUP, PLURAL};
 use apiserver_rest::write::update::{Owns, Rules, Target};
 use apiserver_rest::write::{WriteContext, loopback};
-use apiserver_storage::cache::Entry;
+use apiserver_storage::cache::Handle;
 use daemon::CancellationToken;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -115,7 +115,7 @@ struct Plan {
 impl Controller {
     async fn settle(&mut self) -> Result<(), ApiError> {
         let revision = self.api.cached(PATH).revision();
-        self.pending.extend(self.synopses.update(self.api.cached(PATH).all()));
+        self.pending.extend(self.synopses.update(self.api.cached(PATH).handles()));
         let (now, mut plans) = (Timestamp::now(), Vec::new());
         for (name, members) in self.synopses.in_groups(&self.pending) {
             let plan = self.groups.entry(name.clone()).or_default().plan(&*self.api, members, now);
@@ -248,6 +248,10 @@ impl Group {
         let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
         match blocking::apart(|| CrdKinds::deferred(&whole)) {
             Ok(defined) => {
+                // kubectl reads OpenAPI before it creates the first object. A start does not wait for this.
+                if api.knows_customs() {
+                    blocking::apart(|| defined.served.iter().for_each(|kind| kind.prepare_openapi()));
+                }
                 for error in &defined.faults {
                     tracing::error!(
                         name,
@@ -266,7 +270,8 @@ impl Group {
 }
 
 /// Decodes a CRD with its schemas.
-fn decode(entry: &Entry) -> Option<CustomResourceDefinition> {
+fn decode(handle: &Handle) -> Option<CustomResourceDefinition> {
+    let entry = handle.entry();
     let log = |error: &_| tracing::error!(name = entry.name(), %error, "failed to decode CustomResourceDefinition");
     entry.typed().inspect_err(log).ok()
 }
@@ -299,7 +304,7 @@ async fn note(
     .await
 }
 
-/// Changes a definition on the server's own account; one that is gone needs no change.
+/// Changes a CRD as the server, unless it is gone. For a status write, `mutate` may be given the CRD without its schemas.
 async fn change(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
@@ -317,7 +322,8 @@ async fn change(
         owns: Owns::Changes,
     };
     let is_meant = |old: &Value| api::meta::uid(old) == definition.metadata.uid.as_deref().unwrap_or_default();
-    match loopback::update(api, &target, &|old| Ok(if is_meant(old) { mutate(old) } else { old.clone() })).await {
+    let mutate = |old: &Value| Ok(if is_meant(old) { mutate(old) } else { old.clone() });
+    match loopback::update_abridged(api, &target, &mutate).await {
         Err(error) if error.code() != 404 => Err(error),
         _ => Ok(()),
     }

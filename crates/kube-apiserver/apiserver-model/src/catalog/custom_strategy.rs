@@ -65,6 +65,22 @@ impl CustomStrategy {
     }
 }
 
+/// Restores all fields except `status` and `managedFields`, copying only those that differ.
+fn keep_all_but_status(new: &mut Value, old: &Value) {
+    restore(new, old, &["metadata", "status"]);
+    restore(&mut new["metadata"], &old["metadata"], &["managedFields"]);
+}
+
+fn restore(new: &mut Value, old: &Value, except: &[&str]) {
+    let (Value::Object(new), Value::Object(old)) = (&mut *new, old) else { return new.clone_from(old) };
+    new.retain(|name, value| except.contains(&name.as_str()) || old.get(name) == Some(value));
+    for (name, value) in old.iter().filter(|(name, _)| !except.contains(&name.as_str())) {
+        if !new.contains_key(name) {
+            new.insert(name.clone(), value.clone());
+        }
+    }
+}
+
 fn replicas_fault(value: &Value, path: &str) -> Option<String> {
     match value.as_i64() {
         None => Some(mistyped(value, path, "int64")),
@@ -94,12 +110,7 @@ impl Erased for CustomStrategy {
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), Error> {
         if ctx.status {
-            let mut changed = old.clone();
-            meta::copy(&mut changed, new, "status");
-            if let Some(metadata) = changed.get_mut("metadata") {
-                meta::copy(metadata, &new["metadata"], "managedFields");
-            }
-            *new = changed;
+            keep_all_but_status(new, old);
         } else if self.has_status {
             meta::copy(new, old, "status");
         }
@@ -115,8 +126,11 @@ impl Erased for CustomStrategy {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
-        let errors =
-            if ctx.status { apart(|| self.custom.validate_status(new, old)) } else { self.validate(new, Some(old)) };
+        let errors = match ctx.status {
+            true if self.custom.is_status_quickly_valid(new, old) => ErrorList::new(),
+            true => apart(|| self.custom.validate_status(new, old)),
+            false => self.validate(new, Some(old)),
+        };
         Ok(self.and_scale(errors, new, old))
     }
 
@@ -142,5 +156,26 @@ impl Erased for CustomStrategy {
 
     fn grace_period_seconds(&self, _object: &Value) -> Result<Option<i64>, Error> {
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_status_write_changes_only_the_status_and_its_managers() {
+        let old =
+            json!({"metadata": {"name": "a", "uid": "1", "managedFields": [1]}, "spec": 1, "data": 1, "status": 1});
+        let metadata = json!({"name": "a", "labels": {"a": "b"}, "managedFields": [2]});
+        let mut new = json!({"metadata": metadata, "spec": 2, "other": 2, "status": 2});
+        keep_all_but_status(&mut new, &old);
+        let metadata = json!({"name": "a", "uid": "1", "managedFields": [2]});
+        assert_eq!(new, json!({"metadata": metadata, "spec": 1, "data": 1, "status": 2}));
+        let mut empty = json!({"metadata": {}});
+        keep_all_but_status(&mut empty, &old);
+        assert_eq!(empty, json!({"metadata": {"name": "a", "uid": "1"}, "spec": 1, "data": 1}));
     }
 }

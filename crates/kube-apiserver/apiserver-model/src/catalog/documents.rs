@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
-use api::table::{Resource, Table};
+use api::table::{Resource, Sub, Table};
 use bytes::Bytes;
 use features::Version;
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use schema::Schemas;
 use schema::openapi::{self, Release, V2Encoding, V2Fragment, V2Pieces};
 use serde_json::Value;
 
-use super::packed_document::PackedDocument;
+use super::packed_document::{COMMA, Fragment, PackedDocument};
 use super::packed_schema::PackedSchema;
 use super::{Catalog, Kind};
 use crate::blocking::apart;
@@ -66,16 +66,33 @@ pub struct OpenApiV2 {
     pieces: [OnceLock<V2Pieces>; 2],
 }
 
-/// The schema of a custom resource in one version, and its fragments of OpenAPI v2. They are freed with the kind.
+/// The schema of a custom resource in one version, and its OpenAPI fragments. They are freed with the kind.
 #[derive(Default)]
 pub(super) struct CustomDocuments {
     schema: Option<PackedSchema>,
     v2: [OnceLock<V2Fragment>; 2],
+    /// Its definitions and its paths.
+    v3: OnceLock<[Fragment; 2]>,
 }
 
 impl CustomDocuments {
     pub(super) fn new(schema: PackedSchema) -> Self {
         Self { schema: Some(schema), ..Self::default() }
+    }
+}
+
+impl Kind {
+    /// Renders a custom resource's part of OpenAPI v3 now, so that no client waits for it.
+    pub fn prepare_openapi(&self) {
+        self.v3_fragment();
+    }
+
+    fn v3_fragment(&self) -> &[Fragment; 2] {
+        self.documents.v3.get_or_init(|| {
+            let schema = self.documents.schema.as_ref().map(PackedSchema::value);
+            let schema = schema.or_else(|| self.row.custom.as_ref()?.schema.clone());
+            openapi::v3_fragment(Schemas::builtin(), &self.row, schema).map(|json| Fragment::new(&json))
+        })
     }
 }
 
@@ -86,6 +103,8 @@ type Rows = Vec<Arc<Resource>>;
 struct Made {
     /// By path below `/openapi/v3/`.
     v3: HashMap<String, (Rows, PackedDocument)>,
+    /// The frame around the fragments of custom resources, by whether one has a scale subresource.
+    v3_frames: [Option<Arc<[Fragment; 3]>>; 2],
     builtin_v2: [Option<(Rows, Arc<V2Fragment>)>; 2],
 }
 
@@ -106,6 +125,23 @@ impl Shared {
             }
         }
         sources
+    }
+
+    /// Returns the v3 document of a group version that has only custom resources.
+    fn custom_v3(&self, builtin: &[Arc<Resource>], customs: &[&Kind]) -> PackedDocument {
+        let has_scale = customs.iter().any(|kind| kind.row.has(Sub::Scale));
+        let render = || {
+            let table = Table::from_shared(builtin.to_vec());
+            let frame = Release(&release(self.version)).v3_frame(Schemas::builtin(), &table, has_scale);
+            Arc::new(frame.map(|json| Fragment::new(&json)))
+        };
+        let frame = self.made.lock().v3_frames[usize::from(has_scale)].get_or_insert_with(render).clone();
+        let mut fragments = vec![&frame[0]];
+        fragments.extend(customs.iter().map(|kind| &kind.v3_fragment()[0]));
+        fragments.push(&frame[1]);
+        fragments.extend(customs.iter().flat_map(|kind| [&*COMMA, &kind.v3_fragment()[1]]).skip(1));
+        fragments.push(&frame[2]);
+        PackedDocument::join(&fragments)
     }
 
     fn builtin_v2(&self, rows: Rows, protobuf: bool) -> Arc<V2Fragment> {
@@ -215,6 +251,9 @@ impl Documents {
         let own = builtin.iter().filter(|row| row.group == group && row.version == version);
         let rows: Rows = own.chain(customs.iter().map(|kind| &kind.row)).cloned().collect();
         let path = openapi::document_path(group, version);
+        if rows.len() == customs.len() {
+            return (path, self.shared.custom_v3(builtin, customs));
+        }
         if let Some((before, document)) = self.shared.made.lock().v3.get(&path)
             && are_the_same(before, &rows)
         {

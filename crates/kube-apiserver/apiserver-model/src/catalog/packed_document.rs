@@ -1,36 +1,93 @@
-//! Keeps an OpenAPI document as the gzip response that nearly all clients ask for.
+//! Keeps an OpenAPI document as the gzip response that nearly all clients ask for. Documents share compressed fragments.
 
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use flate2::Compression;
 use flate2::bufread::GzDecoder;
-use flate2::write::GzEncoder;
+use flate2::{Compress, Compression, Crc, FlushCompress};
+use sha2::{Digest as _, Sha256};
+
+use crate::http::gzip::HEADER;
+
+/// The fastest level with its own Huffman codes. Sending a document costs more in total than compressing it once.
+const LEVEL: Compression = Compression::new(2);
+/// An empty deflate block that ends the stream.
+const LAST_BLOCK: [u8; 2] = [3, 0];
+
+static LINE_BREAK: LazyLock<Fragment> = LazyLock::new(|| Fragment::new(b"\n"));
+pub(super) static COMMA: LazyLock<Fragment> = LazyLock::new(|| Fragment::new(b","));
+
+/// A part of a document. Its deflate blocks refer to nothing before them and end on a byte, so fragments can be joined.
+#[derive(Debug)]
+pub(super) struct Fragment {
+    blocks: Bytes,
+    crc: Crc,
+    digest: [u8; 32],
+}
+
+impl Fragment {
+    pub fn new(json: &[u8]) -> Self {
+        // One call with room for the worst case: `DeflateEncoder::flush` can leave output behind when its buffer is full.
+        let (mut blocks, mut crc) = (Vec::with_capacity(json.len() + json.len() / 4 + 64), Crc::new());
+        let done = Compress::new(LEVEL, false).compress_vec(json, &mut blocks, FlushCompress::Sync);
+        assert!(done.is_ok() && blocks.len() < blocks.capacity(), "deflate adds at most one bit for each byte");
+        crc.update(json);
+        Self { blocks: Bytes::copy_from_slice(&blocks), crc, digest: Sha256::digest(json).into() }
+    }
+}
 
 /// A JSON document. Clones share the bytes.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PackedDocument {
-    /// The document and the line break that ends every JSON response.
-    pub gzip: Bytes,
-    /// The hash of the document alone.
+    /// Together, one gzip member with the document and the line break that ends every JSON response.
+    pub gzip: Arc<[Bytes]>,
+    /// Depends only on the contents.
     pub hash: String,
 }
 
 impl PackedDocument {
     pub(super) fn new(json: &[u8]) -> Self {
-        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        let written = encoder.write_all(json).and_then(|()| encoder.write_all(b"\n"));
-        let gzip = written.and_then(|()| encoder.finish()).expect("it writes to memory");
-        // A boxed slice has no spare capacity.
-        Self { gzip: gzip.into_boxed_slice().into(), hash: schema::openapi::hash(json) }
+        Self { hash: schema::openapi::hash(json), ..Self::join(&[&Fragment::new(json)]) }
+    }
+
+    pub(super) fn join(fragments: &[&Fragment]) -> Self {
+        let (mut gzip, mut crc) = (vec![Bytes::from_static(&HEADER)], Crc::new());
+        for fragment in fragments.iter().copied().chain([&*LINE_BREAK]) {
+            gzip.push(fragment.blocks.clone());
+            crc.combine(&fragment.crc);
+        }
+        gzip.push([&LAST_BLOCK[..], &crc.sum().to_le_bytes(), &crc.amount().to_le_bytes()].concat().into());
+        let digests = Vec::from_iter(fragments.iter().map(|fragment| fragment.digest));
+        Self { gzip: gzip.into(), hash: schema::openapi::hash(digests.as_flattened()) }
     }
 
     /// Returns the document, without the line break.
     pub fn json(&self) -> Bytes {
         let mut json = Vec::new();
-        GzDecoder::new(&*self.gzip).read_to_end(&mut json).expect("these bytes were compressed in memory");
+        GzDecoder::new(&*self.gzip.concat()).read_to_end(&mut json).expect("these bytes were compressed in memory");
         json.pop();
         json.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn fragments_of_any_size_and_content_join_into_one_member() {
+        for seed in 0..12 {
+            let rng = &mut StdRng::seed_from_u64(seed);
+            let parts = [1, 300, 200_000].map(|most| {
+                let least = *[0, 144, 250].choose(rng).expect("not empty");
+                Vec::from_iter((0..rng.random_range(1..=most)).map(|_| rng.random_range(least..=u8::MAX)))
+            });
+            let fragments = parts.each_ref().map(|part| Fragment::new(part));
+            assert!(PackedDocument::join(&fragments.each_ref()).json() == parts.concat(), "seed {seed}");
+        }
     }
 }

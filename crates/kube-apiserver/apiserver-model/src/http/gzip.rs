@@ -13,6 +13,8 @@ use super::reply::BoxError;
 
 /// Output handed on at once.
 const BLOCK: usize = 32 << 10;
+/// The start of a gzip member without a name or a time.
+pub(crate) const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
 pub struct GzipBody<I> {
     pieces: I,
@@ -63,7 +65,6 @@ pub fn member(chunk: &[u8]) -> std::io::Result<Bytes> {
 
 /// Like [`member`], without compression. Setting up a compressor would cost more than sending a small chunk as it is.
 pub fn stored_member(chunk: &[u8]) -> Bytes {
-    const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
     const EMPTY_BLOCKS: [u8; 10] = [0, 0, 0, 0xff, 0xff, 1, 0, 0, 0xff, 0xff];
     const OVERHEAD: usize = 40;
     let (mut member, mut crc) = (Vec::with_capacity(chunk.len() + OVERHEAD), Crc::new());

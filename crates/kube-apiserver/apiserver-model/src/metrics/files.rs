@@ -44,7 +44,7 @@ impl Reloads {
     }
 
     pub fn uses(&self, digest: &str) {
-        self.in_force.family.clear();
+        self.in_force.clear();
         self.in_force.of([self.server.clone().into(), digest.to_owned().into()]).set(1);
     }
 

@@ -4,14 +4,18 @@ mod client;
 mod files;
 pub mod validation;
 
+use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use api::table::Text;
-use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
+use parking_lot::RwLock;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, LabelSetEncoder, MetricEncoder};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::{Family, MetricConstructor};
+use prometheus_client::metrics::family::MetricConstructor;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
 pub use self::client::{record_client_request, register_client_requests};
@@ -20,7 +24,26 @@ pub use self::files::{Reloads, Transformations, sha256};
 /// A metric family with `N` labels. Finding a series by constant label values does not allocate.
 pub struct Labelled<const N: usize, M, C = fn() -> M> {
     names: [&'static str; N],
-    family: Family<Labels<N>, M, C>,
+    series: Series<N, M>,
+    constructor: C,
+}
+
+/// Takes the place of the library's `Family`, which cannot list its series to remove some.
+#[derive(Debug)]
+struct Series<const N: usize, M>(Arc<RwLock<HashMap<Labels<N>, M>>>);
+
+impl<const N: usize, M: EncodeMetric + TypedMetric> EncodeMetric for Series<N, M> {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        self.0.read().iter().try_for_each(|(labels, metric)| metric.encode(encoder.encode_family(labels)?))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        M::TYPE
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.read().is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,13 +76,26 @@ pub type Histograms<const N: usize> = Labelled<N, Histogram, Buckets>;
 impl<const N: usize, M: Clone, C: MetricConstructor<M>> Labelled<N, M, C> {
     /// Removes all series.
     pub fn clear(&self) {
-        self.family.clear();
+        self.series.0.write().clear();
+    }
+
+    /// Removes the series whose `group` and `resource` labels `is_gone` selects.
+    pub fn forget(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
+        let [group, resource] = ["group", "resource"].map(|label| self.names.iter().position(|name| *name == label));
+        let Some((group, resource)) = group.zip(resource) else { return };
+        let mut series = self.series.0.write();
+        series.retain(|labels, _| !is_gone(&labels.0[group].1, &labels.0[resource].1));
+        series.shrink_to_fit();
     }
 
     /// Returns the series with these label values, creating it if necessary.
     pub fn of(&self, values: [Text; N]) -> M {
         let mut names = self.names.into_iter();
-        self.family.get_or_create(&Labels(values.map(|value| (names.next().unwrap_or_default(), value)))).clone()
+        let labels = Labels(values.map(|value| (names.next().unwrap_or_default(), value)));
+        let known = self.series.0.read().get(&labels).cloned();
+        known.unwrap_or_else(|| {
+            self.series.0.write().entry(labels).or_insert_with(|| self.constructor.new_metric()).clone()
+        })
     }
 }
 
@@ -81,11 +117,11 @@ pub fn plain<const N: usize, M>(
     names: [&'static str; N],
 ) -> Labelled<N, M>
 where
-    M: Default + prometheus_client::registry::Metric + prometheus_client::metrics::TypedMetric,
+    M: Default + prometheus_client::registry::Metric + TypedMetric,
 {
-    let family = Family::default();
-    registry.register(name, help, family.clone());
-    Labelled { names, family }
+    let series = Series(Arc::default());
+    registry.register(name, help, Series(series.0.clone()));
+    Labelled { names, series, constructor: M::default }
 }
 
 /// Registers a family of histograms.
@@ -96,9 +132,9 @@ pub fn histograms<const N: usize>(
     names: [&'static str; N],
     buckets: &'static [f64],
 ) -> Histograms<N> {
-    let family = Family::new_with_constructor(Buckets(buckets));
-    registry.register(name, help, family.clone());
-    Labelled { names, family }
+    let series = Series(Arc::default());
+    registry.register(name, help, Series(series.0.clone()));
+    Labelled { names, series, constructor: Buckets(buckets) }
 }
 
 /// Formats a boolean as a label value.

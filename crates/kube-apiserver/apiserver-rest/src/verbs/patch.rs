@@ -27,7 +27,7 @@ use crate::write::abridged::Abridged;
 use crate::write::deps::WriteDeps;
 use crate::write::managed_fields::APPLY;
 use crate::write::update::{self, DraftMutation, Owns, Rules, Target};
-use crate::write::{create, defaulted, managed_fields};
+use crate::write::{crd, create, defaulted, managed_fields};
 
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -310,7 +310,8 @@ pub(super) async fn patch_object(
     }
     let makes = patch.config().filter(|_| !status);
     let whole = |old: &Value| defaulted(kind, patched_object(kind, request, &patch, old, &options)?);
-    let spares_spec = kind.strategy.is_status_apart() && patch.leaves_spec();
+    let ignores_spec = status && (kind.custom.is_some() || kind.is(crd::GROUP, crd::PLURAL));
+    let spares_spec = (ignores_spec || kind.strategy.is_status_apart()) && patch.leaves_spec();
     let change = |old: &Value| if spares_spec { around_spec(old, status, &whole) } else { whole(old) };
     for _ in 0..MAX_TURNS {
         let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };
@@ -335,11 +336,14 @@ pub(super) async fn patch_object(
 
 /// Makes a change that has nothing to do with the spec, which is then neither decoded nor given defaults.
 fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<Draft, ApiError> {
+    // A custom resource need not have one.
+    let Some(spec) = old.get("spec") else { return change(old) };
     // A refusal may quote the whole.
     let Ok(mut new) = change(&object::unowned_parts(old, |part| part != "spec")) else { return change(old) };
     // Only a status write can use a typed object that lacks its spec.
-    new.edit(if status { Changed::Spec } else { Changed::Anything })["spec"] = old["spec"].clone();
-    Ok(new)
+    new.edit(if status { Changed::Spec } else { Changed::Anything })["spec"] = spec.clone();
+    // Otherwise a status could make the object too large for any later update.
+    if registry::check_size(&new).is_ok() { Ok(new) } else { change(old) }
 }
 
 /// Makes the object that a configuration describes.

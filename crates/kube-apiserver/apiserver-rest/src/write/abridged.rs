@@ -13,6 +13,7 @@ use apiserver_storage::objects::Current;
 use serde_json::Value;
 use skim::{Fields, Skim};
 
+use super::crd;
 use super::deps::WriteDeps;
 
 /// Omits the large fields of a pod spec, which neither validation nor built-in admission of a status may read.
@@ -31,6 +32,8 @@ const CONTAINER: Fields = Fields::Only(&[
     ("restartPolicy", Fields::All),
     ("restartPolicyRules", Fields::All),
 ]);
+/// Omits the schemas of a CRD.
+const CRD_SPEC: Fields = Fields::Except(&[("versions", Fields::Except(&[("schema", Fields::None)]))]);
 /// A request of this size cannot reach the limit of [`registry::strategy::check_size`], with or without its spec.
 const MAX_BODY_BYTES: usize = 200_000;
 
@@ -45,12 +48,18 @@ impl Abridged {
     /// Abridges the object of a status request. Returns `None` if the write needs the whole object.
     pub async fn of(deps: &WriteDeps<'_>, kind: &Kind, writer: &Writer<'_>) -> Result<Option<Self>, ApiError> {
         let request = writer.request.filter(|request| request.info.subresource == "status" && !writer.dry_run);
-        let Some((request, spec)) = request.zip(needed_spec(kind)) else { return Ok(None) };
+        let Some(request) = request.filter(|_| needed_spec(kind).is_some()) else { return Ok(None) };
         if deps.admission.has_status_rules(kind, writer).await? {
             return Ok(None);
         }
-        let entry = deps.objects.cached(&request.info.namespace, &request.info.name);
-        Ok(entry.and_then(|entry| Self::new(entry, spec)))
+        Ok(Self::cached(deps, kind, &request.info.namespace, &request.info.name))
+    }
+
+    /// Abridges a cached object for a status write that no webhook or policy sees.
+    pub fn cached(deps: &WriteDeps<'_>, kind: &Kind, namespace: &str, name: &str) -> Option<Self> {
+        let needed = needed_spec(kind)?;
+        // A custom resource that its CRD has changed on reading is stored anew, as a whole.
+        Self::new(deps.objects.cached(namespace, name).filter(|entry| !entry.renewed)?, needed)
     }
 
     fn new(entry: Arc<Entry>, needed: Fields) -> Option<Self> {
@@ -94,7 +103,8 @@ impl Abridged {
             .then(|| [&body[..spec.start], b"null".as_slice(), &body[spec.end..]].concat())
     }
 
-    /// Puts the omitted parts into the updated object. Returns `None` if the update merged their field managers.
+    /// Puts the omitted parts into the updated object. Returns `None` if the update merged their field managers, or if
+    /// the whole object may be too large.
     pub fn restore(&self, json: &[u8]) -> Option<Vec<u8>> {
         let parts = Parts::of(json)?;
         let original = |set: &Range<usize>| {
@@ -102,13 +112,18 @@ impl Abridged {
             Some(&self.entry.body[self.parts.owned.get(number.parse::<usize>().ok()?)?.clone()])
         };
         let sets: Vec<&[u8]> = parts.owned.iter().map(original).collect::<Option<_>>()?;
-        parts.replace(json, sets.into_iter(), self.spec())
+        parts.replace(json, sets.into_iter(), self.spec()).filter(|whole| !registry::strategy::may_exceed_size(whole))
     }
 }
 
 /// Returns the fields of the spec that a status write reads, for the kinds that can be abridged.
 fn needed_spec(kind: &Kind) -> Option<Fields> {
+    if let Some(custom) = &kind.custom {
+        let is_unconverted = kind.kept.is_none() && kind.converter.is_none();
+        return (is_unconverted && !custom.status_reads_spec()).then_some(Fields::Only(&[]));
+    }
     match (&*kind.row.group, &*kind.row.plural) {
+        (crd::GROUP, crd::PLURAL) => Some(CRD_SPEC),
         _ if !kind.strategy.is_status_apart() => None,
         ("", "pods") => Some(POD_SPEC),
         ("apps", "deployments" | "replicasets") => Some(Fields::Only(&[])),

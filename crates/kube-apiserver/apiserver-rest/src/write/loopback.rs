@@ -13,6 +13,8 @@ use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::abridged::Abridged;
+use super::deps::WriteDeps;
 use super::update::{self, Owns, Rules, Target};
 use super::{WriteContext, create, delete};
 
@@ -108,6 +110,23 @@ pub fn update<'a>(
     mutate: update::Mutation<'a>,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move { counted("PUT", update::update(api, &writer(&User::loopback()), target, mutate).await) })
+}
+
+/// Like [`update`]. In a status write, `mutate` may be given an object that lacks parts of its spec and of
+/// `managedFields`.
+pub fn update_abridged<'a>(
+    api: &'a dyn WriteContext,
+    target: &'a Target<'a>,
+    mutate: update::Mutation<'a>,
+) -> BoxFuture<'a, Result<(), ApiError>> {
+    Box::pin(async move {
+        let (deps, user) = (WriteDeps::of(api, target.kind), User::loopback());
+        // Webhooks and policies do not see the server's own writes.
+        let abridged = Abridged::cached(&deps, target.kind, target.namespace, target.name);
+        let (abridged, mutate) =
+            (abridged.filter(|_| target.rules == Rules::Status), |old: &Value| Ok(mutate(old)?.into()));
+        counted("PUT", update::update_drafted(&deps, &writer(&user), target, abridged, &mutate).await)
+    })
 }
 
 /// Deletes an object with the given options. Unlike [`remove`], it fails if the object does not exist.

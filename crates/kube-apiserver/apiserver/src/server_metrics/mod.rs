@@ -2,9 +2,10 @@
 
 pub(crate) mod requests;
 
+use std::collections::HashSet;
 use std::time::Instant;
 
-use api::table::Resource;
+use api::table::{Resource, Table};
 use apiserver_admission::metrics::AdmissionMetrics;
 use apiserver_admission::metrics::pod_security::PodSecurityMetrics;
 use apiserver_auth::metrics::AuthMetrics;
@@ -61,6 +62,20 @@ impl Metrics {
                 ["name", "reason"],
             ),
         })
+    }
+
+    /// Removes the series of the resources that only the `old` table has.
+    pub(crate) fn forget_deleted(&self, old: &Table, new: &Table) {
+        let is_kept = |row: &Resource| new.by_plural(&row.group, &row.version, &row.plural).is_some();
+        let mut gone: HashSet<_> =
+            old.rows().iter().filter(|row| !is_kept(row)).map(|row| (&*row.group, &*row.plural)).collect();
+        if !gone.is_empty() {
+            // Another version may still be served.
+            new.rows().iter().for_each(|row| _ = gone.remove(&(&*row.group, &*row.plural)));
+            let is_gone = |group: &str, resource: &str| gone.contains(&(group, resource));
+            self.requests.forget(&is_gone);
+            self.store.forget(&is_gone);
+        }
     }
 
     pub fn stored(&self, operation: &'static str, row: &Resource, begun: Instant) {

@@ -135,6 +135,16 @@ impl Requests {
         }
     }
 
+    pub(super) fn forget(&self, is_gone: &dyn Fn(&str, &str) -> bool) {
+        self.answered.forget(is_gone);
+        self.ended.forget(is_gone);
+        self.duration.forget(is_gone);
+        self.own_duration.forget(is_gone);
+        self.sizes.forget(is_gone);
+        self.lasting.forget(is_gone);
+        self.deprecated.forget(is_gone);
+    }
+
     /// `waited` is the part of `took` that others are to answer for.
     pub fn answered(&self, series: &Series, code: StatusCode, took: Duration, waited: Duration) {
         let dry_run = || Text::from(if series.is_dry_run { "All" } else { "" });

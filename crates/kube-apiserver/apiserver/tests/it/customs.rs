@@ -468,3 +468,17 @@ async fn creates_are_refused_as_soon_as_the_crd_is_deleted() {
     assert_eq!(c.delete(&path, &json!({})).await.0, 200);
     assert_eq!(c.post(TABS, &tab("a", json!({"cron": "*"}))).await.0, 403);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_metrics_of_a_deleted_crd_are_removed() {
+    let (_h, c) = defined().await;
+    let series = async |resource: &str| {
+        let (_, page) = c.get("/metrics").await;
+        page.as_str().expect("text").matches(&format!("resource=\"{resource}\"")).count()
+    };
+    assert_eq!(c.post(TABS, &tab("a", json!({"cron": "*"}))).await.0, 201);
+    assert!(series("crontabs").await > 0);
+    assert_eq!(c.delete(&format!("{DEFINITIONS}/crontabs.stable.example.com"), &json!({})).await.0, 200);
+    crate::harness::until("the series are removed", async || series("crontabs").await == 0).await;
+    assert!(series("customresourcedefinitions").await > 0);
+}

@@ -10,6 +10,7 @@ mod classes;
 mod compat;
 mod conversions;
 mod corrupt_objects;
+mod custom_status;
 mod customs;
 mod egress;
 mod emulation;

@@ -29,8 +29,10 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CustomResourceDefinition;
     const FRACTIONS: bool = true;
+    const PREPARE_KEEPS_SPEC: bool = true;
 
     fn default(&self, object: &mut CustomResourceDefinition) {
+        object.status.get_or_insert_default().accepted_names.get_or_insert_default();
         let spec = &mut object.spec;
         complete(&mut spec.names);
         spec.versions
@@ -46,7 +48,9 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut CustomResourceDefinition, _ctx: &Context) {
-        object.status = None;
+        // Go always writes the names. If encoding had to add them, the whole CRD would be decoded again.
+        object.status =
+            Some(CustomResourceDefinitionStatus { accepted_names: Some(Default::default()), ..Default::default() });
         note_storage(object);
     }
 

@@ -11,7 +11,7 @@ use crate::overwrite::overwrite;
 
 pub(super) fn default<S: Strategy>(rules: &S, tree: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {
     check_size(tree)?;
-    let mut object = decode_new::<S>(tree, true, decoded)?;
+    let mut object = decode_to_encode::<S>(tree, decoded)?;
     rules.default(&mut object);
     encode::<S>(object, tree, None, decoded)
 }
@@ -35,7 +35,7 @@ pub(super) fn prepare_create<S: Strategy>(
         return Ok(());
     }
     let keeps_spec = is_canonical && reused.as_ref().is_some_and(|object| rules.prepare_create_keeps_spec(object));
-    let mut object = reused.map_or_else(|| decode_new::<S>(tree, true, decoded), Ok)?;
+    let mut object = reused.map_or_else(|| decode_to_encode::<S>(tree, decoded), Ok)?;
     rules.prepare_create(&mut object, ctx);
     let spec = if keeps_spec { take_spec(tree) } else { None };
     encode::<S>(object, tree, spec, decoded)
@@ -65,7 +65,7 @@ pub(super) fn prepare_update<S: Strategy>(
     let lacks_spec = status_only || (reused.is_none() && spec.is_some());
     let old = decode_old::<S>(old, prepares_with_spec::<S>(ctx), decoded)?;
     let is_canonical = reused.is_some() && (decoded.changed <= Changed::Metadata || status_only);
-    let mut object = reused.map_or_else(|| decode_new::<S>(tree, true, decoded), Ok)?;
+    let mut object = reused.map_or_else(|| decode_to_encode::<S>(tree, decoded), Ok)?;
     if is_canonical && (spec.is_some() || !status_only) && rules.is_prepared(&object, Some(&old), ctx) {
         if let Some(spec) = spec {
             tree["spec"] = spec;
@@ -160,6 +160,15 @@ fn stored<S: Strategy>(
     decode_old::<S>(old, with_spec, decoded)
 }
 
+/// Decodes a tree that [`encode`] will overwrite. Whole numbers lose their fractions first, so that the object still
+/// equals the tree afterwards.
+fn decode_to_encode<S: Strategy>(tree: &mut Value, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
+    if S::FRACTIONS {
+        api::meta::whole_numbers(tree);
+    }
+    decode_new::<S>(tree, true, decoded)
+}
+
 fn decode_new<S: Strategy>(tree: &Value, with_spec: bool, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
     decoded.conversions.decoded += 1;
     boxed::<S>(tree, with_spec)
@@ -198,7 +207,6 @@ fn encode<S: Strategy>(
     decoded.new = Some(object);
     if S::FRACTIONS {
         api::meta::whole_numbers(tree);
-        decoded.changed = Changed::Anything;
     }
     Ok(())
 }

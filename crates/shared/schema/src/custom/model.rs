@@ -6,10 +6,13 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 
+use super::repeats::Repeats;
 use crate::builtin::Schemas;
 use crate::node::{Field, ListType, Merge, Node, Object, Scalar, Shape};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+
+type Known<'a> = Repeats<'a, Node>;
 
 fn plain(shape: Shape) -> Node {
     Node { shape, description: None }
@@ -50,25 +53,25 @@ fn object(mut fields: Vec<Field>, open: bool, is_resource: bool) -> Node {
 
 pub(super) fn node(root: &JSONSchemaProps) -> Node {
     let open = root.x_kubernetes_preserve_unknown_fields == Some(true);
-    object(fields(root, open), open, true)
+    object(fields(root, open, &mut Known::default()), open, true)
 }
 
-fn fields(schema: &JSONSchemaProps, open: bool) -> Vec<Field> {
+fn fields<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) -> Vec<Field> {
     let fields = schema.properties.iter().flatten();
-    let described = |(name, schema): (&String, &JSONSchemaProps)| Field {
+    let described = |(name, schema): (&String, &'a JSONSchemaProps)| Field {
         merge: merge(schema).map(Box::new),
         default: schema.default.as_ref().map(|value| Box::new(value.0.clone())),
-        ..field(name, within(schema, open))
+        ..field(name, within(schema, open, known))
     };
     fields.map(described).collect()
 }
 
 pub(crate) fn below(schema: &JSONSchemaProps) -> Node {
-    within(schema, false)
+    within(schema, false, &mut Known::default())
 }
 
 /// `open`: something around it preserves unknown fields. An apply may then have them at any depth, to be pruned later.
-fn within(schema: &JSONSchemaProps, open: bool) -> Node {
+fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) -> Node {
     let open = open || schema.x_kubernetes_preserve_unknown_fields == Some(true);
     let embedded = schema.x_kubernetes_embedded_resource == Some(true);
     if schema.x_kubernetes_int_or_string == Some(true) {
@@ -76,13 +79,13 @@ fn within(schema: &JSONSchemaProps, open: bool) -> Node {
     }
     match schema.type_.as_deref() {
         Some("array") => match &schema.items {
-            Some(JSONSchemaPropsOrArray::Schema(items)) => plain(Shape::List(Box::new(within(items, open)))),
+            Some(JSONSchemaPropsOrArray::Schema(items)) => plain(Shape::List(Box::new(within(items, open, known)))),
             _ => plain(Shape::List(Box::new(Node::any()))),
         },
         Some("object") => match &schema.additional_properties {
-            Some(JSONSchemaPropsOrBool::Schema(values)) => plain(Shape::Map(Box::new(within(values, open)))),
+            Some(JSONSchemaPropsOrBool::Schema(values)) => plain(Shape::Map(Box::new(within(values, open, known)))),
             Some(JSONSchemaPropsOrBool::Bool(true)) if schema.properties.is_some() => {
-                object(fields(schema, open), true, embedded)
+                object(fields(schema, open, known), true, embedded)
             }
             Some(JSONSchemaPropsOrBool::Bool(true)) => plain(Shape::Map(Box::new(Node::any()))),
             _ if schema.properties.as_ref().is_none_or(|all| all.is_empty()) && !embedded => {
@@ -93,7 +96,8 @@ fn within(schema: &JSONSchemaProps, open: bool) -> Node {
                     object(Vec::new(), true, false)
                 }
             }
-            _ => object(fields(schema, open), open, embedded),
+            _ if open || embedded => object(fields(schema, open, known), open, embedded),
+            _ => closed(schema, known),
         },
         Some("string") => plain(Shape::Scalar(Scalar::String)),
         Some("integer") => plain(Shape::Scalar(Scalar::Int64)),
@@ -101,6 +105,16 @@ fn within(schema: &JSONSchemaProps, open: bool) -> Node {
         Some("boolean") => plain(Shape::Scalar(Scalar::Boolean)),
         _ => Node::any(),
     }
+}
+
+/// Returns an object that has only its declared fields. Equal ones share their memory.
+fn closed<'a>(schema: &'a JSONSchemaProps, known: &mut Known<'a>) -> Node {
+    if let Some(node) = schema.properties.as_ref().and_then(|members| known.get(members)) {
+        return node;
+    }
+    let node = object(fields(schema, false, known), false, false).into_shared();
+    schema.properties.iter().for_each(|members| known.insert(members, &node));
+    node
 }
 
 fn merge(schema: &JSONSchemaProps) -> Option<Merge> {

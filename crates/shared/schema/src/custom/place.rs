@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::BadSchema;
 use super::checks::join;
 use super::defaults::DefaultValue;
+use super::repeats::Repeats;
 use super::rules::Rule;
 use crate::cel::shapes::ListKeys;
 use crate::re2::Pattern;
@@ -36,10 +37,24 @@ pub(super) struct Place {
 }
 
 /// The named members of an object, sorted by name. A `BTreeMap` would allocate room for eleven.
-#[derive(Debug, Default)]
-pub(super) struct Properties(Box<[(String, Place)]>);
+#[derive(Clone, Debug, Default)]
+pub(super) struct Properties(Arc<[(String, Place)]>);
 
 impl Properties {
+    fn new<'a>(schema: &'a JSONSchemaProps, path: &str, compiler: &mut Compiler<'a, '_>) -> Result<Self, BadSchema> {
+        let Some(members) = &schema.properties else { return Ok(Self::default()) };
+        if let Some(known) = compiler.repeats.get(members) {
+            return Ok(known);
+        }
+        let mut places = Vec::with_capacity(members.len());
+        for (name, schema) in members {
+            places.push((name.clone(), Place::new(schema, &join(path, name), compiler)?));
+        }
+        let properties = Self(places.into());
+        compiler.repeats.insert(members, &properties);
+        Ok(properties)
+    }
+
     pub fn get(&self, name: &str) -> Option<&Place> {
         self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok().map(|at| &self.0[at].1)
     }
@@ -86,6 +101,12 @@ impl Shared {
     fn checks(&self, checks: Checks) -> Arc<Checks> {
         if checks.is_empty() { self.no_checks.clone() } else { Arc::new(checks) }
     }
+}
+
+/// The state of compiling one schema.
+struct Compiler<'a, 's> {
+    shared: &'s mut Shared,
+    repeats: Repeats<'a, Properties>,
 }
 
 /// `additionalProperties`
@@ -145,14 +166,13 @@ impl Place {
 
     /// Like [`Self::root`]. It compiles only the patterns that `shared` lacks, and adds them.
     pub fn root_with(schema: &JSONSchemaProps, shared: &mut Shared) -> Result<Self, BadSchema> {
-        Ok(Self { embedded: true, ..Self::new(schema, "", shared)? })
+        Ok(Self { embedded: true, ..Self::new(schema, "", &mut Compiler { shared, repeats: Repeats::default() })? })
     }
 
-    fn new(schema: &JSONSchemaProps, path: &str, shared: &mut Shared) -> Result<Self, BadSchema> {
-        let below = |name: &str| join(path, name);
+    fn new<'a>(schema: &'a JSONSchemaProps, path: &str, compiler: &mut Compiler<'a, '_>) -> Result<Self, BadSchema> {
         let others = match &schema.additional_properties {
             Some(JSONSchemaPropsOrBool::Schema(schema)) => {
-                Others::Of(Box::new(Self::new(schema, &below("*"), shared)?))
+                Others::Of(Box::new(Self::new(schema, &join(path, "*"), compiler)?))
             }
             Some(JSONSchemaPropsOrBool::Bool(true)) => Others::Any,
             Some(JSONSchemaPropsOrBool::Bool(false)) => Others::Forbidden,
@@ -160,23 +180,20 @@ impl Place {
         };
         let items = match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(schema)) => {
-                Some(Box::new(Self::new(schema, &format!("{path}[*]"), shared)?))
+                Some(Box::new(Self::new(schema, &format!("{path}[*]"), compiler)?))
             }
             Some(JSONSchemaPropsOrArray::Schemas(_)) | None => None,
         };
-        let mut properties = Vec::with_capacity(schema.properties.as_ref().map_or(0, BTreeMap::len));
-        for (name, schema) in schema.properties.iter().flatten() {
-            properties.push((name.clone(), Self::new(schema, &below(name), shared)?));
-        }
-        let checks = Checks::new(schema, path, shared)?;
+        let properties = Properties::new(schema, path, compiler)?;
+        let checks = Checks::new(schema, path, compiler)?;
         let is = |flag: Option<bool>| flag == Some(true);
         Ok(Self {
-            types: shared.types(schema),
+            types: compiler.shared.types(schema),
             nullable: is(schema.nullable),
             preserves: is(schema.x_kubernetes_preserve_unknown_fields),
             embedded: is(schema.x_kubernetes_embedded_resource),
             default: schema.default.as_ref().map(|json| Box::new(DefaultValue::new(&json.0))),
-            properties: Properties(properties.into()),
+            properties,
             others,
             items,
             list: match schema.x_kubernetes_list_type.as_deref() {
@@ -184,7 +201,7 @@ impl Place {
                 Some("map") => List::Map(schema.x_kubernetes_list_map_keys.clone().unwrap_or_default().into()),
                 _ => List::Atomic,
             },
-            checks: shared.checks(checks),
+            checks: compiler.shared.checks(checks),
             rules: schema.x_kubernetes_validations.iter().flatten().map(Rule::new).collect(),
         })
     }
@@ -260,14 +277,13 @@ impl Checks {
             && not.is_none()
     }
 
-    fn new(schema: &JSONSchemaProps, path: &str, shared: &mut Shared) -> Result<Self, BadSchema> {
+    fn new<'a>(schema: &'a JSONSchemaProps, path: &str, compiler: &mut Compiler<'a, '_>) -> Result<Self, BadSchema> {
         let pattern = schema.pattern.as_deref().filter(|pattern| !pattern.is_empty());
-        let pattern = pattern.map(|written| shared.pattern(written)).transpose().map_err(|error| BadSchema {
-            path: path.to_owned(),
-            why: format!("must be a valid regular expression, but isn't: {error}"),
+        let pattern = pattern.map(|written| compiler.shared.pattern(written)).transpose().map_err(|error| {
+            BadSchema { path: path.to_owned(), why: format!("must be a valid regular expression, but isn't: {error}") }
         })?;
-        let mut list = |schemas: &Option<Vec<JSONSchemaProps>>| {
-            schemas.iter().flatten().map(|schema| Place::new(schema, path, shared)).collect::<Result<Vec<_>, _>>()
+        let mut list = |schemas: &'a Option<Vec<JSONSchemaProps>>| {
+            schemas.iter().flatten().map(|schema| Place::new(schema, path, compiler)).collect::<Result<Vec<_>, _>>()
         };
         let limit = |value: Option<f64>, exclusive: Option<bool>| {
             Some(Limit { value: value?, exclusive: exclusive == Some(true) })
@@ -286,7 +302,7 @@ impl Checks {
             all_of: list(&schema.all_of)?,
             any_of: list(&schema.any_of)?,
             one_of: list(&schema.one_of)?,
-            not: schema.not.as_ref().map(|schema| Place::new(schema, path, shared).map(Box::new)).transpose()?,
+            not: schema.not.as_ref().map(|schema| Place::new(schema, path, compiler).map(Box::new)).transpose()?,
         })
     }
 }

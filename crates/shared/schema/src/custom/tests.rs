@@ -352,3 +352,19 @@ fn only_a_full_validation_parses_a_rule() {
     assert!(custom.validate(&json!({"a": 0}), None).to_string().contains("failed rule: self > 0"));
     assert_eq!([json!({"a": 1}), json!({"a": 0}), json!({"b": 1})].map(is_quick), [true, false, false]);
 }
+
+#[test]
+fn equal_parts_of_a_schema_share_memory_and_similar_ones_do_not() {
+    let part = |most: u8| json!({"type": "object", "properties": {"n": {"type": "integer", "maximum": most}}});
+    let spec = json!({"type": "object", "properties": {"a": part(1), "b": part(2), "c": part(1)}});
+    let custom = custom(json!({"type": "object", "properties": {"spec": spec}}));
+    let errors = custom.validate(&object(json!({"a": {"n": 2}, "b": {"n": 2}, "c": {"n": 2}})), None);
+    assert_eq!(Vec::from_iter(errors.iter().map(|error| error.path.as_str())), ["spec.a.n", "spec.c.n"]);
+    let [a, b, c] = ["a", "b", "c"].map(|name| {
+        let place = custom.root().member("spec").and_then(|spec| spec.member(name)?.member("n")).expect("declared");
+        let node = &custom.node().field("spec").and_then(|spec| spec.node.field(name)).expect("declared").node;
+        assert!(node.definition().is_none());
+        (std::ptr::from_ref(place), std::ptr::from_ref(node.resolve()))
+    });
+    assert!(a == c && a.0 != b.0 && a.1 != b.1);
+}

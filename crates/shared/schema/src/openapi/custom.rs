@@ -25,10 +25,15 @@ pub(super) fn name(row: &Resource, kind: &str) -> String {
     format!("{}.{}.{kind}", group.join("."), row.version)
 }
 
-/// Of the kind and of its list.
+/// Returns the definitions of the kind and of its list.
 pub(super) fn definitions(dialect: Dialect, row: &Resource) -> [(String, Value); 2] {
+    definitions_by(dialect, row, row.custom.as_ref().and_then(|custom| custom.schema.clone()))
+}
+
+/// Like [`definitions`], with `schema` in place of the row's.
+pub(super) fn definitions_by(dialect: Dialect, row: &Resource, schema: Option<Value>) -> [(String, Value); 2] {
     let own = name(row, &row.kind);
-    let mut body = kind(dialect, row);
+    let mut body = kind(dialect, schema);
     body.insert("x-kubernetes-group-version-kind".to_owned(), json!([gvk(&row.group, &row.version, &row.kind)]));
     let items = json!({"$ref": dialect.reference(&own)});
     let mut list = json!({
@@ -51,11 +56,11 @@ pub(super) fn definitions(dialect: Dialect, row: &Resource) -> [(String, Value);
     [(own, body.into()), (name(row, &row.list_kind()), list)]
 }
 
-fn kind(dialect: Dialect, row: &Resource) -> Map<String, Value> {
-    let schema = row.custom.as_ref().and_then(|custom| custom.schema.as_ref()).and_then(Value::as_object);
-    let open = || Map::from_iter([("type".to_owned(), "object".into())]);
-    let Some(schema) = schema.filter(|schema| dialect == Dialect::V3 || !is(schema, PRESERVES)) else { return open() };
-    let mut body = schema.clone();
+fn kind(dialect: Dialect, schema: Option<Value>) -> Map<String, Value> {
+    let mut body = match schema {
+        Some(Value::Object(schema)) if dialect == Dialect::V3 || !is(&schema, PRESERVES) => schema,
+        _ => return Map::from_iter([("type".to_owned(), "object".into())]),
+    };
     place(dialect, &mut body);
     add_meta(dialect, &mut body);
     body

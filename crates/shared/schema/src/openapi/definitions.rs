@@ -33,6 +33,26 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
             out.insert(name, list);
         }
     }
+    with_common(dialect, schemas, table, found, out)
+}
+
+/// Renders the built-in definitions that custom resources refer to.
+pub(super) fn render_for_customs(schemas: &Schemas, table: &Table, has_scale: bool) -> Value {
+    let mut found = BTreeMap::new();
+    if has_scale {
+        collect_kind(schemas, "autoscaling", "v1", "Scale", &mut found);
+    }
+    with_common(Dialect::V3, schemas, table, found, Map::new())
+}
+
+/// Adds the `found` definitions, and those that every document has.
+fn with_common<'a>(
+    dialect: Dialect,
+    schemas: &'a Schemas,
+    table: &Table,
+    mut found: Found<'a>,
+    mut out: Map<String, Value>,
+) -> Value {
     for name in [DELETE_OPTIONS, LIST_META, OBJECT_META, STATUS].iter().chain(discovery::definitions(dialect)) {
         schemas.definition(name).into_iter().for_each(|definition| collect(definition, &mut found));
     }

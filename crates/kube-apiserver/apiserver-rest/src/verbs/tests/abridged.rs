@@ -108,3 +108,27 @@ async fn a_policy_for_the_status_sees_the_whole_spec() -> Result<(), ApiError> {
     assert_eq!(code(compare(&cluster, "PATCH", POD, "a", r#"{"status":{"message":"a"}}"#).await), 422);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_crd_is_decoded_once_and_its_status_write_skips_the_schemas() -> Result<(), ApiError> {
+    let (cluster, all) = (Fixture::new(&[], &[]), "/apis/apiextensions.k8s.io/v1/customresourcedefinitions");
+    let schema = |one: Value| {
+        let number = json!({"type": "number", "minimum": one, "maximum": 1.5, "default": one, "enum": [one]});
+        json!({"openAPIV3Schema": {"type": "object", "properties": {"n": number}}})
+    };
+    let version = json!({"name": "v1", "served": true, "storage": true, "schema": schema(json!(1.0))});
+    let spec =
+        json!({"group": "a.io", "scope": "Cluster", "names": {"plural": "xs", "kind": "X"}, "versions": [version]});
+    let created = cluster.send("POST", all, &json!({"metadata": {"name": "xs.a.io"}, "spec": spec})).await?;
+    assert_eq!(created["spec"]["versions"][0]["schema"], schema(json!(1)));
+    assert_eq!(cluster.conversions.lock()[..3], [1, 0, 1]);
+
+    let (path, mut sent) = (format!("{all}/xs.a.io"), created.clone());
+    sent["status"]["acceptedNames"] = created["spec"]["names"].clone();
+    for (method, body) in [("PUT", sent), ("PATCH", json!({"status": {"storedVersions": null}}))] {
+        let updated = compare(&cluster, method, &path, "a", &body.to_string()).await?;
+        assert!(*cluster.was_abridged.lock() && updated["spec"] == created["spec"], "{method}");
+        assert_eq!(updated["status"]["storedVersions"], json!(["v1"]));
+    }
+    Ok(())
+}

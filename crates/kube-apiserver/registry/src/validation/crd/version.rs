@@ -1,12 +1,13 @@
 //! What each version of a kind has of its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceColumnDefinition, CustomResourceDefinitionVersion, CustomResourceSubresources,
     CustomResourceValidation, JSONSchemaProps, JSONSchemaPropsOrBool,
 };
 use schema::custom::structural;
+use serde::de::IgnoredAny;
 
 use crate::validation::{Error, ErrorList, Path, json, text};
 
@@ -60,10 +61,16 @@ fn root(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
         let name = key.replace("-kubernetes", "").replace('-', "");
         ALLOWED.split(' ').any(|allowed| allowed.eq_ignore_ascii_case(&name))
     };
-    let given = json(schema);
-    if !given.as_object().is_some_and(|fields| fields.keys().all(is_allowed)) {
-        errs.push(Error::invalid(path, given, &format!("only [{ALLOWED}] fields are allowed {WHERE}")));
+    if !field_names(schema).iter().all(is_allowed) {
+        errs.push(Error::invalid(path, json(schema), &format!("only [{ALLOWED}] fields are allowed {WHERE}")));
     }
+}
+
+/// Returns the fields that a schema sets. Their values are only written as text, which is far cheaper than a tree.
+fn field_names(schema: &JSONSchemaProps) -> Vec<String> {
+    let text = serde_json::to_vec(schema).expect("a schema has only string keys");
+    let fields: BTreeMap<String, IgnoredAny> = serde_json::from_slice(&text).expect("it was just written");
+    fields.into_keys().collect()
 }
 
 pub fn subresources(
