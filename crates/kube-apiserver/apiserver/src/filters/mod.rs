@@ -342,7 +342,7 @@ impl Chain {
         // Before accounts and roles are known, everybody would be refused, and take it for the last word.
         if request.info.is_resource && !api.caches.is_loaded() {
             let loaded = tokio::time::timeout(STARTING, api.caches.wait_loaded()).await;
-            loaded.map_err(|_| ApiError::service_unavailable("the server is starting").with_retry_after(1))?;
+            loaded.map_err(|_| still_starting(&request.info))?;
         }
         if request.info.is_resource {
             api.caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
@@ -422,6 +422,16 @@ impl Chain {
     }
 }
 
+/// Refuses a request before the caches have loaded. client-go resumes a watch after 429, but relists after 503.
+fn still_starting(info: &RequestInfo) -> ApiError {
+    const MESSAGE: &str = "the server is starting";
+    if info.verb == "watch" {
+        ApiError::too_many_requests(MESSAGE, 1)
+    } else {
+        ApiError::service_unavailable(MESSAGE).with_retry_after(1)
+    }
+}
+
 /// Sends the Status of an expired request as plain text, as upstream does. client-go then reports that the server may
 /// still be processing the request.
 fn plain_if_overdue(result: Result<Reply, ApiError>, deadline: Option<Instant>) -> Result<Reply, ApiError> {
@@ -469,6 +479,14 @@ fn audit_id(request: &http::Request<Incoming>) -> HeaderValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_starting_server_does_not_make_watchers_relist() {
+        let code = |query| {
+            still_starting(&RequestInfo::parse(&http::Method::GET, "/api/v1/pods", &Query::parse(query))).code()
+        };
+        assert_eq!(["watch=true", ""].map(code), [429, 503]);
+    }
 
     #[test]
     fn only_a_proxy_waits_for_ever() {

@@ -9,13 +9,38 @@ use http::{Method, Uri};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The longest wait. Kubelets renew every 10 s, and the latency objective for a write is 1 s.
-const WINDOW: Duration = Duration::from_millis(100);
+/// The longest wait.
+const WINDOW: Duration = Duration::from_millis(20);
+/// The renewals per second of 2,500 nodes. With fewer, a window would add more latency than it saves CPU time.
+const MIN_RATE: u32 = 250;
+const SECOND: Duration = Duration::from_secs(1);
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";
 
-/// Holds the start time of the latest batch.
 #[derive(Default)]
-pub struct Heartbeats(Mutex<Option<Instant>>);
+pub struct Heartbeats(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// When the latest batch starts.
+    latest: Option<Instant>,
+    /// The start of the second that is being counted, and its renewals.
+    second: Option<(Instant, u32)>,
+    /// Whether the second before reached [`MIN_RATE`].
+    was_busy: bool,
+}
+
+impl State {
+    /// Counts a renewal, and returns whether they are frequent enough for batches.
+    fn count(&mut self, now: Instant) -> bool {
+        let (start, count) = self.second.get_or_insert((now, 0));
+        if now >= *start + SECOND {
+            self.was_busy = *count >= MIN_RATE && now < *start + 2 * SECOND;
+            (*start, *count) = (now, 0);
+        }
+        *count += 1;
+        self.was_busy
+    }
+}
 
 impl Heartbeats {
     /// Waits until a renewal may enter the filter chain.
@@ -27,11 +52,14 @@ impl Heartbeats {
         }
     }
 
-    /// Returns when a renewal that arrives now starts. Batches are a window apart, so a rare renewal does not wait.
+    /// Returns when a renewal that arrives now starts. Batches are a window apart.
     fn join(&self, now: Instant) -> Instant {
-        let mut latest = self.0.lock();
-        let start = latest.map_or(now, |latest| if latest > now { latest } else { now.max(latest + WINDOW) });
-        *latest.insert(start)
+        let mut state = self.0.lock();
+        if !state.count(now) {
+            return now;
+        }
+        let start = state.latest.map_or(now, |latest| if latest > now { latest } else { now.max(latest + WINDOW) });
+        *state.latest.insert(start)
     }
 }
 
@@ -44,10 +72,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frequent_renewals_start_together_and_rare_ones_at_once() {
-        let (heartbeats, zero) = (Heartbeats::default(), Instant::now());
-        let start = |arrival| (heartbeats.join(zero + Duration::from_millis(arrival)) - zero).as_millis();
-        assert_eq!([0, 1, 99, 100, 150, 301, 5000].map(start), [0, 100, 100, 200, 200, 301, 5000]);
+    fn only_the_renewals_of_thousands_of_nodes_wait() {
+        let (heartbeats, mut now) = (Heartbeats::default(), Instant::now());
+        // Renews for five seconds, and returns the longest wait in the last two.
+        let longest_wait_ms = |nodes: u32| {
+            let waits = (0..nodes / 2).map(|_| {
+                now += 10 * SECOND / nodes;
+                (heartbeats.join(now) - now).as_millis()
+            });
+            Vec::from_iter(waits).into_iter().skip(nodes as usize * 3 / 10).max()
+        };
+        assert_eq!([1000, 5000, 1000, 10].map(longest_wait_ms), [0, 20, 0, 0].map(Some));
     }
 
     #[test]

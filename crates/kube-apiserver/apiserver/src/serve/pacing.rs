@@ -24,7 +24,7 @@ impl Pacer {
     /// Waits until the request may enter the filter chain.
     pub async fn wait(&self, caches: &Caches) {
         if !caches.is_loaded() {
-            // After a timeout, the filter chain answers 503.
+            // After a timeout, the filter chain refuses it.
             let _ = tokio::time::timeout(STARTUP_WAIT, caches.wait_loaded()).await;
         }
         self.turn().await;

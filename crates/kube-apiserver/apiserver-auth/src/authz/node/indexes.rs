@@ -8,7 +8,7 @@ use std::sync::Arc;
 use apiserver_storage::cache::{Cache, Entry};
 use parking_lot::Mutex;
 
-use super::references::{References, text};
+use super::references::{self, References, text};
 
 /// An index is cleaned when it has twice its useful size, plus this many entries.
 const SLACK: usize = 64;
@@ -49,7 +49,7 @@ impl PodReferences {
                 return test(&key, references);
             }
             let Some(entry) = pods.get(&key) else { return false };
-            let pod = entry.value();
+            let pod = references::decode(&entry);
             // It can have been recreated on another node since it was listed.
             if pod["spec"]["nodeName"] != node {
                 return false;

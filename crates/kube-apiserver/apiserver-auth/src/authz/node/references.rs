@@ -1,11 +1,41 @@
 //! Finds the objects that pods and volumes refer to.
 
+use apiserver_storage::cache::Entry;
 use serde_json::Value;
+use skim::{Fields, Skim};
 
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 pub const PVCS: &str = "persistentvolumeclaims";
 const RESOURCES: [(&str, char); 5] =
     [("serviceaccounts", 'a'), ("secrets", 's'), ("configmaps", 'c'), (PVCS, 'v'), ("resourceclaims", 'r')];
+
+const CONTAINER: Fields =
+    Fields::Only(&[("env", Fields::Only(&[("valueFrom", Fields::All)])), ("envFrom", Fields::All)]);
+/// The node of a pod, and all fields that [`References::of`] reads.
+const NEEDED: Fields = Fields::Only(&[
+    ("metadata", Fields::Only(&[("name", Fields::All), ("annotations", Fields::Only(&[(MIRROR, Fields::All)]))])),
+    (
+        "spec",
+        Fields::Only(&[
+            ("nodeName", Fields::All),
+            ("serviceAccountName", Fields::All),
+            ("imagePullSecrets", Fields::All),
+            ("containers", CONTAINER),
+            ("initContainers", CONTAINER),
+            ("ephemeralContainers", CONTAINER),
+            ("volumes", Fields::All),
+            ("resourceClaims", Fields::All),
+        ]),
+    ),
+    ("status", Fields::Only(&[("resourceClaimStatuses", Fields::All), ("extendedResourceClaimStatus", Fields::All)])),
+]);
+
+/// Decodes only the [`NEEDED`] fields of a pod. After a restart, every pod in the cluster is read.
+pub fn decode(pod: &Entry) -> Value {
+    let mut json = Vec::new();
+    let pruned = skim::prune(&mut Skim::new(&pod.body), NEEDED, &mut json).ok();
+    pruned.and_then(|()| serde_json::from_slice(&json).ok()).unwrap_or_else(|| pod.value())
+}
 
 /// The objects in a pod's namespace that it refers to. Each is a resource's letter and a name, separated by slashes.
 pub struct References(Box<str>);
@@ -36,7 +66,7 @@ fn letter(resource: &str) -> Option<char> {
     RESOURCES.into_iter().find(|(name, _)| *name == resource).map(|(_, letter)| letter)
 }
 
-/// Calls `add` with the resource and the value of every field that can name an object.
+/// Calls `add` with the resource and the value of every field that can name an object. [`NEEDED`] must list each.
 fn visit(pod: &Value, mut add: impl FnMut(&str, &Value)) {
     let (spec, status) = (&pod["spec"], &pod["status"]);
     add("serviceaccounts", &spec["serviceAccountName"]);
@@ -89,4 +119,34 @@ fn list<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + 
 
 pub fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver_model::catalog::Catalog;
+    use apiserver_model::object::{self, EventType};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_partly_decoded_pod_has_all_references() {
+        let container = |name: &str| {
+            let source = json!({"secretKeyRef": {"name": name}});
+            json!([{"env": [{"value": "v"}, {"valueFrom": source}], "envFrom": [{"configMapRef": {"name": name}}]}])
+        };
+        let claim = |name: &str| json!({"resourceClaimName": name});
+        let pod = json!({
+            "metadata": {"name": "p", "annotations": {"a": "b"}},
+            "spec": {
+                "serviceAccountName": "1", "imagePullSecrets": [{"name": "2"}], "containers": container("3"),
+                "initContainers": container("4"), "ephemeralContainers": container("5"), "resourceClaims": [claim("6")],
+                "volumes": [{"name": "7", "ephemeral": {}}],
+            },
+            "status": {"resourceClaimStatuses": [claim("8")], "extendedResourceClaimStatus": claim("9")},
+        });
+        let kind = Catalog::builtin().find("", "v1", "pods").expect("built in").clone();
+        let (entry, _) = Entry::decode(&kind, EventType::Added, "a/p", &object::encode(&pod), 1).expect("JSON");
+        assert_eq!(&*References::of(&decode(&entry)).0, "a1/c3/c4/c5/r6/r8/r9/s2/s3/s4/s5/vp-7");
+    }
 }
