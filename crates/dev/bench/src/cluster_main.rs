@@ -14,6 +14,7 @@ enum Command {
     Versus(bench::versus::Flags),
     Scale(bench::scale::Flags),
     Capacity(bench::scale::capacity::Flags),
+    Steady(bench::versus::steady::Flags),
     Train(bench::train::Flags),
 }
 
@@ -30,6 +31,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Versus(flags) => runtime.block_on(bench::versus::run(flags)),
         Command::Scale(flags) => runtime.block_on(bench::scale::run(flags)),
         Command::Capacity(flags) => runtime.block_on(bench::scale::capacity::run(flags)),
+        Command::Steady(flags) => runtime.block_on(bench::versus::steady::run(flags)),
         Command::Train(flags) => runtime.block_on(bench::train::run(flags)),
     }
 }

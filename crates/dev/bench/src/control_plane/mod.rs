@@ -18,7 +18,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,6 +97,14 @@ pub fn mib(bytes: u64) -> f64 {
     rounded(bytes as f64 / f64::from(1 << 20))
 }
 
+fn copy_stores(from: &Path, to: &Path, has_second: bool) -> Result<()> {
+    let mut copy = Command::new("cp");
+    copy.args(["-a", "--", "store"].into_iter().chain(has_second.then_some("second"))).arg(std::path::absolute(to)?);
+    let copied = copy.current_dir(from).status().is_ok_and(|status| status.success());
+    ensure!(copied, "cannot copy the stores from {} to {}", from.display(), to.display());
+    Ok(())
+}
+
 /// A running control plane. Dropping it kills its processes and removes its data.
 pub struct ControlPlane {
     pub api: Client,
@@ -109,6 +118,8 @@ pub struct ControlPlane {
     counted: RefCell<counters::PerProcess>,
     hollow: RefCell<Vec<nodes::Group>>,
     daemons: RefCell<PerDaemon<Process>>,
+    /// The controller manager's command, until it is started on saved data.
+    held_back: RefCell<Option<Command>>,
     logs: PathBuf,
     /// Declared last, so that it is removed after the processes have exited.
     dir: tempfile::TempDir,
@@ -123,11 +134,24 @@ impl ControlPlane {
         name: &str,
         flags: &[(Daemon, &str)],
     ) -> Result<Self> {
+        Self::start_from(None, distribution, options, name, flags).await
+    }
+
+    /// Like [`Self::start`], on a copy of the data that [`Self::save`] left in `saved`. The controller manager then waits
+    /// for [`Self::start_controllers`], because it would find the nodes missing.
+    pub async fn start_from(
+        saved: Option<&Path>,
+        distribution: &Distribution,
+        options: &Options,
+        name: &str,
+        flags: &[(Daemon, &str)],
+    ) -> Result<Self> {
         memory_guard::raise_oom_score();
         let dir = options.temporary()?;
         let logs = options.logs.as_deref().unwrap_or(dir.path()).join(name);
         std::fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
-        let launch = launch::prepare(distribution, options, dir.path(), flags)?;
+        let mut launch = launch::prepare(distribution, options, dir.path(), flags)?;
+        saved.map(|saved| copy_stores(saved, dir.path(), options.second_store)).transpose()?;
         let admin = Arc::new(launch.admin);
         let mut plane = Self {
             api: Client::new(launch.addresses[&ApiServer], admin.clone()),
@@ -140,6 +164,7 @@ impl ControlPlane {
             hollow: RefCell::default(),
             store_connections: RefCell::default(),
             daemons: RefCell::default(),
+            held_back: RefCell::new(saved.and_then(|_| launch.commands.remove(&ControllerManager))),
             logs,
             dir,
         };
@@ -161,6 +186,13 @@ impl ControlPlane {
             ensure!(revision > 1, "--second-store: this API server ignores --etcd-servers-overrides");
         }
         Ok(plane)
+    }
+
+    /// Starts the controller manager after [`Self::start_from`].
+    pub fn start_controllers(&self) -> Result<()> {
+        let command = self.held_back.take().context("the controller manager was already started")?;
+        self.daemons.borrow_mut().insert(ControllerManager, Process::start(command, &self.log(ControllerManager))?);
+        Ok(())
     }
 
     /// Returns a client with its own connection to a daemon's HTTPS port.
@@ -222,6 +254,16 @@ impl ControlPlane {
 
     /// Stops the daemons with SIGTERM, clients before their servers.
     pub async fn stop(self) -> Result<()> {
+        self.stop_daemons().await.map(drop)
+    }
+
+    /// Stops the daemons, and copies the stores' data into a directory.
+    pub async fn save(self, to: &Path) -> Result<()> {
+        let has_second = self.options.second_store;
+        copy_stores(self.stop_daemons().await?.path(), to, has_second)
+    }
+
+    async fn stop_daemons(self) -> Result<tempfile::TempDir> {
         self.stop_kubelets();
         // A server waits for its open connections.
         drop((self.api, self.store_connections));
@@ -229,7 +271,7 @@ impl ControlPlane {
             let stopped = tokio::time::timeout(STOP_TIMEOUT, process.stop()).await;
             stopped.with_context(|| format!("{} did not exit after SIGTERM", daemon.name()))??;
         }
-        Ok(())
+        Ok(self.dir)
     }
 
     /// Sends SIGKILL to a daemon and starts it again at once.

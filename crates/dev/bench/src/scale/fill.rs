@@ -61,7 +61,7 @@ async fn add_objects(run: &Run<'_>, nodes: usize, pods: usize, services: usize) 
 }
 
 /// Spreads further Deployments over as few new namespaces as can hold them, and returns those namespaces.
-fn assign_namespaces(assigned: &mut Vec<usize>, deployments: usize, replicas: usize) -> Range<usize> {
+pub(super) fn assign_namespaces(assigned: &mut Vec<usize>, deployments: usize, replicas: usize) -> Range<usize> {
     let first = assigned.iter().max().map_or(0, |last| last + 1);
     let count = (deployments * replicas).div_ceil(PODS_PER_NAMESPACE).min(deployments);
     assigned.extend((0..deployments).map(|n| first + n % count));

@@ -11,11 +11,12 @@ mod fill;
 mod latency;
 mod report;
 mod sampler;
+mod saved;
 mod workload;
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -47,6 +48,12 @@ pub struct Flags {
     /// Limit for the daemons' total RSS (default: 3072 with minimal pods on shared nodes, otherwise none)
     #[arg(long, value_name = "MIB", value_parser = positive::<u32>())]
     memory_limit_mib: Option<u32>,
+    /// Only fill the cluster, and save its store in this new or empty directory
+    #[arg(long, value_name = "DIR", conflicts_with = "from_store")]
+    save_store: Option<PathBuf>,
+    /// Start from a copy of a saved store instead of filling the cluster. The sizes must be those that it was saved with
+    #[arg(long, value_name = "DIR")]
+    from_store: Option<PathBuf>,
     #[command(flatten)]
     sizes: Sizes,
 }
@@ -146,10 +153,20 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     async fn start(distribution: &Distribution, options: &Options, settings: &'a Settings, name: &str) -> Result<Self> {
+        Self::start_from(None, distribution, options, settings, name).await
+    }
+
+    async fn start_from(
+        saved: Option<&Path>,
+        distribution: &Distribution,
+        options: &Options,
+        settings: &'a Settings,
+        name: &str,
+    ) -> Result<Self> {
         let quota = format!("--quota-backend-bytes={}", settings.quota_gib << 30);
         let ttl = format!("--event-ttl={}s", settings.event_ttl_seconds);
         let flags = [(Daemon::Store, quota.as_str()), (Daemon::ApiServer, ttl.as_str())];
-        let plane = Box::pin(ControlPlane::start(distribution, options, name, &flags)).await?;
+        let plane = Box::pin(ControlPlane::start_from(saved, distribution, options, name, &flags)).await?;
         let record = Record { quota_bytes: plane.store_quota_bytes().await?, ..Record::default() };
         Ok(Self {
             plane,
@@ -211,18 +228,26 @@ pub async fn run(flags: Flags) -> Result<()> {
     let setup = json!({"bench": "setup", "machine": machine, "sizes": sizes, "options": flags.options,
         "daemons": distribution});
     println!("{setup}");
+    if let Some(dir) = &flags.save_store {
+        return unless_stopped(Box::pin(saved::save(&flags, &distribution, dir))).await;
+    }
     unless_stopped(Box::pin(measure(&flags, &distribution))).await
 }
 
 async fn measure(flags: &Flags, distribution: &Distribution) -> Result<()> {
     let Flags { sizes, options, .. } = flags;
-    let run = Run::start(distribution, options, &sizes.settings, "scale").await?;
+    let run = match &flags.from_store {
+        Some(dir) => Box::pin(saved::resume(flags, distribution, dir)).await?,
+        None => Run::start(distribution, options, &sizes.settings, "scale").await?,
+    };
     let duration = Duration::from_secs(sizes.seconds);
     let kills = faults::plan(&run, duration / 10, duration / 5);
     let plan =
         Churn { duration, rate: sizes.rate, list_period: 2 * SECOND, kills, ends_early: !sizes.settings.keep_going };
     let phases = async {
-        fill::grow(&run, sizes.nodes, sizes.pods, sizes.services).await?;
+        if flags.from_store.is_none() {
+            fill::grow(&run, sizes.nodes, sizes.pods, sizes.services).await?;
+        }
         Box::pin(churn::run(&run, &plan)).await
     };
     let outcome = run.monitored(Box::pin(phases)).await;

@@ -11,6 +11,7 @@ mod node_scenarios;
 mod operator_scenarios;
 mod pod_scenarios;
 mod report;
+pub mod steady;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,20 +1,17 @@
 //! Scenarios for the cost of separately connected nodes. They ignore `--node-mode`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use http::Method;
 use serde_json::json;
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, sleep};
 
-use super::meter::{Snapshot, measure, p99, quiet};
-use super::operator_scenarios::LEASES;
+use super::meter::{Snapshot, measure, quiet};
 use super::report::{Figure, Figures, Row};
 use super::{Flags, NO_HEARTBEATS, Sizes};
-use crate::api::connection::Ask;
 use crate::control_plane::requests::{merge_patch, post};
-use crate::control_plane::{ControlPlane, Daemon, HEARTBEAT_SECONDS, NodeMode, PerDaemon, SECOND};
-use crate::measure::median;
+use crate::control_plane::{ControlPlane, Counters, Daemon, HEARTBEAT_SECONDS, NodeMode, PerDaemon, SECOND};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 /// The kernel reports CPU time in steps of 10 ms, so this many events are needed for two significant digits.
@@ -22,7 +19,6 @@ const WATCH_EVENTS: usize = 200_000;
 const MAX_SERVICE_UPDATES: usize = 500;
 const DELIVERY_POLL: Duration = Duration::from_millis(10);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
-const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// A side that serves a smaller share of the renewals that were due is overloaded.
 const MIN_RENEWAL_SHARE: f64 = 0.8;
 
@@ -30,6 +26,7 @@ const MIN_RENEWAL_SHARE: f64 = 0.8;
 struct Period {
     start: Snapshot,
     end: Snapshot,
+    counted: Counters,
     renewals_per_second: f64,
     cores: PerDaemon<f64>,
     /// RSS and anonymous memory, in MiB. A single sample would depend on when Go last collected garbage.
@@ -49,8 +46,9 @@ async fn observe(plane: &ControlPlane, seconds: u64) -> Result<Period> {
     }
     let (after, end) = (plane.node_counters().await?, Snapshot::take(plane).await?);
     let seconds = end.seconds_since(&start);
-    let renewals_per_second = after.since(&before).get("lease_renewals") as f64 / seconds;
-    Ok(Period { renewals_per_second, cores: end.cpu_since(&start, 1.0 / seconds), memory, start, end })
+    let counted = after.since(&before);
+    let renewals_per_second = counted.get("lease_renewals") as f64 / seconds;
+    Ok(Period { counted, renewals_per_second, cores: end.cpu_since(&start, 1.0 / seconds), memory, start, end })
 }
 
 fn increase(before: &PerDaemon<f64>, after: &PerDaemon<f64>, scale: f64) -> Figure {
@@ -79,26 +77,26 @@ pub(super) async fn heartbeats(plane: &ControlPlane, flags: &Flags) -> Result<Fi
         "idle_cores": idle.cores.values().sum::<f64>(), "load": busy.end.load_since(&busy.start),
         "watches_per_node": plane.node_counters().await?.get("open_watches") as f64 / (nodes + 1.0)});
     let [resident, anonymous] = [0, 1].map(|kind| increase(&idle.memory[kind], &busy.memory[kind], 1024.0 / nodes));
+    let latency = |share| renewal_ms(&busy.counted, share).context("hollow reports no latencies of Lease renewals");
     let mut figures =
         Figures::from([(Row::LeaseRenewal, cpu), (Row::NodeMemory, resident), (Row::NodeAnonymousMemory, anonymous)]);
     if flags.wants(Row::LeaseP99) {
-        figures.insert(Row::LeaseP99, renewal_latency(plane, sizes.lease_seconds).await?);
+        figures.insert(Row::LeaseP99, Figure { value: latency(0.99)?, details: json!({"median_ms": latency(0.5)?}) });
     }
     Ok(figures)
 }
 
-/// Renews a Lease at a fixed rate. A latency counts from when its request was due, so a stall delays all that it should.
-async fn renewal_latency(plane: &ControlPlane, seconds: u64) -> Result<Figure> {
-    let mut lease = plane.api.read(post(LEASES, &json!({"metadata": {"name": "probe"}, "spec": {}}))).await?;
-    let (mut latencies, mut ticks) = (Vec::new(), interval(PROBE_INTERVAL));
-    for _ in 0..Duration::from_secs(seconds).as_millis() / PROBE_INTERVAL.as_millis() {
-        let due = ticks.tick().await;
-        lease["spec"]["renewTime"] = format!("{:.6}", jiff::Timestamp::now()).into();
-        lease = plane.api.read(Ask::json(Method::PUT, format!("{LEASES}/probe"), lease.to_string())).await?;
-        latencies.push(due.elapsed().as_secs_f64() * 1e3);
-    }
-    let details = json!({"median_ms": median(latencies.iter().copied()), "renewals": latencies.len()});
-    Ok(Figure { value: p99(latencies).context("no Lease was renewed")?, details })
+/// Returns the whole milliseconds within which this share of the nodes' renewals were answered.
+fn renewal_ms(counted: &Counters, share: f64) -> Option<f64> {
+    let bucket =
+        |(name, count): (&String, &u64)| Some((name.strip_prefix("lease_renewals_ms_")?.parse().ok()?, *count));
+    let buckets: BTreeMap<u32, u64> = counted.0.iter().filter_map(bucket).filter(|(_, count)| *count > 0).collect();
+    let (wanted, mut seen) = (buckets.values().sum::<u64>() as f64 * share, 0);
+    let found = buckets.into_iter().find(|(_, count)| {
+        seen += count;
+        seen as f64 >= wanted
+    });
+    found.map(|(ms, _)| ms.into())
 }
 
 /// Updates a Service that every node watches. Each update is delivered before the next, so no side can batch them.
@@ -122,4 +120,17 @@ pub(super) async fn watch_events(plane: &ControlPlane, sizes: &Sizes) -> Result<
     };
     let cost = measure(plane, Row::WatchEvent, updates * nodes, Box::pin(deliver)).await?;
     Ok([(Row::WatchEvent, Figure { value: cost.cpu_ms[&Daemon::ApiServer] * 1e3, details: cost.details })].into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_come_from_the_buckets_in_numeric_order() {
+        let buckets = [("2", 50), ("9", 49), ("100", 1), ("1", 0)];
+        let counted = Counters(buckets.map(|(ms, count)| (format!("lease_renewals_ms_{ms}"), count)).into());
+        assert_eq!([0.5, 0.99, 1.0].map(|share| renewal_ms(&counted, share)), [2.0, 9.0, 100.0].map(Some));
+        assert_eq!(renewal_ms(&Counters::default(), 0.5), None);
+    }
 }

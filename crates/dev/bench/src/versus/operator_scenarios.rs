@@ -28,16 +28,18 @@ const EARLY_CRDS: usize = 100;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Helm stores a release compressed. This is 100 kB in base64.
 const RELEASE_BYTES: usize = 75_000;
-const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-pub const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const OPENAPI_READS: usize = 10;
-const LEADERS: usize = 30;
+pub(super) const LEADERS: usize = 30;
 const RENEWALS: usize = 100;
 
 /// Each step builds on the earlier ones, so only the Helm releases can be left out.
 pub async fn operators(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let set = CrdSet::read(flags.crd_dir.as_deref().context("--crd-dir is not set")?)?;
     let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));
+    // kubectl does this before it applies the first CRD, so the built-in documents are not counted as the CRDs'.
+    plane.api.send(Ask::get("/openapi/v3")).await?;
     let mut figures = Figures::from([(Row::CrdCreate, create_crds(plane, &set, sizes.crds).await?)]);
     sleep(NEW_CRD_DELAY).await;
     figures.insert(Row::CrdFirstWrite, first_writes(plane, &set, sizes.crds).await?);
@@ -67,7 +69,7 @@ fn stages(originals: usize, count: usize) -> [Range<usize>; 4] {
 }
 
 /// Creates the CRDs one by one, each once the one before is in discovery, so that no side can batch its work.
-async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
+pub(super) async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
     let (mut each, mut total) = (Vec::new(), 0.0);
     for stage in stages(set.len(), count) {
         if stage.is_empty() {
@@ -109,7 +111,7 @@ fn allowing<T>(status: &str, result: Result<T>) -> Result<Option<T>> {
 }
 
 /// Sends one object of each kind. A rejected one also makes the server load the schema.
-async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
+pub(super) async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
     quiet(plane).await?;
     let (mut times, mut rejected) = (Vec::new(), 0);
     for crd in (0..count).map(|n| set.get(n)) {
@@ -126,7 +128,7 @@ async fn send_measured(plane: &ControlPlane, row: Row, requests: Vec<Ask>) -> Re
     Ok((row, cpu(measure(plane, row, requests.len(), work).await?)))
 }
 
-async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: usize) -> Result<[(Row, Figure); 2]> {
+pub(super) async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: usize) -> Result<[(Row, Figure); 2]> {
     let create = |n: usize| {
         let (crd, name) = (&crds[n % crds.len()], format!("web-{n}"));
         let mut certificate = crd.object(&name);
@@ -145,15 +147,25 @@ async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: usize) -> R
     Ok([created, send_measured(plane, Row::CustomStatus, (0..count).map(patch).collect()).await?])
 }
 
+/// Creates the Lease of operator `n`.
+pub(super) async fn acquire(plane: &ControlPlane, n: usize) -> Result<Value> {
+    let name = format!("operator-{n}");
+    let lease = json!({"metadata": {"name": name}, "spec": {"holderIdentity": name, "leaseDurationSeconds": 15}});
+    plane.api.read(post(LEASES, &lease)).await
+}
+
+pub(super) async fn renew(plane: &ControlPlane, mut lease: Value) -> Result<Value> {
+    lease["spec"]["renewTime"] = format!("{:.6}", jiff::Timestamp::now()).into();
+    let path = format!("{LEASES}/{}", lease["metadata"]["name"].as_str().context("a Lease has no name")?);
+    plane.api.read(Ask::json(Method::PUT, path, lease.to_string())).await
+}
+
 /// Renews without pauses, because background writes would count towards the other rows.
 async fn leader_renewals(plane: &ControlPlane) -> Result<Figure> {
     let lead = async |n: usize| {
-        let name = format!("operator-{n}");
-        let lease = json!({"metadata": {"name": name}, "spec": {"holderIdentity": name, "leaseDurationSeconds": 15}});
-        let mut lease = plane.api.read(post(LEASES, &lease)).await?;
+        let mut lease = acquire(plane, n).await?;
         for _ in 1..RENEWALS {
-            lease["spec"]["renewTime"] = format!("{:.6}", jiff::Timestamp::now()).into();
-            lease = plane.api.read(Ask::json(Method::PUT, format!("{LEASES}/{name}"), lease.to_string())).await?;
+            lease = renew(plane, lease).await?;
         }
         anyhow::Ok(())
     };
@@ -182,7 +194,7 @@ fn release_name(n: usize, version: usize) -> String {
     format!("sh.helm.release.v1.app-{n}.v{version}")
 }
 
-fn release(n: usize, version: usize, status: &str) -> Value {
+pub(super) fn release(n: usize, version: usize, status: &str) -> Value {
     let mut data = vec![0; RELEASE_BYTES];
     StdRng::seed_from_u64((2 * n + version) as u64).fill_bytes(&mut data);
     let labels = json!({"owner": "helm", "name": format!("app-{n}"), "status": status, "version": version.to_string()});
@@ -190,17 +202,18 @@ fn release(n: usize, version: usize, status: &str) -> Value {
         "data": {"release": BASE64_STANDARD.encode(data)}})
 }
 
-/// An upgrade adds a version, marks the previous one as superseded, and deletes it as if the history were full.
+/// Adds the version after `from`, marks that as superseded, and deletes it as if the history were full.
+pub(super) fn upgrade(n: usize, from: usize) -> [Ask; 3] {
+    let old = format!("{SECRETS}/{}", release_name(n, from));
+    let superseded = Ask::json(Method::PUT, &old, release(n, from, "superseded").to_string());
+    [post(SECRETS, &release(n, from + 1, "deployed")), superseded, Ask::json(Method::DELETE, old, "")]
+}
+
 async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figure); 2]> {
     let installs = (0..count).map(|n| post(SECRETS, &release(n, 1, "deployed"))).collect();
     let created = send_measured(plane, Row::SecretCreate, installs).await?;
-    let upgrade = |n: usize| {
-        let old = format!("{SECRETS}/{}", release_name(n, 1));
-        let superseded = Ask::json(Method::PUT, &old, release(n, 1, "superseded").to_string());
-        [post(SECRETS, &release(n, 2, "deployed")), superseded, Ask::json(Method::DELETE, old, "")]
-    };
     let mut steps = [Vec::new(), Vec::new(), Vec::new()];
-    for requests in (0..count).map(upgrade) {
+    for requests in (0..count).map(|n| upgrade(n, 1)) {
         steps.iter_mut().zip(requests).for_each(|(step, request)| step.push(request));
     }
     let work = async {

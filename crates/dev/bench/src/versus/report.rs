@@ -40,7 +40,7 @@ pub enum Row {
     NodeMemory,
     /// The anonymous part of that memory
     NodeAnonymousMemory,
-    /// The p99 latency of another client's Lease renewals while those nodes are connected
+    /// The p99 latency of those nodes' Lease renewals
     LeaseP99,
     /// CPU time of the API server per Service event that it delivers to a separately connected node
     WatchEvent,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use http::Method;
 use jiff::Timestamp;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::api::{Failure, Reply, Request};
 use super::node::Node;
-use super::stats::{STATS, Unmet};
+use super::stats::{STATS, Unmet, count_renewal};
 use super::wire::{METADATA, SPEC, message, meta, micro_time};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -28,6 +28,7 @@ pub async fn run(node: Rc<Node>, node_uid: String, starting: Unmet) {
     let (mut latest, mut unmet) = (None, Some(starting));
     loop {
         let (mut failures, mut backoff) = (0, INITIAL_BACKOFF);
+        let due = Instant::now();
         while let Err(failure) = Box::pin(renew(&node, &node_uid, &mut latest)).await {
             STATS.lease_failures.inc();
             unmet.get_or_insert_with(|| node.api.health.unmet());
@@ -40,7 +41,7 @@ pub async fn run(node: Rc<Node>, node_uid: String, starting: Unmet) {
                 backoff = MAX_BACKOFF.min(backoff * 2);
             }
         }
-        STATS.lease_renewals.inc();
+        count_renewal(due.elapsed());
         unmet = None;
         sleep(period.mul_f64(1.0 + JITTER * rand::random::<f64>()).saturating_sub(std::mem::take(&mut spread))).await;
     }

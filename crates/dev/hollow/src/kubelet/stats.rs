@@ -1,8 +1,10 @@
 //! The counters and settings that benchmarks read.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, PoisonError};
+use std::time::Duration;
 
 use daemon::CancellationToken;
 use daemon::health::{self, Health};
@@ -71,6 +73,18 @@ stats! {
 
 pub static STATS: LazyLock<Stats> = LazyLock::new(Stats::default);
 
+/// The number of Lease renewals by their latency, in milliseconds rounded up. Ten seconds or more count as ten.
+static RENEWALS: Mutex<BTreeMap<u128, i64>> = Mutex::new(BTreeMap::new());
+
+pub fn count_renewal(latency: Duration) {
+    STATS.lease_renewals.inc();
+    *RENEWALS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .entry(latency.as_micros().div_ceil(1000).min(10_000))
+        .or_default() += 1;
+}
+
 /// Adds one to a gauge until it is dropped.
 pub struct Counted(&'static Gauge);
 
@@ -137,7 +151,10 @@ pub async fn serve(flags: &Flags, token: CancellationToken) -> anyhow::Result<()
         pages.metrics().register(|registry| registry.register(format!("hollow_{name}"), help, gauge.clone()));
     }
     pages.page("/stats", move || {
-        let counters = Value::from_iter(STATS.all().map(|(name, _, gauge)| (name, gauge.get())));
+        let mut counters = Value::from_iter(STATS.all().map(|(name, _, gauge)| (name, gauge.get())));
+        for (ms, count) in RENEWALS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            counters[format!("lease_renewals_ms_{ms}")] = (*count).into();
+        }
         ("application/json", json!({"settings": settings, "left_out": LEFT_OUT, "counters": counters}).to_string())
     });
     tokio::spawn(health::serve(health::bind(address).await?, None, pages, token));
