@@ -58,7 +58,7 @@ impl Abridged {
     /// Abridges a cached object for a status write that no webhook or policy sees.
     pub fn cached(deps: &WriteDeps<'_>, kind: &Kind, namespace: &str, name: &str) -> Option<Self> {
         let needed = needed_spec(kind)?;
-        // A custom resource that its CRD has changed on reading is stored anew, as a whole.
+        // If reading added defaults or pruned fields, the whole object must be written again.
         Self::new(deps.objects.cached(namespace, name).filter(|entry| !entry.renewed)?, needed)
     }
 
