@@ -13,7 +13,7 @@ pub(super) const MAX_UNPACKED: usize = 500;
 /// Decoding more Events than this would delay the other requests of a runtime thread.
 pub(super) const DECODED_INLINE: usize = 100;
 
-/// The same limit for large Secrets and CRDs.
+/// The same limit for large Helm releases and CRDs.
 const LARGE_INLINE: usize = 10;
 
 /// One version of a cached object, which stays compressed if it is.

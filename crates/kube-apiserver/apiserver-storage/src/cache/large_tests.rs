@@ -1,4 +1,4 @@
-//! Large Secrets are compressed in the cache and in its history, and readers see no difference.
+//! Large Helm releases are compressed in the cache and in its history, and readers see no difference.
 
 use apiserver_model::catalog::Catalog;
 use apiserver_model::http::query::Query;
@@ -9,7 +9,9 @@ use super::*;
 
 fn secret(revision: u64, bytes: usize) -> Vec<u8> {
     let metadata = json!({"labels": {"version": revision.to_string()}});
-    object::encode(&json!({"metadata": metadata, "type": "helm", "data": {"release": "abcd".repeat(bytes / 4)}}))
+    object::encode(
+        &json!({"metadata": metadata, "type": "helm.sh/release.v1", "data": {"release": "abcd".repeat(bytes / 4)}}),
+    )
 }
 
 fn cache() -> Arc<Cache> {
@@ -34,7 +36,7 @@ fn no_uncompressed_copy_outlives_a_tick() {
     assert_eq!(Vec::from_iter(written.iter().map(std::sync::Weak::strong_count)), [0; 3]);
 
     let served = |revision: u64, bytes| object::with_revision(&secret(revision, bytes), revision);
-    let query = Query::parse("labelSelector=version=3&fieldSelector=type=helm");
+    let query = Query::parse("labelSelector=version=3&fieldSelector=type=helm.sh/release.v1");
     let third = Selection::parse(&cache.kind.row, "a", &query).expect("valid");
     assert!(cache.list(&third, None, 0).items.is_empty());
     assert_eq!(cache.list_at(&third, None, 0, 3).expect("the ring has it").items[0].body, served(3, 100_000));
@@ -59,4 +61,11 @@ fn a_watch_of_one_secret_resumes_after_large_ones_were_evicted() {
     assert!(cache.state.read().ring.floor() > 1001);
     let resumes = |namespace| Watcher::open(&cache, Start::After(1000), &Selection::within(namespace)).is_ok();
     assert_eq!(["a", "b"].map(resumes), [true, false]);
+}
+
+#[test]
+fn the_values_of_other_secrets_are_not_decoded() {
+    let (cache, secret) = (cache(), json!({"type": "Opaque", "data": {"key": "abcd".repeat(25_000)}}));
+    cache.apply(vec![RawChange { key: "a/x".to_owned(), revision: 1, value: Some(object::encode(&secret)) }]);
+    assert!(cache.state.read().objects.first().is_some_and(|slot| !slot.is_large()));
 }

@@ -1,7 +1,7 @@
 //! How the cache holds an object: ready to serve, or compressed.
 //!
 //! Events are always compressed, because few are ever read. Pods and their owners are compressed in large clusters,
-//! and Secrets and CRDs if they are large themselves.
+//! and Helm releases and CRDs if they are large themselves.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -22,7 +22,7 @@ const HASHED_FIELDS: usize = 12;
 /// Fewer pods stay uncompressed, so that listing them copies nothing.
 const PACK_PODS_FROM: usize = 16_384;
 const PACK_WORKLOADS_FROM: usize = 2048;
-/// Secrets of this size are mostly Helm releases. The smaller ones that pods mount stay ready to serve.
+/// Smaller Helm releases and CRDs stay ready to serve.
 const LARGE_BYTES: usize = 16 << 10;
 
 /// One cached object. Slots are ordered by key.
@@ -74,9 +74,13 @@ pub(super) fn is_packed(kind: &Kind, objects: usize) -> bool {
     pack_from(kind).is_some_and(|least| objects >= least)
 }
 
-/// Compresses a large Secret or CRD, unless that saves little.
+/// Compresses a large Helm release or CRD, unless that saves little. Other Secrets stay as they are, because decoding
+/// their base64 would leave the plain values in the history after a deletion.
 pub(super) fn pack_large(kind: &Kind, entry: &Arc<Entry>) -> Option<Slot> {
-    let is_rarely_read = || kind.is("", "secrets") || kind.is("apiextensions.k8s.io", "customresourcedefinitions");
+    let is_release =
+        || selection::source(&kind.row, "type").is_some_and(|field| field.read(entry) == "helm.sh/release.v1");
+    let is_rarely_read =
+        || kind.is("", "secrets") && is_release() || kind.is("apiextensions.k8s.io", "customresourcedefinitions");
     if entry.body.len() < LARGE_BYTES || !is_rarely_read() {
         return None;
     }
