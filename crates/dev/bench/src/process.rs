@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, kill};
+use nix::time::ClockId;
 use nix::unistd::Pid;
 
-/// Linux tells processor time in hundredths of a second, whatever the kernel's own tick is.
-const TICK: Duration = Duration::from_millis(10);
 const EXIT_POLL: Duration = Duration::from_millis(20);
 const LOG_TAIL_LINES: usize = 5;
 
@@ -33,7 +32,7 @@ impl Usage {
         let status = read("status")?;
         let kib = |name: &str| number(&status, name).map(|kib| kib << 10);
         Ok(Usage {
-            cpu: cpu(&read("stat")?).context("/proc/PID/stat is not as expected")?,
+            cpu: cpu(pid).with_context(|| format!("cannot read the CPU time of process {pid}"))?,
             written_bytes: number(&read("io")?, "write_bytes:").context("/proc/PID/io has no write_bytes")?,
             peak_memory_bytes: kib("VmHWM:").context("/proc/PID/status has no VmHWM")?,
             memory_bytes: kib("VmRSS:").context("/proc/PID/status has no VmRSS")?,
@@ -51,11 +50,9 @@ impl Usage {
     }
 }
 
-/// User and system time. The name before them may contain anything but ends in the last `)`.
-fn cpu(stat: &str) -> Option<Duration> {
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks: u32 = fields.get(11)?.parse::<u32>().ok()? + fields.get(12)?.parse::<u32>().ok()?;
-    Some(TICK * ticks)
+/// Returns the user and system time of all threads. `/proc/PID/stat` would round it to 10 ms, which a short row needs in all.
+fn cpu(pid: u32) -> Result<Duration> {
+    Ok(ClockId::pid_cpu_clock_id(Pid::from_raw(pid.try_into()?))?.now()?.into())
 }
 
 /// Returns the number after `name` in a file such as `/proc/meminfo`.
@@ -154,10 +151,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_with_parentheses_do_not_confuse() {
-        let stat = "7 (a ) b) S 1 7 7 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 1 0 1 1 1";
-        assert_eq!(cpu(stat), Some(Duration::from_secs(2)));
-        assert_eq!(cpu("7 (x) S"), None);
+    fn cpu_time_is_not_rounded_to_ticks() {
+        let read = || Usage::of(std::process::id()).expect("this process runs").cpu;
+        let times = [read(), read(), read()];
+        assert!(times.is_sorted() && times.iter().any(|time| time.as_nanos() % 10_000_000 != 0), "{times:?}");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! It checks that webhooks, policies and CEL rules take effect, because the profile would silently lack them otherwise.
 
+mod install;
 mod webhook;
 
 use std::path::Path;
@@ -32,6 +33,7 @@ const NODES_PER_ROUND: usize = 10;
 /// Shorter than the kubelet's, so that heartbeats have about the weight that they have in a larger cluster.
 const RENEW_SECONDS: u64 = 2;
 const REPLICAS: usize = 3;
+const OPERATORS: usize = 10;
 const OPERATOR_WORKERS: usize = 8;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -88,6 +90,9 @@ async fn mix(plane: &ControlPlane, webhook: &Webhook) -> Result<()> {
         plane.wait_ready(daemon).await?;
     }
     Box::pin(round(plane, webhook, 1, 20)).await.context("after the restart")?;
+    for n in 0..OPERATORS {
+        Box::pin(install::run(plane, n)).await.context("installing an operator")?;
+    }
     let namespace = "/api/v1/namespaces/bench-0";
     plane.api.send(Ask::json(Method::DELETE, namespace, "{}")).await?;
     eventually(async || rejected(plane.api.send(Ask::get(namespace)).await, "404 Not Found")).await.context(namespace)

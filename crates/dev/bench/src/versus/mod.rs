@@ -8,7 +8,7 @@ mod api_scenarios;
 mod crd_set;
 mod meter;
 mod node_scenarios;
-mod operator_scenarios;
+pub(crate) mod operator_scenarios;
 mod pod_scenarios;
 mod report;
 pub mod steady;

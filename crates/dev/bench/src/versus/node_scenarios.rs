@@ -14,7 +14,7 @@ use crate::control_plane::requests::{merge_patch, post};
 use crate::control_plane::{ControlPlane, Counters, Daemon, HEARTBEAT_SECONDS, NodeMode, PerDaemon, SECOND};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-/// The kernel reports CPU time in steps of 10 ms, so this many events are needed for two significant digits.
+/// Enough that background work is a small part of the CPU time.
 const WATCH_EVENTS: usize = 200_000;
 const MAX_SERVICE_UPDATES: usize = 500;
 const DELIVERY_POLL: Duration = Duration::from_millis(10);

@@ -28,7 +28,7 @@ const EARLY_CRDS: usize = 100;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Helm stores a release compressed. This is 100 kB in base64.
 const RELEASE_BYTES: usize = 75_000;
-pub(super) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+pub(crate) const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const OPENAPI_READS: usize = 10;
 pub(super) const LEADERS: usize = 30;
@@ -194,7 +194,7 @@ fn release_name(n: usize, version: usize) -> String {
     format!("sh.helm.release.v1.app-{n}.v{version}")
 }
 
-pub(super) fn release(n: usize, version: usize, status: &str) -> Value {
+pub(crate) fn release(n: usize, version: usize, status: &str) -> Value {
     let mut data = vec![0; RELEASE_BYTES];
     StdRng::seed_from_u64((2 * n + version) as u64).fill_bytes(&mut data);
     let labels = json!({"owner": "helm", "name": format!("app-{n}"), "status": status, "version": version.to_string()});
@@ -203,7 +203,7 @@ pub(super) fn release(n: usize, version: usize, status: &str) -> Value {
 }
 
 /// Adds the version after `from`, marks that as superseded, and deletes it as if the history were full.
-pub(super) fn upgrade(n: usize, from: usize) -> [Ask; 3] {
+pub(crate) fn upgrade(n: usize, from: usize) -> [Ask; 3] {
     let old = format!("{SECRETS}/{}", release_name(n, from));
     let superseded = Ask::json(Method::PUT, &old, release(n, from, "superseded").to_string());
     [post(SECRETS, &release(n, from + 1, "deployed")), superseded, Ask::json(Method::DELETE, old, "")]
