@@ -129,6 +129,7 @@ impl Server {
         let history = Recorder::new(options.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
+        tasks.spawn(free_patterns());
         tasks.spawn(manifests.watch(health.metrics()));
         let config_maps = caches.get("configmaps").context("internal error: ConfigMaps are not registered")?;
         let revocations = Revocations::new(config_maps.clone());
@@ -301,6 +302,14 @@ async fn keep_fresh(caches: &Caches) -> Infallible {
     loop {
         tokio::time::sleep(FRESH_CHECK).await;
         drop(caches.fresh().await);
+    }
+}
+
+async fn free_patterns() {
+    const INTERVAL: Duration = Duration::from_secs(300);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        schema::re2::forget_unused();
     }
 }
 

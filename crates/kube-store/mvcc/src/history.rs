@@ -33,7 +33,7 @@ const MAX_SCANNED: usize = 16_384;
 /// What is kept of compacted transactions, for watchers who are about to read them.
 const KEPT_BYTES: usize = 16 << 20;
 /// The same limit for events that were written before the previous compaction, which watchers have had time to read.
-const KEPT_OLD_BYTES: usize = 1 << 20;
+const KEPT_OLD_BYTES: usize = 256 << 10;
 /// What an event costs beside its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
 

@@ -22,8 +22,11 @@ pub(crate) const BLOCK: u64 = 4096;
 const BLOCK_LEN: usize = 4096;
 /// What a block carries.
 const BLOCK_PAYLOAD: usize = sector::capacity(BLOCK_LEN);
-/// Buffers larger than this are given back after a frame.
-const KEPT_BUFFER_BYTES: usize = 1 << 20;
+
+/// Returns how large a buffer may stay after writing a frame of this size, so that it shrinks once a burst is over.
+pub(crate) fn kept_buffer_bytes(frame_bytes: usize) -> usize {
+    frame_bytes.saturating_mul(16).clamp(64 << 10, 1 << 20)
+}
 
 #[derive(Debug)]
 pub(crate) struct Tail {
@@ -78,7 +81,7 @@ impl Tail {
             self.begun.clear();
         }
         self.begun.extend_from_slice(&frame[frame.len().saturating_sub(rest)..]);
-        self.blocks.shrink();
+        self.blocks.shrink(frame.len());
         Ok(())
     }
 
@@ -133,9 +136,26 @@ impl Blocks {
         blocks
     }
 
-    fn shrink(&mut self) {
-        if self.bytes.len() > KEPT_BUFFER_BYTES {
+    fn shrink(&mut self, frame_bytes: usize) {
+        if self.bytes.len() > kept_buffer_bytes(frame_bytes) {
             *self = Blocks::default();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_buffer_is_kept_until_a_small_frame_follows() {
+        let mut blocks = Blocks::default();
+        let kept = [500_000, 100_000, 1_000, 1_000].map(|bytes| {
+            blocks.fill(&[], &vec![1; bytes]);
+            blocks.shrink(bytes);
+            blocks.bytes.len()
+        });
+        assert!(kept[0] > 500_000);
+        assert_eq!(kept[1..], [kept[0], 0, 2 * BLOCK_LEN]);
     }
 }

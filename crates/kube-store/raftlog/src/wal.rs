@@ -12,7 +12,7 @@ use crate::record::{Entry, HardState, Mark, Record};
 use crate::sector;
 use crate::segment::{self, sync_dir};
 use crate::spares::{self, Spares};
-use crate::tail::Tail;
+use crate::tail::{Tail, kept_buffer_bytes};
 use crate::{Error, io_error};
 
 #[derive(Debug, Clone, Copy)]
@@ -60,9 +60,6 @@ pub struct Wal {
     buf: Vec<u8>,
     failed: bool,
 }
-
-/// Buffers larger than this are given back after a batch.
-const KEPT_BUFFER_BYTES: usize = 1 << 20;
 
 impl Wal {
     /// Whether a directory holds a log.
@@ -172,8 +169,9 @@ impl Wal {
             Ok(())
         });
         self.failed = written.is_err();
+        let kept = kept_buffer_bytes(self.buf.len());
         self.buf.clear();
-        self.buf.shrink_to(KEPT_BUFFER_BYTES);
+        self.buf.shrink_to(kept);
         written
     }
 

@@ -21,6 +21,17 @@ const MAX_UNICODE_CLASSES: usize = 1000;
 const MAX_COUNT: u64 = 1000;
 const MAX_WRITTEN_BYTES: usize = 100 << 10;
 
+/// Compiled patterns, each with whether a CEL rule has used it.
+static KNOWN: Mutex<BTreeMap<Arc<str>, (Pattern, bool)>> = Mutex::new(BTreeMap::new());
+
+/// Frees the compiled patterns that no schema holds, such as those of deleted CRDs.
+///
+/// Those of CEL rules stay, because compiling them again would count towards a request's cost limit.
+pub fn forget_unused() {
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known.retain(|_, (pattern, is_for_rule)| *is_for_rule || Arc::strong_count(&pattern.regex) > 1);
+}
+
 /// Shown as it was written.
 #[derive(Clone, Debug)]
 pub struct Pattern {
@@ -33,7 +44,7 @@ pub struct Pattern {
 
 impl Pattern {
     pub fn new(pattern: &str) -> Result<Self, Error> {
-        Self::remembered(pattern).0
+        Self::cached(pattern, false).0
     }
 
     /// Whether the compiled pattern is in the smallest size class.
@@ -74,11 +85,15 @@ impl Pattern {
         Ok(())
     }
 
-    /// With the bytes that had to be compiled for it: none, if it was known.
+    /// Returns the pattern of a CEL rule, and how many bytes had to be compiled: none, if it was known.
     pub(crate) fn remembered(written: &str) -> (Result<Self, Error>, usize) {
-        static KNOWN: Mutex<BTreeMap<Arc<str>, Pattern>> = Mutex::new(BTreeMap::new());
+        Self::cached(written, true)
+    }
+
+    fn cached(written: &str, is_for_rule: bool) -> (Result<Self, Error>, usize) {
         let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(pattern) = known().get(written) {
+        if let Some((pattern, was_for_rule)) = known().get_mut(written) {
+            *was_for_rule |= is_for_rule;
             return (Ok(pattern.clone()), 0);
         }
         let pattern = match Self::compile(written) {
@@ -87,10 +102,10 @@ impl Pattern {
             Err(error) => return (Err(error), SIZES_BYTES[0]),
         };
         let (mut known, size_bytes) = (known(), pattern.size_bytes);
-        if known.values().map(|known| known.size_bytes).sum::<usize>() + size_bytes > MAX_REMEMBERED_BYTES {
+        if known.values().map(|(known, _)| known.size_bytes).sum::<usize>() + size_bytes > MAX_REMEMBERED_BYTES {
             known.clear();
         }
-        known.insert(pattern.written.clone(), pattern.clone());
+        known.insert(pattern.written.clone(), (pattern.clone(), is_for_rule));
         (Ok(pattern), size_bytes)
     }
 
@@ -297,6 +312,18 @@ mod tests {
     #[test]
     fn compiled_once() {
         assert_eq!([(); 2].map(|()| Pattern::remembered("^once$").1 > 0), [true, false]);
+    }
+
+    #[test]
+    fn only_patterns_that_nothing_uses_are_freed() {
+        let [held, dropped, shared] =
+            ["^held$", "^dropped$", "^shared$"].map(|it| Pattern::new(it).expect("a pattern"));
+        let [own, shared_by_rule] = ["^rule$", "^shared$"].map(|it| Pattern::remembered(it).0.expect("a pattern"));
+        let compiled = [dropped, own, shared_by_rule].map(|pattern| Arc::downgrade(&pattern.regex));
+        drop(shared);
+        forget_unused();
+        assert_eq!(compiled.map(|regex| regex.upgrade().is_some()), [false, true, true]);
+        assert!(Arc::ptr_eq(&held.regex, &Pattern::new("^held$").expect("a pattern").regex));
     }
 
     #[test]
