@@ -50,7 +50,7 @@ impl Usage {
     }
 }
 
-/// Returns the user and system time of all threads. `/proc/PID/stat` would round it to 10 ms, which a short row needs in all.
+/// Returns the user and system time of all threads. `/proc/PID/stat` counts in 10 ms steps, too coarse for short rows.
 fn cpu(pid: u32) -> Result<Duration> {
     Ok(ClockId::pid_cpu_clock_id(Pid::from_raw(pid.try_into()?))?.now()?.into())
 }

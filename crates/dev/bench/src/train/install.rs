@@ -1,4 +1,4 @@
-//! What installing an operator does: OpenAPI reads, a large CRD, and a Helm release with an upgrade.
+//! The requests of an operator installation: OpenAPI reads, a large CRD, and a Helm release with an upgrade.
 
 use anyhow::{Context, Result};
 use http::Method;
