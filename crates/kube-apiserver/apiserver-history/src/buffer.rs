@@ -99,6 +99,12 @@ impl Buffer {
         self.retain(|change| !matches(change.event.revision));
     }
 
+    /// Frees the memory that a burst of changes has left.
+    pub fn shrink(&mut self, now: Instant) {
+        self.changes.shrink_to_fit();
+        self.activity.expire(now);
+    }
+
     fn retain(&mut self, keeps: impl FnMut(&mut Change) -> bool) {
         self.changes.retain_mut(keeps);
         self.memory = FairShare::new(MAX_BYTES);
@@ -115,11 +121,16 @@ struct Activity {
 }
 
 impl Activity {
-    /// Counts a change and returns whether the object was noisy before it.
-    fn count(&mut self, resource: &str, key: &str, size: usize, now: Instant) -> bool {
+    /// Starts a new period if the last one is over.
+    fn expire(&mut self, now: Instant) {
         if now.duration_since(self.since) >= self.period {
             (self.bytes, self.since) = (AHashMap::new(), now);
         }
+    }
+
+    /// Counts a change and returns whether the object was noisy before it.
+    fn count(&mut self, resource: &str, key: &str, size: usize, now: Instant) -> bool {
+        self.expire(now);
         if self.bytes.len() >= MAX_COUNTED_OBJECTS {
             let mut counts = Vec::from_iter(self.bytes.values().copied());
             let median = *counts.select_nth_unstable(MAX_COUNTED_OBJECTS / 2).1;
@@ -147,5 +158,17 @@ mod tests {
             assert!(activity.bytes.len() <= MAX_COUNTED_OBJECTS);
         }
         assert!(!activity.count("pods", "noisy", 1, now + period));
+    }
+
+    #[test]
+    fn an_idle_buffer_frees_its_counts_after_their_period() {
+        let (period, now) = (Duration::from_secs(60), Instant::now());
+        let mut buffer = Buffer::new(period, now);
+        buffer.changes.reserve(100);
+        buffer.activity.count("pods", "a", 1, now);
+        buffer.shrink(now + period / 2);
+        assert_eq!((buffer.changes.capacity(), buffer.activity.bytes.len()), (0, 1));
+        buffer.shrink(now + period);
+        assert_eq!(buffer.activity.bytes.capacity(), 0);
     }
 }

@@ -34,6 +34,12 @@ impl Index {
         self.resources.values().map(resource_bytes).sum()
     }
 
+    /// Returns whether every segment is older than `cutoff`.
+    pub fn is_older_than(&self, cutoff: i64) -> bool {
+        let mut streams = self.resources.values().flat_map(Namespaces::values).flatten();
+        streams.all(|segments| segments.ids.back().is_none_or(|id| id.time < cutoff))
+    }
+
     /// Adds the newest segment of a stream.
     pub fn insert(&mut self, stream: Stream<'_>, id: SegmentId) {
         let namespaces = self.resources.entry(stream.resource.to_owned()).or_default();
@@ -93,6 +99,7 @@ mod tests {
             index.evict(1000);
         }
         assert_eq!(index.bytes(), 1000);
+        assert!(index.is_older_than(200) && !index.is_older_than(199));
         assert!(index.expire(0).is_empty());
         assert_eq!(index.expire(1), [key::format(quiet, &id(0, 50))]);
         assert_eq!(index.expire(200).len(), 95);

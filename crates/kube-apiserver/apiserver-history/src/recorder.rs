@@ -105,7 +105,10 @@ impl Recorder {
                 match self.time_until_due(delay) {
                     None => {
                         self.authors.lock().expire(Instant::now());
-                        _ = tokio::time::timeout(author::MAX_AGE, self.wake.notified()).await;
+                        if tokio::time::timeout(author::MAX_AGE, self.wake.notified()).await.is_err() {
+                            self.buffer.lock().shrink(Instant::now());
+                            self.writer.lock().await.forget_expired(Timestamp::now().as_second());
+                        }
                     }
                     Some(Duration::ZERO) => match self.write(&*listers, false).await {
                         Ok(next) => delay = next,

@@ -69,6 +69,11 @@ impl Writer {
         self.last_commit
     }
 
+    /// Forgets the stored segments if all have expired. Their leases delete them, and the next write lists what is left.
+    pub fn forget_expired(&mut self, now: i64) {
+        self.index.take_if(|index| index.is_older_than(self.flags.cutoff(now)));
+    }
+
     /// Writes a batch. Returns false if another server moved the cursor first.
     pub async fn write(
         &mut self,

@@ -3,10 +3,12 @@
 //! A single large transaction would overflow redb's cache, and redb would then write its pages twice. A crash before
 //! the durable transaction leaves the previous checkpoint intact.
 
+use std::cell::OnceCell;
 use std::fs::File;
 use std::mem;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -24,10 +26,26 @@ pub const STEP_BYTES: usize = 512 << 10;
 pub static COMMIT_SECONDS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(exponential_buckets(0.001, 2.0, 14)));
 
 pub struct Engine {
-    /// There until it is dropped.
-    db: Option<Database>,
+    /// Empty after [`Engine::suspend`], until the next use.
+    open: OnceCell<Open>,
+    /// Absent with the simulated disks of tests.
+    file: Option<File>,
     /// Steps were taken since the last that was durable.
     halfway: bool,
+    /// This process made the last commit, so redb can open the file again without walking it.
+    has_committed: bool,
+}
+
+struct Open {
+    db: Database,
+    is_frozen: Arc<AtomicBool>,
+}
+
+impl Open {
+    fn new(file: &File, verified: bool) -> Result<Open> {
+        let storage = Storage::new(file.try_clone()?);
+        Ok(Open { is_frozen: storage.freeze_flag(), db: builder(verified).create_with_backend(storage)? })
+    }
 }
 
 impl Engine {
@@ -38,30 +56,52 @@ impl Engine {
     /// Skips redb's integrity check if the caller has `verified` every page.
     pub fn open_with(path: &Path, verified: bool) -> Result<Engine> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
-        let db = file
-            .map_err(anyhow::Error::from)
-            .and_then(|file| Ok(builder(verified).create_with_backend(Storage::new(file))?));
-        let db = db.with_context(|| {
+        let engine =
+            file.map_err(anyhow::Error::from).and_then(|file| Ok(Engine::of(Open::new(&file, verified)?, Some(file))));
+        engine.with_context(|| {
             format!(
                 "cannot open the checkpoint {}. If it is corrupt, check the disk, then remove the member and add it \
                  again with an empty data directory. A single-member cluster must be restored from a snapshot",
                 path.display()
             )
-        })?;
-        Ok(Engine::of(db))
+        })
     }
 
     #[cfg(test)]
     pub fn on(backend: impl redb::StorageBackend, verified: bool) -> Result<Engine> {
-        Ok(Engine::of(builder(verified).create_with_backend(backend)?))
+        Ok(Engine::of(Open { db: builder(verified).create_with_backend(backend)?, is_frozen: Arc::default() }, None))
     }
 
-    fn of(db: Database) -> Engine {
-        Engine { db: Some(db), halfway: false }
+    fn of(open: Open, file: Option<File>) -> Engine {
+        Engine { open: open.into(), file, halfway: false, has_committed: false }
     }
 
-    pub fn db(&self) -> &Database {
-        self.db.as_ref().expect("taken by drop only")
+    /// Returns the database, which is opened again if it was suspended.
+    pub fn db(&self) -> Result<&Database> {
+        if let Some(open) = self.open.get() {
+            return Ok(&open.db);
+        }
+        let open = self.reopen().context("cannot reopen the checkpoint")?;
+        Ok(&self.open.get_or_init(|| open).db)
+    }
+
+    fn reopen(&self) -> Result<Open> {
+        let open = Open::new(self.file.as_ref().expect("only an engine with a file is suspended"), true)?;
+        // Pages that the last checkpoint freed cannot be reused until the next durable commit.
+        let mut transaction = open.db.begin_write()?;
+        transaction.set_quick_repair(true);
+        transaction.commit()?;
+        Ok(open)
+    }
+
+    /// Frees redb's cache, which only closing the database does. Returns whether it was closed.
+    ///
+    /// Closing is not allowed to write, so it cannot fail on a full disk. The file stays as after a crash.
+    pub fn suspend(&mut self) -> bool {
+        if self.halfway || !self.has_committed || self.file.is_none() {
+            return false;
+        }
+        self.open.take().inspect(|open| open.is_frozen.store(true, Ordering::Relaxed)).is_some()
     }
 
     /// A part of what [`Engine::finish`] makes durable.
@@ -72,13 +112,13 @@ impl Engine {
     /// The last part: with it, all of them are on the disk.
     pub fn finish<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         let done = self.write(Durability::Immediate, body)?;
-        self.halfway = false;
+        (self.halfway, self.has_committed) = (false, true);
         Ok(done)
     }
 
     fn write<T>(&mut self, durability: Durability, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         self.halfway = true;
-        let mut transaction = self.db().begin_write()?;
+        let mut transaction = self.db()?.begin_write()?;
         // Saves the allocator's state, which redb otherwise rebuilds from the whole file after a crash.
         transaction.set_quick_repair(matches!(durability, Durability::Immediate));
         transaction.set_durability(durability)?;
@@ -96,7 +136,7 @@ impl Drop for Engine {
     /// checkpoint, so the database is leaked instead and the file stays as after a crash.
     fn drop(&mut self) {
         if self.halfway {
-            mem::forget(self.db.take());
+            mem::forget(self.open.take());
         }
     }
 }

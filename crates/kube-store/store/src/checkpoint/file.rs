@@ -6,7 +6,8 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use redb::StorageBackend;
@@ -21,6 +22,7 @@ pub struct Storage {
     file: File,
     unsynced_bytes: AtomicUsize,
     ahead: Mutex<Ahead>,
+    is_frozen: Arc<AtomicBool>,
 }
 
 /// A part of the file, as it is.
@@ -49,11 +51,19 @@ impl Ahead {
 
 impl Storage {
     pub fn new(file: File) -> Storage {
-        Storage { file, unsynced_bytes: AtomicUsize::new(0), ahead: Mutex::default() }
+        Storage { file, unsynced_bytes: AtomicUsize::new(0), ahead: Mutex::default(), is_frozen: Arc::default() }
     }
 
-    /// What is changed must not be read as it was.
+    /// Returns a flag that makes all later writes fail.
+    pub fn freeze_flag(&self) -> Arc<AtomicBool> {
+        self.is_frozen.clone()
+    }
+
+    /// Changes the file unless it is frozen, and discards what was read ahead.
     fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
+        if self.is_frozen.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+        }
         let mut ahead = self.ahead.lock();
         ahead.bytes.clear();
         change(&self.file)

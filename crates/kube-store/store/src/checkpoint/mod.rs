@@ -43,5 +43,7 @@ pub trait Checkpoint: Send {
     /// Rewrites the file if too much of it is unused, which delays the next checkpoint. Unless a
     /// user requested it, space that new writes are likely to reuse is kept.
     fn tidy(&mut self, is_requested: bool) -> Result<()>;
+    /// Frees the engine's cache without writing anything. Returns whether there was one to free.
+    fn release_memory(&mut self) -> bool;
     fn size_on_disk(&self) -> u64;
 }

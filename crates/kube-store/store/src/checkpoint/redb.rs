@@ -97,7 +97,7 @@ impl Redb {
         let aside = aside(&self.path);
         remove_if_there(&aside)?;
         let mut fresh = Engine::open(&aside)?;
-        copy(self.engine.db(), &mut fresh).context("cannot defragment the checkpoint")?;
+        copy(self.engine.db()?, &mut fresh).context("cannot defragment the checkpoint")?;
         self.engine = take_place(fresh, &aside, &self.path)?;
         Ok(())
     }
@@ -106,7 +106,7 @@ impl Redb {
 impl Checkpoint for Redb {
     fn load(&mut self) -> Result<Option<State>> {
         let loaded = match self.scanned.take() {
-            None => load::load(self.engine.db())?,
+            None => load::load(self.engine.db()?)?,
             scanned => scanned,
         };
         let Some((state, entry_bytes)) = loaded else {
@@ -119,7 +119,7 @@ impl Checkpoint for Redb {
     }
 
     fn is_installed(&self) -> Result<bool> {
-        Ok(load::head(self.engine.db())?.is_some_and(|head| head.installed))
+        Ok(load::head(self.engine.db()?)?.is_some_and(|head| head.installed))
     }
 
     fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()> {
@@ -156,6 +156,10 @@ impl Checkpoint for Redb {
         let (bytes, took_ms) = (self.size_on_disk(), start.elapsed().as_millis());
         tracing::info!(before, bytes, took_ms, "defragmented the checkpoint to release disk space");
         Ok(())
+    }
+
+    fn release_memory(&mut self) -> bool {
+        self.engine.suspend()
     }
 
     /// What the file occupies: it is sparse beyond the pages that were ever used.
@@ -214,7 +218,7 @@ fn append_all(transaction: &WriteTransaction, written: &[(Revision, Record)]) ->
 fn remove(engine: &mut Engine, removed: &[Revision]) -> Result<u64> {
     let mut bytes = 0;
     for part in removed.chunks(REMOVED_PER_STEP) {
-        read_ahead(engine.db(), part).context(WRITING)?;
+        read_ahead(engine.db()?, part).context(WRITING)?;
         let step = |transaction: &WriteTransaction| remove_all(&mut transaction.open_table(RECORDS)?, part);
         bytes += engine.step(step).context(WRITING)?;
     }

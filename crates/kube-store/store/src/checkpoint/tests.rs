@@ -335,6 +335,48 @@ fn space_that_a_periodic_compaction_frees_is_kept_for_new_writes() {
     assert!(tidied_mb(&mut checkpoint, &mut state, true) < 45, "not rewritten on request");
 }
 
+#[test]
+fn releasing_memory_writes_nothing_and_loses_nothing() {
+    let (dir, mut state) = (tempfile::tempdir().expect("a temporary directory"), State::default());
+    let file = || std::fs::read(dir.path().join("state.redb")).expect("readable");
+    let mut checkpoint = Redb::open(dir.path()).expect("opens");
+    assert!(!checkpoint.release_memory(), "nothing was saved yet");
+    for round in 0..4 {
+        change(&mut state, round);
+        save(&mut checkpoint, &mut state).expect("saved");
+        let before = file();
+        assert!(checkpoint.release_memory() && !checkpoint.release_memory());
+        assert!(file() == before, "round {round}: the file changed");
+        if round % 2 == 1 {
+            assert!(!checkpoint.is_installed().expect("reopens"));
+            assert!(checkpoint.release_memory());
+        }
+        // What a restart would find, by the scan and by redb's full check.
+        let disk = Disk::holding(file());
+        assert_same(&scan(&|offset, out| disk.read(offset, out)).expect("intact").0, &state);
+        let engine = Engine::on(disk, false).expect("opens");
+        assert_same(&super::load::load(engine.db().expect("open")).expect("intact").expect("saved").0, &state);
+    }
+    drop(checkpoint);
+    assert_same(&Redb::open(dir.path()).expect("opens").load().expect("intact").expect("saved"), &state);
+}
+
+#[test]
+fn releasing_memory_does_not_make_the_file_larger() {
+    let [kept, released] = [false, true].map(|releases| {
+        let (dir, mut state) = (tempfile::tempdir().expect("a temporary directory"), State::default());
+        let mut checkpoint = Redb::open(dir.path()).expect("opens");
+        for round in 0..6 {
+            (0..500).for_each(|n| put(&mut state, &n.to_string(), vec![round; 2_000]));
+            state.kv.compact(state.kv.revision()).expect("goes forward");
+            save(&mut checkpoint, &mut state).expect("saved");
+            assert!(!releases || checkpoint.release_memory());
+        }
+        checkpoint.size_on_disk()
+    });
+    assert!(released <= kept * 11 / 10, "{released} bytes instead of {kept}");
+}
+
 /// Far more than the engine's cache holds, and half of it replaced.
 #[test]
 fn a_large_checkpoint_is_written_once() {
@@ -412,7 +454,7 @@ fn a_scan_finds_what_redb_finds() {
         let disk = Disk::holding(file);
         let (scanned, bytes) = scan(&|offset, out| disk.read(offset, out)).expect("intact");
         let engine = Engine::on(disk, false).expect("opens");
-        let (loaded, expected_bytes) = super::load::load(engine.db()).expect("intact").expect("saved");
+        let (loaded, expected_bytes) = super::load::load(engine.db().expect("open")).expect("intact").expect("saved");
         assert_same(&scanned, &state);
         assert_same(&loaded, &state);
         assert_eq!(bytes, expected_bytes);
@@ -444,7 +486,7 @@ fn the_checkpoint_of_a_killed_earlier_release_opens() {
     let (state, file) = killed(8);
     let disk = Disk::holding(file);
     let engine = Engine::on(disk.clone(), false).expect("opens");
-    engine.db().begin_write().expect("writable").commit().expect("committed");
+    engine.db().expect("open").begin_write().expect("writable").commit().expect("committed");
     let left = Disk::holding(disk.with(|p| p.seen.clone()));
     assert!(scan(&|offset, out| left.read(offset, out)).is_err());
     assert_same(&Redb::on(left).expect("opens").load().expect("intact").expect("saved"), &state);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use raftlog::Mark;
@@ -12,6 +12,9 @@ use super::effects::Job;
 use super::input::Input;
 use crate::checkpoint::Checkpoint;
 use crate::metrics::Gauges;
+
+/// The engine's cache is freed after this long without a checkpoint.
+const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// A disk that takes longer hangs, or might as well.
 fn may_take(bytes: u64) -> Duration {
@@ -27,6 +30,19 @@ fn io_bytes(job: &Job, file_bytes: u64) -> u64 {
     job.changes.written_bytes as u64 + removed.min(file_bytes)
 }
 
+/// Waits for the next job. Returns `None` when the member stops.
+fn next_job(jobs: &Receiver<Job>, checkpoint: &mut dyn Checkpoint) -> Option<Job> {
+    match jobs.recv_timeout(IDLE_TIME) {
+        Err(RecvTimeoutError::Timeout) => {
+            if checkpoint.release_memory() {
+                tracing::debug!("freed the checkpoint's cache");
+            }
+            jobs.recv().ok()
+        }
+        job => job.ok(),
+    }
+}
+
 pub fn run(
     mut checkpoint: Box<dyn Checkpoint>,
     jobs: &Receiver<Job>,
@@ -34,7 +50,7 @@ pub fn run(
     gauges: &Arc<Gauges>,
 ) {
     gauges.set_disk_bytes(checkpoint.size_on_disk());
-    while let Ok(mut job) = jobs.recv() {
+    while let Some(mut job) = next_job(jobs, &mut *checkpoint) {
         drop(job.replaced.take());
         let start = Instant::now();
         let mark = Mark { index: job.head.applied_index, term: job.head.applied_term };
