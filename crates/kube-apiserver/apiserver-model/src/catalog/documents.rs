@@ -66,6 +66,10 @@ pub struct OpenApiV2 {
     pieces: [OnceLock<V2Pieces>; 2],
 }
 
+// Released API. Only finished documents are stored, so a panic cannot leave a partial one.
+impl std::panic::UnwindSafe for OpenApiV2 {}
+impl std::panic::RefUnwindSafe for OpenApiV2 {}
+
 /// The schema of a custom resource in one version, and its OpenAPI fragments. They are freed with the kind.
 #[derive(Default)]
 pub(super) struct CustomDocuments {
