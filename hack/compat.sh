@@ -44,6 +44,8 @@ compat() {
         git archive "$commit" | tar -x -C "$source.new"
         mv "$source.new" "$source"
     fi
+    require rust node python
+    need_python
     begin_steps
     [ "${1:-rust}" != rust ] || step "Rust API" compat_rust "$source" "${@:2}"
     [ "${1:-names}" != names ] || step "flags and metric names" compat_names "$source"

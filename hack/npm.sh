@@ -2,13 +2,6 @@
 # Sourced by hack/lib.sh: builds and checks the dashboard's page.
 : "${root:?source hack/lib.sh instead}"
 
-need_nodejs() {
-    local minimum=v18.19.0
-    packages node=nodejs npm=npm
-    printf '%s\n' "$minimum" "$(node --version)" | sort -CV ||
-        die "Node.js $(node --version) is older than $minimum: put a newer one on PATH"
-}
-
 # as_builder COMMAND...: runs as the same user as cargo, so that sudo leaves no files of root in the checkout.
 as_builder() {
     if [[ -n ${COXSWAIN_CARGO:-} && $(id -u) == 0 ]]; then
@@ -20,7 +13,7 @@ as_builder() {
 
 # need_modules DIR: installs the packages in the lock file of that directory, without running their scripts.
 need_modules() (
-    need_nodejs
+    require node
     cd "$root/$1" || exit
     cmp -s package-lock.json node_modules/.installed && exit
     say "installing the npm packages of $1"
@@ -46,6 +39,7 @@ build_web() (
 # check_web: tsc, ESLint and Prettier on the page and the browser tests, then the page's unit tests.
 check_web() {
     local dir
+    require node
     for dir in crates/diagnostics/dashboard/web tests/dashboard; do
         need_modules "$dir"
         as_builder npm --prefix "$root/$dir" run typecheck
@@ -56,6 +50,7 @@ check_web() {
 
 # need_browser: installs Playwright, and sets CHROMIUM to the browser that it drives.
 need_browser() {
+    require node
     [ -n "${CHROMIUM:-}" ] || packages chromium=chromium
     CHROMIUM="${CHROMIUM:-$(command -v chromium)}"
     export CHROMIUM

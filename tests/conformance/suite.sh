@@ -4,6 +4,7 @@ set -euo pipefail
 # shellcheck source=hack/lib.sh
 . "$(dirname "$0")/../../hack/lib.sh"
 
+need_python
 runner=(python3 -B -u "$root/tests/conformance/suite.py" --bin "$(bin)" --dir "$root/target/conformance" "$@")
 for argument in "$@"; do
     case "$argument" in -h | --help | --list) exec "${runner[@]}" ;; esac
