@@ -107,7 +107,7 @@ def run(line, **options):
 def certificates(directory):
     """An authority, a server, an administrator, and the key of service accounts."""
     new = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
-    run(f"{new} -x509 -keyout ca.key -out ca.crt -subj /CN=ca -days 9", cwd=directory)
+    run(f"{new} -x509 -keyout ca.key -out ca.crt -subj /CN=ca -days 9 -addext keyUsage=keyCertSign", cwd=directory)
     (directory / "san").write_text("subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth")
     for name, subject in [("server", "/CN=server"), ("admin", "/O=system:masters/CN=admin")]:
         run(f"{new} -keyout {name}.key -out {name}.csr -subj {subject}", cwd=directory)
