@@ -23,11 +23,23 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     # Programs linked on a newer distribution need a newer glibc.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+          package-manager-cache: false
+      # The interpreters of actions/setup-python are built for the runner's Ubuntu, not for this container.
+      - uses: astral-sh/setup-uv@v10.4.2
+        with:
+          enable-cache: false
+      - name: Install the Python of .python-version
+        run: |
+          uv python install
+          uv python dir --bin >>"$GITHUB_PATH"
       - name: Check the tag
         run: |
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
@@ -40,7 +52,7 @@ jobs:
           rustup target add aarch64-unknown-linux-gnu
           hack/release --version "${GITHUB_REF_NAME#v}" --download-url "$DOWNLOAD_URL/$GITHUB_REF_NAME" \
             ${IMAGE_REPOSITORY:+--repository "$IMAGE_REPOSITORY"}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: target/dist
@@ -53,7 +65,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: release
       - run: sha256sum --check SHA256SUMS
