@@ -66,9 +66,9 @@ class Build:
                 self.files.setdefault(message["package_id"], []).extend(map(Path, files))
 
     def externs(self, package, package_id):
-        own = self.files[package_id][0]
-        yield f"-Ldependency={own.parent}"
-        linked = own.read_bytes()
+        # Cargo gives each compiled library a directory of its own.
+        yield from {f"-Ldependency={file.parent}" for files in self.files.values() for file in files}
+        linked = self.files[package_id][0].read_bytes()
         # The release may need a library that only another crate still uses.
         names = {(wanted["rename"] or wanted["name"]).replace("-", "_") for wanted in package["dependencies"]}
         dependencies = {name: self.used_in_workspace[name] for name in names & self.used_in_workspace.keys()}
