@@ -3,6 +3,7 @@ import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:https";
+import Provider from "oidc-provider";
 
 export const ISSUER = process.env.OIDC_ISSUER ?? "";
 export const CLIENT = { client_id: "dashboard", client_secret: "a secret: with & and +" };
@@ -11,7 +12,6 @@ const ID_TOKEN_SECONDS = 8;
 const LOGIN_PAGE = `<link rel=icon href="data:,"><a href="?allow">Continue as alice</a> <a href="?deny">Deny</a>`;
 
 export async function startIssuer(redirectUri: string) {
-  const { default: Provider } = await import("oidc-provider");
   const provider = new Provider(ISSUER, {
     clients: [{ ...CLIENT, redirect_uris: [redirectUri], grant_types: ["authorization_code", "refresh_token"] }],
     jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
