@@ -2,7 +2,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { useEffect, useRef } from "react";
 import { openShell } from "../../api/exec";
-import { prepareTerminalDocument } from "../../components/csp";
+import { openTerminal } from "../../components/csp";
 
 export type ShellState = { phase: "Connecting" | "Connected" } | { phase: "Closed"; message: string };
 
@@ -24,7 +24,6 @@ export function Screen({
     if (!parent) return;
     const { fontFamily, color, backgroundColor } = getComputedStyle(parent);
     const terminal = new Terminal({
-      documentOverride: prepareTerminalDocument(),
       fontFamily,
       fontSize: 13,
       lineHeight: 1.2,
@@ -37,7 +36,7 @@ export function Screen({
     // Output stays text: OSC 8 would let a container create hyperlinks.
     terminal.parser.registerOscHandler(8, () => true);
     terminal.attachCustomKeyEventHandler((event) => !(event.shiftKey && event.key === "Tab"));
-    terminal.open(parent);
+    openTerminal(terminal, parent);
     terminal.focus();
 
     onState({ phase: "Connecting" });
