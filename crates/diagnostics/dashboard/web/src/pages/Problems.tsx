@@ -1,6 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { ChevronDown, ChevronRight, ChevronUp, CircleCheck, RefreshCw, TriangleAlert } from "lucide-react";
-import { useState } from "react";
+import { createElement, useState } from "react";
 import { scan, type Finding, type Report } from "../api/why";
 import { Age } from "../components/Age";
 import { Badge } from "../components/Badge";
@@ -23,12 +23,11 @@ function ProblemRow({ finding, suspected }: { finding: Finding; suspected: boole
   const { affects, cause, summary } = finding;
   const ref = subjectOf(finding);
   const tone = suspected ? "warning" : "error";
-  const Icon = kindIcon(ref.kind);
   return (
     <li>
       <div className="problem-row">
         <ObjectLink to={ref} tab="why" className={`problem grow ${tone}`}>
-          <Icon />
+          {createElement(kindIcon(ref.kind))}
           <div className="truncate">
             <strong>{ref.name}</strong>
             <br />
