@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { planDrain } from "../src/model/drain";
-import { revisionsOf, rollbackPatch } from "../src/model/rollback";
-import type { Pod } from "../src/model/types";
-import { object, ownedBy, READY, web, webPod } from "./fixtures";
+import { planDrain } from "../src/model/drain.ts";
+import { revisionsOf, rollbackPatch } from "../src/model/rollback.ts";
+import type { Pod } from "../src/model/types.ts";
+import { object, ownedBy, READY, web, webPod } from "./fixtures.ts";
 
 test("a drain skips DaemonSet and static pods, and needs consent to lose a pod or its data", () => {
   const pods: Pod[] = [

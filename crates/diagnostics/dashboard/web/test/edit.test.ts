@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { editable, LAST_APPLIED, mergeEdits, updateBody } from "../src/model/edit";
-import { restorable } from "../src/model/restore";
+import { editable, LAST_APPLIED, mergeEdits, updateBody } from "../src/model/edit.ts";
+import { restorable } from "../src/model/restore.ts";
 
 test("changes to different fields and list items are both kept", () => {
   const result = mergeEdits(

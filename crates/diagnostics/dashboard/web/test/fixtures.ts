@@ -1,4 +1,4 @@
-import type { Inventory, KubeObject, Pod } from "../src/model/types";
+import type { Inventory, KubeObject, Pod } from "../src/model/types.ts";
 
 export const CREATED = "2026-01-01T00:00:00Z";
 export const READY = { phase: "Running", conditions: [{ type: "Ready", status: "True" }] };

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { groupByHelm } from "../src/model/helm";
+import { groupByHelm } from "../src/model/helm.ts";
 
 /** Each line is `OPERATION NAME [MANAGER [USER]]`. A name with a dot is a release record. */
 function group(...lines: string[]) {

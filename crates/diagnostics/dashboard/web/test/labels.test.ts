@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { subjectOf } from "../src/model/subject";
-import { podStatusTone } from "../src/model/tone";
+import { subjectOf } from "../src/model/subject.ts";
+import { podStatusTone } from "../src/model/tone.ts";
 
 test("a running pod is green only if it is ready", () => {
   const columns = ["Name", "Ready", "Status", "Readiness Gates"].map((name) => ({ name }));

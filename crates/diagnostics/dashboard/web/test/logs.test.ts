@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LogCursor, MAX_LOG_LINES, mergeLines, printable } from "../src/model/logs";
+import { LogCursor, MAX_LOG_LINES, mergeLines, printable } from "../src/model/logs.ts";
 
 test("a resumed log has no repeated or lost lines, wherever it was interrupted", () => {
   // stdout and stderr are stamped separately, so times can step back.

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { forwardablePorts } from "../src/model/actions";
-import { allocated } from "../src/model/allocation";
-import { binds } from "../src/model/rbac";
-import type { Service } from "../src/model/types";
-import { object, READY, webPod } from "./fixtures";
+import { forwardablePorts } from "../src/model/actions.ts";
+import { allocated } from "../src/model/allocation.ts";
+import { binds } from "../src/model/rbac.ts";
+import type { Service } from "../src/model/types.ts";
+import { object, READY, webPod } from "./fixtures.ts";
 
 test("a node's allocation counts sidecars, init containers, overhead and pod-level resources", () => {
   const cpu = (cpu: string, restartPolicy?: string) => ({ restartPolicy, resources: { requests: { cpu } } });

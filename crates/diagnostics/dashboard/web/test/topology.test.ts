@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { layOut, MAX_PODS_PER_WORKLOAD, MAX_ROWS } from "../src/model/layout";
-import { buildTopology, related } from "../src/model/topology";
-import type { Pod } from "../src/model/types";
-import { CRASHING, inventory, object, READY, web, webPod } from "./fixtures";
+import { layOut, MAX_PODS_PER_WORKLOAD, MAX_ROWS } from "../src/model/layout.ts";
+import { buildTopology, related } from "../src/model/topology.ts";
+import type { Pod } from "../src/model/types.ts";
+import { CRASHING, inventory, object, READY, web, webPod } from "./fixtures.ts";
 
 const graph = buildTopology(
   inventory({

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { podSelectorOf } from "../src/model/objects";
-import { formatBytes, formatCpu, parseQuantity } from "../src/model/quantity";
-import { apiPath, BUILT_IN } from "../src/model/resources";
-import { objectRoute, parseRoute } from "../src/model/routes";
-import { object } from "./fixtures";
+import { podSelectorOf } from "../src/model/objects.ts";
+import { formatBytes, formatCpu, parseQuantity } from "../src/model/quantity.ts";
+import { apiPath, BUILT_IN } from "../src/model/resources.ts";
+import { objectRoute, parseRoute } from "../src/model/routes.ts";
+import { object } from "./fixtures.ts";
 
 test("quantities are parsed and formatted", () => {
   assert.deepEqual(["250m", "1.5Gi", "1e3", "1E", "2k", ".5", "500000000n"].map(parseQuantity), [

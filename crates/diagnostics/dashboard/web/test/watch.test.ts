@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LineSplitter } from "../src/model/lines";
-import { cellTime, matcher, naturalKey, sortBy, tableDecoder } from "../src/model/table";
-import type { KubeObject } from "../src/model/types";
-import { applyEvent, objectDecoder, type WatchEvent } from "../src/model/watch";
-import { object, random } from "./fixtures";
+import { LineSplitter } from "../src/model/lines.ts";
+import { cellTime, matcher, naturalKey, sortBy, tableDecoder } from "../src/model/table.ts";
+import type { KubeObject } from "../src/model/types.ts";
+import { applyEvent, objectDecoder, type WatchEvent } from "../src/model/watch.ts";
+import { object, random } from "./fixtures.ts";
 
 test("events update the items, bookmarks only the version, and errors force a relist", () => {
   const state = { items: new Map<string, KubeObject>(), resourceVersion: "" };

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { toJson } from "../src/model/json";
-import { MAX_INPUT_SIZE, parseExactJson, parseManifests, toYaml } from "../src/model/yaml";
-import { random } from "./fixtures";
+import { toJson } from "../src/model/json.ts";
+import { MAX_INPUT_SIZE, parseExactJson, parseManifests, toYaml } from "../src/model/yaml.ts";
+import { random } from "./fixtures.ts";
 
 const HEAD = "apiVersion: v1\nkind: A\n";
 const read = (text: string) => toJson(parseManifests(`${HEAD}value: ${text}`)[0]?.value);

@@ -1,4 +1,4 @@
-import type { CronJob, Pod, Service } from "./types";
+import type { CronJob, Pod, Service } from "./types.ts";
 
 /** Deleting these kinds requires a typed confirmation. */
 export const CONSEQUENCES: Record<string, string> = {

@@ -1,6 +1,6 @@
-import type { ResourceRequirements } from "kubernetes-types/core/v1";
-import { parseQuantity } from "./quantity";
-import type { Pod } from "./types";
+import type { ResourceRequirements } from "kubernetes-types/core/v1.js";
+import { parseQuantity } from "./quantity.ts";
+import type { Pod } from "./types.ts";
 
 type Bound = "requests" | "limits";
 

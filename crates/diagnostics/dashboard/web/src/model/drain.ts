@@ -1,5 +1,5 @@
-import { controllerOf } from "./objects";
-import type { Pod } from "./types";
+import { controllerOf } from "./objects.ts";
+import type { Pod } from "./types.ts";
 
 /** Correspond to `--force` and `--delete-emptydir-data` of kubectl drain. */
 export interface DrainOptions {

@@ -1,4 +1,4 @@
-import { equal, field, isFields, omit, textField, type Fields } from "./json";
+import { equal, field, isFields, omit, textField, type Fields } from "./json.ts";
 
 const SERVER_METADATA = ["managedFields", "resourceVersion", "generation", "creationTimestamp", "uid", "selfLink"];
 

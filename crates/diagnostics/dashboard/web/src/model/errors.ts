@@ -1,12 +1,12 @@
-import { textField } from "./json";
+import { textField } from "./json.ts";
 
 /** A failed request. The code is the HTTP status, or 0 if kube-dashboard did not answer. */
 export class ApiError extends Error {
-  constructor(
-    readonly code: number,
-    message: string,
-  ) {
+  readonly code;
+
+  constructor(code: number, message: string) {
     super(message);
+    this.code = code;
   }
 
   static fromResponse(code: number, body: string): ApiError {

@@ -1,8 +1,8 @@
-import type { ContainerStatus } from "kubernetes-types/core/v1";
-import { field, textField } from "./json";
-import { builtInKind, conditionsOf } from "./objects";
-import { conditionTone, statusTone } from "./tone";
-import type { DaemonSet, KubeNode, KubeObject, Pod, Tone, Workload } from "./types";
+import type { ContainerStatus } from "kubernetes-types/core/v1.js";
+import { field, textField } from "./json.ts";
+import { builtInKind, conditionsOf } from "./objects.ts";
+import { conditionTone, statusTone } from "./tone.ts";
+import type { DaemonSet, KubeNode, KubeObject, Pod, Tone, Workload } from "./types.ts";
 
 export interface Health {
   tone: Tone;

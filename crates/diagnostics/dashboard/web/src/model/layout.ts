@@ -1,5 +1,5 @@
-import { sortBy } from "./table";
-import { COLUMNS, worstFirst, type Vertex } from "./topology";
+import { sortBy } from "./table.ts";
+import { COLUMNS, worstFirst, type Vertex } from "./topology.ts";
 
 export const MAX_ROWS = 150;
 export const MAX_PODS_PER_WORKLOAD = 6;

@@ -1,9 +1,12 @@
 /** Splits UTF-8 chunks into lines. Lines longer than `maxLength` are truncated and end with an ellipsis. */
 export class LineSplitter {
   private readonly decoder = new TextDecoder();
+  private readonly maxLength;
   private rest = "";
 
-  constructor(private readonly maxLength: number) {}
+  constructor(maxLength: number) {
+    this.maxLength = maxLength;
+  }
 
   push(chunk: Uint8Array): string[] {
     const lines = (this.rest + this.decoder.decode(chunk, { stream: true }))

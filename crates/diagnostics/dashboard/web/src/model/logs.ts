@@ -1,4 +1,4 @@
-import { sortBy } from "./table";
+import { sortBy } from "./table.ts";
 
 export const TAIL_LINES = 500;
 export const MAX_LOG_LINES = 10_000;

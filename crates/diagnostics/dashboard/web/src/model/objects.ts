@@ -1,7 +1,7 @@
-import type { PodSpec } from "kubernetes-types/core/v1";
-import type { LabelSelector } from "kubernetes-types/meta/v1";
-import { field, textField } from "./json";
-import type { Condition, CronJob, KubeObject, Pod, Ref, Service, Workload } from "./types";
+import type { PodSpec } from "kubernetes-types/core/v1.js";
+import type { LabelSelector } from "kubernetes-types/meta/v1.js";
+import { field, textField } from "./json.ts";
+import type { Condition, CronJob, KubeObject, Pod, Ref, Service, Workload } from "./types.ts";
 
 const BUILT_IN_VERSIONS = ["v1", "apps/v1", "batch/v1", "networking.k8s.io/v1"];
 const WORKLOAD_KINDS = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];

@@ -1,6 +1,6 @@
-import type { ClusterRole, RoleBinding } from "kubernetes-types/rbac/v1";
-import { defineResource } from "./resources";
-import type { KubeObject } from "./types";
+import type { ClusterRole, RoleBinding } from "kubernetes-types/rbac/v1.js";
+import { defineResource } from "./resources.ts";
+import type { KubeObject } from "./types.ts";
 
 export type Role = KubeObject & Omit<ClusterRole, "kind">;
 export type Binding = KubeObject & Omit<RoleBinding, "kind">;

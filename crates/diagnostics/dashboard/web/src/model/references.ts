@@ -1,6 +1,6 @@
-import type { PodSpec } from "kubernetes-types/core/v1";
-import { builtInKind, podSpecOf, refKey } from "./objects";
-import type { Ingress, KubeEvent, KubeObject, Pvc, Ref } from "./types";
+import type { PodSpec } from "kubernetes-types/core/v1.js";
+import { builtInKind, podSpecOf, refKey } from "./objects.ts";
+import type { Ingress, KubeEvent, KubeObject, Pvc, Ref } from "./types.ts";
 
 type NamesByKind = Record<string, (string | undefined)[]>;
 

@@ -1,7 +1,7 @@
 // `coxswain history` prepares manifests in crates/diagnostics/inspect/src/history/manifest.rs.
-import { editable } from "./edit";
-import { field, omit, type Fields } from "./json";
-import { builtInKind } from "./objects";
+import { editable } from "./edit.ts";
+import { field, omit, type Fields } from "./json.ts";
+import { builtInKind } from "./objects.ts";
 
 type Path = string[];
 

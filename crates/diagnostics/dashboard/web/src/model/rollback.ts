@@ -1,8 +1,8 @@
-import type { PodTemplateSpec } from "kubernetes-types/core/v1";
-import { field, omit } from "./json";
-import { controllerOf } from "./objects";
-import { sortBy } from "./table";
-import type { ControllerRevision, KubeObject, Workload } from "./types";
+import type { PodTemplateSpec } from "kubernetes-types/core/v1.js";
+import { field, omit } from "./json.ts";
+import { controllerOf } from "./objects.ts";
+import { sortBy } from "./table.ts";
+import type { ControllerRevision, KubeObject, Workload } from "./types.ts";
 
 const CHANGE_CAUSE = "kubernetes.io/change-cause";
 

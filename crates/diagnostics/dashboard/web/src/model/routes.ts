@@ -1,4 +1,4 @@
-import { segment, type Resource } from "./resources";
+import { segment, type Resource } from "./resources.ts";
 
 export type Params = Record<string, string | number | boolean | undefined>;
 

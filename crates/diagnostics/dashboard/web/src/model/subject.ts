@@ -1,4 +1,4 @@
-import type { Ref } from "./types";
+import type { Ref } from "./types.ts";
 
 const OWNERS: Record<string, string[] | undefined> = {
   Pod: ["ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job", "ReplicationController"],

@@ -1,7 +1,7 @@
-import { parseQuantity } from "./quantity";
-import { parseAge } from "./time";
-import type { KubeObject } from "./types";
-import type { Decoder } from "./watch";
+import { parseQuantity } from "./quantity.ts";
+import { parseAge } from "./time.ts";
+import type { KubeObject } from "./types.ts";
+import type { Decoder } from "./watch.ts";
 
 export interface ColumnDefinition {
   name: string;

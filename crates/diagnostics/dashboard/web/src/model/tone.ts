@@ -1,4 +1,4 @@
-import type { Condition, Tone } from "./types";
+import type { Condition, Tone } from "./types.ts";
 
 export const SEVERITY: Record<Tone, number> = { error: 0, warning: 1, ok: 2, neutral: 3 };
 

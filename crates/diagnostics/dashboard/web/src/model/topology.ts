@@ -1,9 +1,9 @@
-import { healthOf, type Health } from "./health";
-import { groupBy, refKey, refOf, serviceMatcher, workloadOf } from "./objects";
-import { referencesOf } from "./references";
-import { sortBy } from "./table";
-import { SEVERITY } from "./tone";
-import type { Inventory, KubeObject, Ref, Workload } from "./types";
+import { healthOf, type Health } from "./health.ts";
+import { groupBy, refKey, refOf, serviceMatcher, workloadOf } from "./objects.ts";
+import { referencesOf } from "./references.ts";
+import { sortBy } from "./table.ts";
+import { SEVERITY } from "./tone.ts";
+import type { Inventory, KubeObject, Ref, Workload } from "./types.ts";
 
 export const COLUMNS = { ingress: 0, service: 1, workload: 2, pod: 3, infrastructure: 4 };
 

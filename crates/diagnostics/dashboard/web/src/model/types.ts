@@ -1,8 +1,8 @@
-import type * as apps from "kubernetes-types/apps/v1";
-import type * as batch from "kubernetes-types/batch/v1";
-import type * as core from "kubernetes-types/core/v1";
-import type { ObjectMeta } from "kubernetes-types/meta/v1";
-import type * as networking from "kubernetes-types/networking/v1";
+import type * as apps from "kubernetes-types/apps/v1.js";
+import type * as batch from "kubernetes-types/batch/v1.js";
+import type * as core from "kubernetes-types/core/v1.js";
+import type { ObjectMeta } from "kubernetes-types/meta/v1.js";
+import type * as networking from "kubernetes-types/networking/v1.js";
 
 export interface KubeObject {
   apiVersion?: string;

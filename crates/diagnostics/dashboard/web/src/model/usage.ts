@@ -1,7 +1,7 @@
-import { formatBytes, formatCpu, parseQuantity } from "./quantity";
-import { sortBy } from "./table";
-import type { KubeObject } from "./types";
-import { keyOf } from "./watch";
+import { formatBytes, formatCpu, parseQuantity } from "./quantity.ts";
+import { sortBy } from "./table.ts";
+import type { KubeObject } from "./types.ts";
+import { keyOf } from "./watch.ts";
 
 export const METRICS = [
   { key: "cpu", title: "CPU", format: formatCpu },

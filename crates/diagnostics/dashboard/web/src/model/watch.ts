@@ -1,6 +1,6 @@
-import { ApiError } from "./errors";
-import { field, textField } from "./json";
-import type { KubeObject } from "./types";
+import { ApiError } from "./errors.ts";
+import { field, textField } from "./json.ts";
+import type { KubeObject } from "./types.ts";
 
 export interface WatchEvent {
   type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";

@@ -1,5 +1,5 @@
 import { isScalar, parseAllDocuments, parse, stringify, visit, type Document, type ScalarTag, type Tags } from "yaml";
-import { isFields, textField, toJson, type Fields } from "./json";
+import { isFields, textField, toJson, type Fields } from "./json.ts";
 
 /** Matches the API server's request size limit. */
 export const MAX_INPUT_SIZE = 3 * 1024 * 1024;

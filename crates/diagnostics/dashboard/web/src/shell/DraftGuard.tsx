@@ -12,6 +12,7 @@ export function DraftGuard({ children }: { children: ReactNode }) {
     if (user === undefined) return;
     if (!checked && load("drafts-author", "sessionStorage") !== user) drafts.set({});
     save("drafts-author", user, "sessionStorage");
+    // eslint-disable-next-line react-hooks/set-state-in-effect -- The page must render after the drafts are dropped.
     setChecked(true);
   }, [user, checked]);
   return checked ? children : <main className="sign-in">{error ? <Failure error={error} /> : <Loading />}</main>;
