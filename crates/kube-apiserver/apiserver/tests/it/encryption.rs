@@ -115,7 +115,7 @@ async fn an_undecryptable_secret_fails_only_the_reads_that_include_it_until_its_
     assert_eq!(c.get(SECRET).await.1["data"]["k"], "c2VzYW1l");
 }
 
-fn plugin(socket: &std::path::Path, key: Arc<AtomicU8>) {
+pub fn plugin(socket: &std::path::Path, key: Arc<AtomicU8>) {
     failing_plugin(socket, key, Arc::new(|_| 0));
 }
 

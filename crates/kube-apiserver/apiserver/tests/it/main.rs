@@ -51,6 +51,7 @@ mod policy_inputs;
 mod quotas;
 mod recovery;
 mod refusals;
+mod released_keys;
 mod request_tracing;
 mod revocation;
 mod runtime_config;
