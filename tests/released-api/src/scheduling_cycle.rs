@@ -17,7 +17,7 @@ async fn carry_out(core: &mut Core, writer: &Writer, now: Instant) -> Option<Rep
         }
         Effect::Plead(plea) => {
             let Plea { rooms, .. } = &plea;
-            let Room { node: _, victims: _, .. } = &*best(rooms)?;
+            let Room { node: _node, victims: _victims, .. } = &*best(rooms)?;
             let victims: Victims = writer.extenders.plead(&plea).await.ok()?;
             return core.pleaded(plea, Ok(victims), now);
         }

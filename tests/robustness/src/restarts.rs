@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, GetOptions, Txn, TxnOp};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use history::{At, History, Keys, Outcome, Range, Request, Watch};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use recorder::observer::{End, observe, resumed, watches};
 use recorder::{Recorder, TICKS_PER_SECOND, Worker};
 use tokio::sync::watch;

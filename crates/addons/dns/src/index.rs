@@ -68,7 +68,7 @@ impl Index {
         let ns = Record::from_rdata(index.zone.clone(), TTL, RData::NS(NS(server)));
         index.set(LowerName::new(&index.zone), Entry { records: vec![soa, ns], glue: Vec::new() });
         if let Some(name) = child(&index.zone, "dns-version") {
-            let text = RData::TXT(TXT::new(vec![SPEC_VERSION.to_owned()]));
+            let text = RData::TXT(TXT::try_from(SPEC_VERSION.to_owned()).expect("the version is short"));
             let records = vec![Record::from_rdata(name.clone(), TTL, text)];
             index.set(LowerName::new(&name), Entry { records, glue: Vec::new() });
         }

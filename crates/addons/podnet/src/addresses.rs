@@ -8,13 +8,14 @@ use std::net::IpAddr;
 use anyhow::Context;
 use controllers::balancer::Range;
 use futures::TryStreamExt;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use netlink_packet_route::link::LinkAttribute;
-use rtnetlink::{Handle, new_connection};
+use rtnetlink::{AddressMessageBuilder, Handle, new_connection};
 
 use crate::arp;
 
 const FOR_EVER: u32 = u32::MAX;
+const MAX_LIST_ATTEMPTS: usize = 20;
 
 pub struct Addresses(Handle);
 
@@ -27,14 +28,26 @@ pub(crate) fn address(message: &AddressMessage) -> Option<IpAddr> {
     })
 }
 
-fn mark(message: &mut AddressMessage) {
+/// Lists the addresses of all interfaces.
+///
+/// The kernel flags a list as incomplete if an address changed while it was read, as happens when a pod starts.
+pub(crate) async fn list(handle: &Handle) -> anyhow::Result<Vec<AddressMessage>> {
+    for _ in 0..MAX_LIST_ATTEMPTS {
+        match handle.address().dump().execute().try_collect().await {
+            Err(rtnetlink::Error::IncompleteDump) => {}
+            listed => return listed.context("failed to list the node's IP addresses"),
+        }
+    }
+    anyhow::bail!("failed to list the node's IP addresses: they keep changing")
+}
+
+fn service_address(link: u32, ip: IpAddr) -> AddressMessage {
+    let builder = AddressMessageBuilder::<IpAddr>::new().ifindex(link).address(ip, if ip.is_ipv4() { 32 } else { 128 });
     // It is preferred for no time at all, or the node's own connections would come from it.
-    let mut lifetimes = CacheInfo::default();
-    lifetimes.ifa_valid = FOR_EVER;
-    message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+    let mut message = builder.lifetimes(0, FOR_EVER).build();
     // The last node may still have it, and IPv6 never uses what it has once found to be a duplicate.
-    let is_ipv6 = address(message).is_some_and(|ip| ip.is_ipv6());
-    message.header.flags.set(AddressHeaderFlags::Nodad, is_ipv6);
+    message.header.flags.set(AddressHeaderFlags::NoDad, ip.is_ipv6());
+    message
 }
 
 /// By its flag: the kernel reports both lifetimes of a permanent IPv4 address as endless.
@@ -82,9 +95,9 @@ impl Addresses {
         self.announce(message.header.index, ip).await
     }
 
-    /// An earlier release added addresses without [`mark`].
+    /// An earlier release added addresses without the settings of [`service_address`].
     async fn mend(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
-        if message.header.flags.contains(AddressHeaderFlags::Dadfailed) {
+        if message.header.flags.contains(AddressHeaderFlags::DadFailed) {
             // Replacing it would leave that flag.
             self.remove(message, ip).await?;
             self.take(Some(message), ip).await?;
@@ -106,9 +119,7 @@ impl Addresses {
     }
 
     async fn list(&self) -> anyhow::Result<BTreeMap<IpAddr, AddressMessage>> {
-        let all: Vec<AddressMessage> =
-            self.0.address().get().execute().try_collect().await.context("failed to list the node's IP addresses")?;
-        Ok(all.into_iter().filter_map(|message| Some((address(&message)?, message))).collect())
+        Ok(list(&self.0).await?.into_iter().filter_map(|message| Some((address(&message)?, message))).collect())
     }
 
     async fn take(&self, home: Option<&AddressMessage>, ip: IpAddr) -> anyhow::Result<()> {
@@ -124,14 +135,13 @@ impl Addresses {
     }
 
     async fn hold(&self, link: u32, ip: IpAddr) -> anyhow::Result<()> {
-        let mut request = self.0.address().add(link, ip, if ip.is_ipv4() { 32 } else { 128 }).replace();
-        mark(request.message_mut());
+        let request = self.0.address().replace(service_address(link, ip));
         request.execute().await.with_context(|| format!("failed to add load balancer IP {ip}"))
     }
 
     /// Others may still send to the node that had the address before.
     async fn announce(&self, index: u32, ip: IpAddr) -> anyhow::Result<()> {
-        let mut found = self.0.link().get().match_index(index).execute();
+        let mut found = self.0.link().dump().match_ifindex(index).execute();
         let Some(link) = found.try_next().await.context("failed to read the node's network interface")? else {
             return Ok(());
         };
@@ -154,12 +164,10 @@ mod tests {
 
     #[test]
     fn an_address_is_of_use_at_once_and_for_ever_but_no_source() {
-        let mut message = AddressMessage::default();
-        message.attributes.push(AddressAttribute::Local("fd00::1".parse().expect("an address")));
-        assert!(is_preferred(&message));
-        mark(&mut message);
-        assert!(message.header.flags.contains(AddressHeaderFlags::Nodad));
-        let AddressAttribute::CacheInfo(left) = &message.attributes[1] else { panic!("it has lifetimes") };
+        assert!(is_preferred(&AddressMessage::default()));
+        let message = service_address(2, "fd00::1".parse().expect("an address"));
+        assert!(message.header.flags.contains(AddressHeaderFlags::NoDad));
+        let Some(AddressAttribute::CacheInfo(left)) = message.attributes.last() else { panic!("it has lifetimes") };
         assert_eq!((left.ifa_preferred, left.ifa_valid), (0, u32::MAX));
         let mut reported = AddressMessage::default();
         reported.header.flags = AddressHeaderFlags::Deprecated;

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use anyhow::Context;
 use futures::TryStreamExt;
 use ipnet::IpNet;
-use netlink_packet_route::address::{AddressMessage, AddressScope};
+use netlink_packet_route::address::AddressScope;
 use netlink_packet_route::link::LinkAttribute;
 use rtnetlink::{Handle, LinkUnspec};
 
-use crate::addresses::address;
+use crate::addresses::{self, address};
 use crate::routes::Netlink;
 
 /// Its index in every namespace. No packet leaves by it, whatever addresses it has.
@@ -19,10 +19,8 @@ const LOOPBACK: u32 = 1;
 /// A node that is registered anew may be given another range than it had.
 pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
     let Some(link) = netlink.link(bridge).await? else { return Ok(()) };
-    let addresses = netlink.handle().address();
-    let all = addresses.get().set_link_index_filter(link.header.index).execute();
-    let all: Vec<AddressMessage> = all.try_collect().await.context("failed to list the bridge's IP addresses")?;
-    for message in all.into_iter().filter(|message| message.header.scope == AddressScope::Universe) {
+    let all = addresses::list(netlink.handle()).await?.into_iter();
+    for message in all.filter(|it| it.header.index == link.header.index && it.header.scope == AddressScope::Universe) {
         let Some(own) = address(&message).and_then(|ip| IpNet::new(ip, message.header.prefix_len).ok()) else {
             continue;
         };
@@ -31,11 +29,8 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
             own.subnets(own.max_prefix_len()).into_iter().flatten().nth(1).is_some_and(|it| it.addr() == own.addr());
         let range = own.trunc();
         if is_gateway && !pod_cidrs.contains(&range) {
-            addresses
-                .del(message)
-                .execute()
-                .await
-                .with_context(|| format!("failed to remove address {own} from bridge {bridge}"))?;
+            let deleted = netlink.handle().address().del(message).execute().await;
+            deleted.with_context(|| format!("failed to remove address {own} from bridge {bridge}"))?;
             tracing::info!(%range, "removed stale pod CIDR from the bridge");
         }
     }
@@ -49,13 +44,13 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
 pub async fn pin_mac(handle: &Handle, index: u32) -> Result<(), rtnetlink::Error> {
     /// Locally administered. It is never seen outside the node.
     const FALLBACK: [u8; 6] = [0x02, 0x63, 0x6f, 0x78, 0x00, 0x01];
-    let link = handle.link().get().match_index(index).execute().try_next().await?;
+    let link = handle.link().dump().match_ifindex(index).execute().try_next().await?;
     let current = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
         LinkAttribute::Address(mac) if mac != [0; 6] => Some(mac),
         _ => None,
     });
     let mac = current.unwrap_or_else(|| FALLBACK.to_vec());
-    handle.link().set(LinkUnspec::new_with_index(index).address(mac).build()).execute().await
+    handle.link().set(LinkUnspec::new_with_ifindex(index).address(mac).build()).execute().await
 }
 
 /// The MTU of the links that have the node's addresses; none if no link has one, as behind NAT.
@@ -70,14 +65,7 @@ pub async fn uplink_names(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::
 }
 
 async fn uplinks(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<BTreeSet<u32>> {
-    let all: Vec<AddressMessage> = netlink
-        .handle()
-        .address()
-        .get()
-        .execute()
-        .try_collect()
-        .await
-        .context("failed to list the node's IP addresses")?;
+    let all = addresses::list(netlink.handle()).await?;
     let ours = all.iter().filter(|message| address(message).is_some_and(|ip| own.contains(&ip)));
     Ok(ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK).collect())
 }

@@ -30,7 +30,7 @@ impl Changes {
         let (seen, tunnels) = (changes.seen.clone(), changes.tunnels.subscribe());
         tokio::spawn(connection);
         tokio::spawn(async move {
-            while let Some((message, _)) = messages.next().await {
+            while let Some(Ok((message, _))) = messages.next().await {
                 seen.fetch_or(matters(&message.payload, &tunnels.borrow()), Ordering::Relaxed);
             }
         });

@@ -84,7 +84,7 @@ impl Netlink {
         let (connection, handle, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
         tokio::spawn(connection);
         tokio::spawn(async move {
-            while let Some((message, _)) = messages.next().await {
+            while let Some(Ok((message, _))) = messages.next().await {
                 if let NetlinkPayload::InnerMessage(message) = message.payload
                     && tells_of_loss(&message)
                 {
@@ -102,10 +102,8 @@ impl Netlink {
     /// Our routes in the kernel.
     pub async fn list(&self) -> Result<Routes, Error> {
         let mut routes = Routes::new();
-        let v4 = RouteMessageBuilder::<std::net::Ipv4Addr>::new().build();
-        let v6 = RouteMessageBuilder::<std::net::Ipv6Addr>::new().build();
-        for query in [v4, v6] {
-            let mut found = self.handle.route().get(query).execute();
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let mut found = self.handle.route().dump().match_family(family).execute();
             while let Some(message) = found.try_next().await.map_err(Error::List)? {
                 routes.extend(ours(&message));
             }
@@ -129,15 +127,14 @@ impl Netlink {
 
     async fn add(&self, destination: IpNet, hop: Hop) -> Result<(), Error> {
         let gateway = hop.gateway(destination);
-        let replace = |route| self.handle.route().add(route).replace().execute();
+        let replace = |route| self.handle.route().replace(route).execute();
         let mut added = replace(message(destination, hop)).await;
         // Many kernels refuse an on-link IPv6 gateway that another interface's route covers, such as the direct route
         // that this one replaces. A route without a gateway moves the range to the tunnel first.
-        if let (Err(_), IpNet::V6(range), Hop::Tunnel(link)) = (&added, destination, hop) {
-            let route = RouteMessageBuilder::<std::net::Ipv6Addr>::new().protocol(PROTOCOL).output_interface(link);
-            if replace(route.destination_prefix(range.addr(), range.prefix_len()).build()).await.is_ok() {
-                added = replace(message(destination, hop)).await;
-            }
+        if let (Err(_), IpNet::V6(_), Hop::Tunnel(link)) = (&added, destination, hop)
+            && replace(route_to(destination).output_interface(link).build()).await.is_ok()
+        {
+            added = replace(message(destination, hop)).await;
         }
         added.map_err(|source| Error::Add { destination, gateway, source })?;
         tracing::info!(%destination, %gateway, "added route to a node's pod CIDR");
@@ -153,8 +150,8 @@ impl Netlink {
     }
 
     pub async fn link(&self, name: &str) -> Result<Option<LinkMessage>, Error> {
-        match self.handle.link().get().match_name(name.to_owned()).execute().try_next().await {
-            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -nix::libc::ENODEV => Ok(None),
+        match self.handle.link().dump().match_name(name).execute().try_next().await {
+            Err(rtnetlink::Error::NetlinkError(error)) if error.code == -nix::libc::ENODEV => Ok(None),
             found => found.map_err(|source| Error::FindLink { name: name.to_owned(), source }),
         }
     }
@@ -163,7 +160,7 @@ impl Netlink {
     pub async fn least_mtu(&self, links: BTreeSet<u32>) -> Result<Option<u32>, rtnetlink::Error> {
         let mut attributes = Vec::new();
         for index in links {
-            let link = self.handle.link().get().match_index(index).execute().try_next().await?;
+            let link = self.handle.link().dump().match_ifindex(index).execute().try_next().await?;
             attributes.extend(link.into_iter().flat_map(|link| link.attributes));
         }
         Ok(attributes.into_iter().filter_map(|a| if let LinkAttribute::Mtu(mtu) = a { Some(mtu) } else { None }).min())
@@ -172,7 +169,7 @@ impl Netlink {
     /// Deletes a link, if there is one of that name.
     pub async fn delete_link(&self, name: &str) -> Result<(), Error> {
         let Some(link) = self.link(name).await? else { return Ok(()) };
-        let deleted = self.handle.link().del(link.header.index).execute().await;
+        let deleted = self.handle.link().del_ifindex(link.header.index).execute().await;
         deleted.map_err(|source| Error::DeleteLink { name: name.to_owned(), source })
     }
 }
@@ -192,10 +189,14 @@ fn tells_of_loss(message: &RouteNetlinkMessage) -> bool {
     }
 }
 
+/// Starts a unicast route in the main table, with our protocol number.
+pub(crate) fn route_to(destination: IpNet) -> RouteMessageBuilder<IpAddr> {
+    let builder = RouteMessageBuilder::<IpAddr>::new_static().protocol(PROTOCOL);
+    builder.destination_prefix(destination.addr(), destination.prefix_len())
+}
+
 fn message(destination: IpNet, hop: Hop) -> RouteMessage {
-    let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination.addr(), destination.prefix_len());
-    let builder = builder.and_then(|builder| builder.gateway(hop.gateway(destination)));
-    let builder = builder.expect("the plan pairs addresses of one family").protocol(PROTOCOL);
+    let builder = route_to(destination).gateway(hop.gateway(destination));
     match hop {
         Hop::Direct(_) => builder.build(),
         Hop::Tunnel(link) => builder.output_interface(link).onlink().build(),

@@ -22,7 +22,7 @@ use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use netlink_packet_route::route::RouteAttribute;
-use rtnetlink::{Handle, LinkUnspec, LinkVxlan, RouteMessageBuilder};
+use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourMessageBuilder, RouteMessageBuilder};
 
 use crate::config::Mode;
 use crate::plan::Plan;
@@ -93,8 +93,8 @@ pub(crate) async fn sync_with(
 /// Returns the link that carries the tunnel to `node`, or `None` if the node gets a direct route. That includes an
 /// unreachable node, for which adding the route reports the error.
 async fn underlay(handle: &Handle, node: IpAddr, mode: Mode) -> Option<u32> {
-    let query = RouteMessageBuilder::<IpAddr>::new().destination_prefix(node, IpNet::from(node).prefix_len()).ok()?;
-    let route = handle.route().get(query.build()).execute().try_next().await.ok()??;
+    let query = RouteMessageBuilder::<IpAddr>::new().destination_prefix(node, IpNet::from(node).prefix_len());
+    let route = handle.route().lookup(query.build()).ok()?.execute().try_next().await.ok()??;
     let is_routed = route.attributes.iter().any(|a| matches!(a, RouteAttribute::Gateway(_) | RouteAttribute::Via(_)));
     if mode == Mode::Direct && !is_routed {
         return None;
@@ -120,8 +120,8 @@ async fn tunnel(
     // From here on, a failure must not take away the routes that work.
     routes.extend(remotes.iter().map(|remote| (remote.pods, Hop::Tunnel(index))));
     // What the node itself sends then has a source whose replies come back through the tunnel.
-    let address = handle.address().add(index, own.network(), own.max_prefix_len());
-    address.replace().execute().await.context("failed to add the interface's IP address")?;
+    let address = handle.address().replace_ip(index, own.network(), own.max_prefix_len());
+    address.execute().await.context("failed to add the interface's IP address")?;
     let forwarding = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.node));
     entries(handle, index, AddressFamily::Bridge, forwarding.collect())
         .await
@@ -134,7 +134,7 @@ async fn tunnel(
 /// Sends from the Node's address, because other nodes drop VXLAN from the host's other addresses. Behind NAT, where
 /// the host does not have that address, the kernel chooses.
 async fn set_source(netlink: &Netlink, family: usize, addresses: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
-    let assigned: Vec<_> = netlink.handle().address().get().execute().try_collect().await?;
+    let assigned = crate::addresses::list(netlink.handle()).await?;
     let usable = |ip: &IpAddr| usize::from(ip.is_ipv6()) == family && addresses.contains(ip);
     let any = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)][family];
     let wanted = assigned.iter().filter_map(crate::addresses::address).find(usable).unwrap_or(any);
@@ -178,7 +178,7 @@ async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32, guard: &Gua
     let link = netlink.link(name).await?.context("the interface was deleted by another process")?;
     guard(link.header.index).await?;
     if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(mtu)) {
-        let change = LinkUnspec::new_with_index(link.header.index).mtu(mtu).up().build();
+        let change = LinkUnspec::new_with_ifindex(link.header.index).mtu(mtu).up().build();
         handle.link().set(change).execute().await.context("failed to bring the interface up")?;
     }
     Ok(link.header.index)
@@ -191,21 +191,16 @@ async fn entries(
     table: AddressFamily,
     mut wanted: BTreeSet<Entry>,
 ) -> Result<(), rtnetlink::Error> {
-    let all: Vec<NeighbourMessage> =
-        handle.neighbours().get().set_address_family(table).execute().try_collect().await?;
+    let all: Vec<NeighbourMessage> = handle.neighbour().dump().match_family(table).execute().try_collect().await?;
     for message in all.into_iter().filter(|message| message.header.ifindex == index) {
         if entry(&message).is_some_and(|present| !wanted.remove(&present)) {
-            handle.neighbours().del(message).execute().await?;
+            handle.neighbour().del(message).execute().await?;
         }
     }
     for (hardware, ip) in wanted {
-        let request = match table {
-            AddressFamily::Bridge => {
-                handle.neighbours().add_bridge(index, &hardware).destination(ip).flags(NeighbourFlags::Own)
-            }
-            _ => handle.neighbours().add(index, ip).link_layer_address(&hardware),
-        };
-        request.replace().execute().await?;
+        let entry = NeighbourMessageBuilder::new().family(table).ifindex(index).destination(ip);
+        let entry = if table == AddressFamily::Bridge { entry.flags(NeighbourFlags::Own) } else { entry };
+        handle.neighbour().replace(entry.link_layer_address(&hardware).build()).execute().await?;
     }
     Ok(())
 }
@@ -220,11 +215,6 @@ fn entry(message: &NeighbourMessage) -> Option<Entry> {
             NeighbourAttribute::LinkLayerAddress(bytes) => hardware = Some(bytes.clone()),
             NeighbourAttribute::Destination(NeighbourAddress::Inet(v4)) => ip = Some(IpAddr::from(*v4)),
             NeighbourAttribute::Destination(NeighbourAddress::Inet6(v6)) => ip = Some(IpAddr::from(*v6)),
-            // The forwarding table does not say of which family an address is.
-            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                let v4 = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
-                ip = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok();
-            }
             _ => {}
         }
     }

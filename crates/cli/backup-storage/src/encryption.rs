@@ -1,5 +1,7 @@
 //! Encrypts copies of backups in the age format (<https://age-encryption.org>). Hosts need only the public keys.
 
+#![expect(deprecated, reason = "`age-keygen` makes X25519 keys by default")]
+
 use std::io::{Read, Write};
 
 use age::x25519::Recipient;
@@ -37,6 +39,14 @@ mod tests {
     use age::x25519::Identity;
 
     use super::*;
+
+    #[test]
+    fn a_backup_of_an_earlier_release_decrypts() {
+        let identity = include_str!("../../../../tests/released-keys/backup.key");
+        let (mut copy, mut plain) = (&include_bytes!("../../../../tests/released-keys/backup.age")[..], Vec::new());
+        decrypt(identity, &mut copy, &mut plain).expect("decrypted");
+        assert!(plain == b"backup\n".repeat(10_000));
+    }
 
     #[test]
     fn only_a_recipient_decrypts_and_only_a_whole_copy() {

@@ -192,7 +192,7 @@ fn normalize(name: &str) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

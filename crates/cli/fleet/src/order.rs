@@ -209,7 +209,7 @@ impl fmt::Display for Format {
 #[cfg(test)]
 pub mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

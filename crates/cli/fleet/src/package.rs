@@ -167,7 +167,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use tar::EntryType;
 
     use super::*;

@@ -90,7 +90,7 @@ fn parse(frame: &[u8]) -> Option<(IpAddr, bool)> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

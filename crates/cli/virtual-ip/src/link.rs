@@ -1,16 +1,16 @@
 //! Sends ARP or NDP requests on the node's interface, and reads what other hosts send.
 
 use std::io::{ErrorKind, Read as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::os::fd::AsRawFd as _;
 
 use anyhow::Context as _;
 use futures::TryStreamExt as _;
+use netlink_packet_route::AddressFamily;
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::sys::socket::LinkAddr;
-use rtnetlink::RouteMessageBuilder;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use crate::frames::{self, Mac};
@@ -99,12 +99,15 @@ impl Link {
 
     /// Returns the gateways of the default routes on this interface.
     pub async fn gateways(&self, netlink: &rtnetlink::Handle) -> anyhow::Result<Vec<IpAddr>> {
-        let query = match self.node_ip {
-            IpAddr::V4(_) => RouteMessageBuilder::<Ipv4Addr>::new().build(),
-            IpAddr::V6(_) => RouteMessageBuilder::<Ipv6Addr>::new().build(),
-        };
-        let mut all: Vec<RouteMessage> =
-            netlink.route().get(query).execute().try_collect().await.context("failed to list the routes")?;
+        let family = if self.node_ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let mut all: Vec<RouteMessage> = netlink
+            .route()
+            .dump()
+            .match_family(family)
+            .execute()
+            .try_collect()
+            .await
+            .context("failed to list the routes")?;
         let interface = RouteAttribute::Oif(u32::try_from(self.index)?);
         all.retain(|route| route.header.destination_prefix_length == 0 && route.attributes.contains(&interface));
         let gateways = all.iter().flat_map(|route| &route.attributes).filter_map(|attribute| match attribute {
@@ -118,7 +121,7 @@ impl Link {
     /// Returns some hosts from the kernel's neighbor table. Those that responded last come first.
     pub async fn neighbors(&self, netlink: &rtnetlink::Handle) -> anyhow::Result<Vec<IpAddr>> {
         let mut all: Vec<NeighbourMessage> =
-            netlink.neighbours().get().execute().try_collect().await.context("failed to list the neighbors")?;
+            netlink.neighbour().dump().execute().try_collect().await.context("failed to list the neighbors")?;
         all.retain(|entry| entry.header.ifindex as usize == self.index);
         all.sort_by_key(|entry| match entry.header.state {
             NeighbourState::Reachable => 0,

@@ -56,8 +56,7 @@ pub fn client_config(
 ) -> Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(ca)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut config = ClientConfig::builder_with_provider(provider)
+    let mut config = ClientConfig::builder_with_provider(daemon::tls::provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_client_auth_cert(vec![cert], key)?;

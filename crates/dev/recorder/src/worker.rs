@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use ::history::{Answer, At, Compare, Delete, Keys, Outcome, Put, Range, Relation, Request, Target, Txn, TxnOp};
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// How far behind the newest revision a compaction goes.
 const KEPT_REVISIONS: i64 = 200;

@@ -112,7 +112,7 @@ fn core_subresource<'a>(segments: &[&'a str]) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 use futures::future::BoxFuture;
 use kube::client::Body;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::{BoxError, Target, Transport, Verdict, resolve, why};

@@ -32,7 +32,7 @@ pub(crate) fn position(at: usize) -> u64 {
 
 /// Fills `sectors` with what is in `bytes`, and with zeros behind that.
 pub(crate) fn seal(mut bytes: impl Buf, sectors: &mut [u8]) {
-    for sector in sectors.chunks_exact_mut(SECTOR) {
+    for sector in sectors.as_chunks_mut::<SECTOR>().0 {
         let (payload, mark) = sector.split_at_mut(PAYLOAD);
         let filled = bytes.remaining().min(PAYLOAD);
         bytes.copy_to_slice(&mut payload[..filled]);
@@ -52,7 +52,7 @@ pub(crate) struct Opened {
 
 impl Opened {
     pub fn extend(&mut self, sectors: &[u8]) {
-        for sector in sectors.chunks_exact(SECTOR) {
+        for sector in sectors.as_chunks::<SECTOR>().0 {
             let (payload, mark) = sector.split_at(PAYLOAD);
             if *mark != check(payload) {
                 self.damaged.push(self.payload.len() / PAYLOAD);

@@ -76,7 +76,8 @@ pub fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
 /// YAML as Kubernetes reads it: YAML 1.1 booleans and octal numbers, duplicate keys refused.
 pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
-    let options = serde_saphyr::options! { legacy_octal_numbers: true };
+    // Stored configuration files may quote a number or a boolean.
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true };
     serde_saphyr::from_str_with_options(text, options)
 }
 
@@ -133,6 +134,7 @@ mod tests {
     #[test]
     fn strict_and_clear() {
         check("apiVersion: x/v1\nkind: Example\nport: 80\n", Ok(80));
+        check("apiVersion: x/v1\nkind: Example\nport: '8080'\n", Ok(8080));
         check("apiVersion: x/v1\nkind: Example\nport: 80\nprot: 1\n", Err("prot"));
         check("apiVersion: x/v1\nkind: Other\nport: 80\n\n", Err("expected apiVersion x/v1 and kind Example"));
         check("apiVersion: x/v1\nkind: Example\nport: many\n", Err("line 3"));

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use pki::key::PrivateKey;
 use rcgen::PublicKeyData as _;
 use ring::digest;
-use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::crypto::{CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer,
@@ -24,7 +24,8 @@ static VERIFIERS: [&dyn SignatureVerificationAlgorithm; 3] = [
 ];
 
 pub(crate) static PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(|| {
-    let base = default_provider();
+    #[expect(deprecated, reason = "only aws-lc-rs has post-quantum key exchange, and deny.toml allows only ring")]
+    let base = rustls::crypto::ring::default_provider();
     let WebPkiSupportedAlgorithms { all, mapping } = base.signature_verification_algorithms;
     let signature_verification_algorithms = WebPkiSupportedAlgorithms {
         all: [all, &VERIFIERS[..]].concat().leak(),

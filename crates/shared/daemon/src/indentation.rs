@@ -13,10 +13,10 @@ pub fn check(yaml: &str) -> Result<(), String> {
     let is_valid = Parser::new_from_str(yaml).all(|event| event.is_ok());
     let strings = Parser::new_from_str(yaml).map_while(Result::ok).filter_map(|(event, span)| match event {
         // An unquoted string may continue with the character on a later line, but may not start with it.
-        Event::Scalar(_, ScalarStyle::Plain, ..) => {
+        Event::Scalar { style: ScalarStyle::Plain { .. }, .. } => {
             span.byte_range().filter(|_| is_valid).map(|at| at.start + 1..at.end)
         }
-        Event::Scalar(..) => span.byte_range(),
+        Event::Scalar { .. } => span.byte_range(),
         _ => None,
     });
     let mut strings = strings.peekable();

@@ -12,8 +12,9 @@ use netlink_packet_netfilter::conntrack::{
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 
+/// From `linux/netlink.h`.
+const NETLINK_NETFILTER: i32 = 12;
 const CTA_ID: u16 = 12;
 const CTA_ZONE: u16 = 18;
 const CTA_FILTER: u16 = 25;
@@ -59,7 +60,7 @@ struct Table {
 
 impl Table {
     fn open(family: NetfilterProtoFamily) -> io::Result<Self> {
-        Ok(Self { socket: Socket::new(NETLINK_NETFILTER)?, family, received: Vec::with_capacity(DATAGRAM_BYTES) })
+        Ok(Self { socket: Socket::new(NETLINK_NETFILTER)?, family, received: vec![0; DATAGRAM_BYTES] })
     }
 
     /// `more` are attributes that are encoded already.
@@ -77,9 +78,8 @@ impl Table {
     /// Hands each flow of the answer to `take`.
     fn receive(&mut self, mut take: impl FnMut(Vec<Attribute>)) -> io::Result<()> {
         loop {
-            self.received.clear();
-            self.socket.recv(&mut self.received, 0)?;
-            let mut rest = &self.received[..];
+            let length = self.socket.recv(&mut self.received, 0)?;
+            let mut rest = &self.received[..length];
             while !rest.is_empty() {
                 let message = NetlinkMessage::<NetfilterMessage>::deserialize(rest).map_err(io::Error::other)?;
                 rest = rest.get((message.header.length as usize).next_multiple_of(4)..).unwrap_or_default();

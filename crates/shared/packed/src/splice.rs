@@ -75,7 +75,7 @@ fn compare<'a>(
 }
 
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    let whole = a.chunks_exact(PROBE_BYTES).zip(b.chunks_exact(PROBE_BYTES)).take_while(|(a, b)| a == b);
+    let whole = a.as_chunks::<PROBE_BYTES>().0.iter().zip(b.as_chunks::<PROBE_BYTES>().0).take_while(|(a, b)| a == b);
     let done = whole.count() * PROBE_BYTES;
     done + a[done..].iter().zip(&b[done..]).take_while(|(a, b)| a == b).count()
 }

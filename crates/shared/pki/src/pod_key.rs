@@ -1,12 +1,14 @@
 //! The keys of pod certificates: generation, and the proofs of possession in a PodCertificateRequest.
 
+use p521::elliptic_curve::Generate as _;
+use rand::TryRng as _;
+use rand::rngs::SysRng;
 use rcgen::{PublicKeyData as _, SigningKey as _};
 use ring::signature::{
     ECDSA_P256_SHA256_ASN1, ECDSA_P384_SHA256_ASN1, ED25519, UnparsedPublicKey, VerificationAlgorithm,
 };
 use rsa::pkcs1::DecodeRsaPublicKey as _;
 use rsa::pkcs8::EncodePrivateKey as _;
-use rsa::rand_core::{OsRng, RngCore as _};
 use rsa::traits::PublicKeyParts as _;
 use rustls_pki_types::alg_id;
 use sha2::{Digest as _, Sha256};
@@ -67,12 +69,13 @@ impl KeyType {
             Self::EcdsaP256 => (Algorithm::EcdsaP256.generate()?.serialize_der(), alg_id::ECDSA_SHA256),
             Self::EcdsaP384 => (Algorithm::EcdsaP384.generate()?.serialize_der(), alg_id::ECDSA_SHA384),
             Self::EcdsaP521 => {
-                let document = p521::SecretKey::random(&mut OsRng).to_pkcs8_der().map_err(|_| Error::Key)?;
-                (document.as_bytes().to_vec(), alg_id::ECDSA_SHA512)
+                let document =
+                    p521::SecretKey::try_generate_from_rng(&mut SysRng).ok().and_then(|key| key.to_pkcs8_der().ok());
+                (document.ok_or(rcgen::Error::KeyGenerationUnavailable)?.as_bytes().to_vec(), alg_id::ECDSA_SHA512)
             }
             Self::Ed25519 => {
                 let mut seed = [0; 32];
-                OsRng.try_fill_bytes(&mut seed).map_err(|_| rcgen::Error::KeyGenerationUnavailable)?;
+                SysRng.try_fill_bytes(&mut seed).map_err(|_| rcgen::Error::KeyGenerationUnavailable)?;
                 ([ED25519_PREFIX, &seed].concat(), alg_id::ED25519)
             }
         };
@@ -169,12 +172,12 @@ impl PublicKey {
             KeyType::EcdsaP256 => with_ring(&ECDSA_P256_SHA256_ASN1),
             KeyType::EcdsaP384 => with_ring(&ECDSA_P384_SHA256_ASN1),
             KeyType::EcdsaP521 => signature::verify_p521(&self.data, &ring::digest::SHA256, message, proof),
-            KeyType::Rsa3072 | KeyType::Rsa4096 => rsa::RsaPublicKey::from_pkcs1_der(&self.data).is_ok_and(|key| {
+            KeyType::Rsa3072 | KeyType::Rsa4096 => rsa::PublicKey::from_pkcs1_der(&self.data).is_ok_and(|key| {
                 let digest = Sha256::digest(message);
                 // Go uses the longest salt by default, and most other libraries one as long as the digest.
                 [key.size() - digest.len() - 2, digest.len()]
                     .into_iter()
-                    .any(|salt| key.verify(rsa::Pss::new_with_salt::<Sha256>(salt), &digest, proof).is_ok())
+                    .any(|salt| key.verify(rsa::Pss::<Sha256>::new_with_salt(salt), &digest, proof).is_ok())
             }),
         }
     }
@@ -201,9 +204,9 @@ mod tests {
             let proof = match key_type {
                 KeyType::Ed25519 | KeyType::EcdsaP256 => private.sign(b"uid").expect("a signature"),
                 KeyType::Rsa3072 => {
-                    let key = rsa::RsaPrivateKey::from_pkcs8_der(private.pkcs8()).expect("an RSA key");
-                    let padding = rsa::Pss::new_with_salt::<Sha256>(350);
-                    key.sign_with_rng(&mut OsRng, padding, &Sha256::digest(b"uid")).expect("a signature")
+                    let key = rsa::PrivateKey::from_pkcs8_der(private.pkcs8()).expect("an RSA key");
+                    let padding = rsa::Pss::<Sha256>::new_with_salt(350);
+                    key.sign_with_rng(&mut SysRng, padding, &Sha256::digest(b"uid")).expect("a signature")
                 }
                 _ => continue,
             };

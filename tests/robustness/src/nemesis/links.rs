@@ -1,7 +1,7 @@
 //! Links: cut both ways or one way, split in all shapes, lossy, slow, flapping.
 
 use anyhow::{Context, Result};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::Lane;

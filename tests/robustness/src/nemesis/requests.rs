@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::timeout;
 
 use super::Lane;

@@ -142,7 +142,7 @@ async fn relayed(sent: &Message, data: Vec<RData>) -> (Message, Message) {
 
 #[tokio::test]
 async fn nothing_is_sent_of_a_single_record_that_does_not_fit() {
-    let text = RData::TXT(TXT::new(vec!["a".repeat(200); 3]));
+    let text = RData::TXT(TXT::try_new(std::iter::repeat_n([b'a'; 200], 3)).expect("short strings"));
     let (_, got) = relayed(&question("example.com.", RecordType::TXT), vec![text]).await;
     assert!(got.metadata.truncation && got.answers.is_empty());
 }

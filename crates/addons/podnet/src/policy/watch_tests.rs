@@ -12,7 +12,7 @@ use netpolicy::handover::{GRACE, Handover, STARTUP_GRACE};
 use netpolicy::scope::Scope;
 use netpolicy::watches::{Decision, LINGER, MAX_WATCHES, Planner, PodCidrs, mark_contested};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::plan::{Direction, Plan, plan};

@@ -3,9 +3,7 @@
 use std::io;
 
 use futures::StreamExt;
-use netlink_packet_route::RouteNetlinkMessage::{
-    self, DelQueueDiscipline, DelTrafficFilter, NewQueueDiscipline, NewTrafficFilter,
-};
+use netlink_packet_route::RouteNetlinkMessage::{self, DelFilter, DelQdisc, NewFilter, NewQdisc};
 use netlink_packet_route::tc::{TcAttribute, TcHandle, TcMessage, TcOption};
 use nix::net::if_::if_nametoindex;
 use rtnetlink::packet_core::{
@@ -16,9 +14,9 @@ use rtnetlink::{Handle, LinkBridge};
 use super::bpf::{Program, Verdict};
 use super::filters::Slot;
 
-const CLSACT: TcHandle = TcHandle { major: 0xffff, minor: 0 };
-const INGRESS: TcHandle = TcHandle { minor: 0xfff2, ..CLSACT };
-const EGRESS: TcHandle = TcHandle { minor: 0xfff3, ..CLSACT };
+const CLSACT: TcHandle = TcHandle::new(0xffff, 0);
+const INGRESS: TcHandle = TcHandle::new(CLSACT.major, TcHandle::MIN_INGRESS);
+const EGRESS: TcHandle = TcHandle::new(CLSACT.major, TcHandle::MIN_EGRESS);
 const ETH_P_ALL: u16 = 3;
 const TCA_BPF_ACT: u16 = 1;
 const TCA_BPF_OPS_LEN: u16 = 4;
@@ -53,9 +51,8 @@ pub async fn redirect(handle: &Handle, link: u32, shaper: u32) -> io::Result<()>
 }
 
 fn encode(kind: u16, value: Vec<u8>) -> Vec<u8> {
-    let attribute = DefaultNla::new(kind, value);
-    let mut bytes = vec![0; attribute.buffer_len()];
-    attribute.emit(&mut bytes);
+    let mut bytes = Vec::new();
+    [DefaultNla::new(kind, value)].emit(&mut bytes).expect("the attributes of an action are short");
     bytes
 }
 
@@ -68,35 +65,35 @@ async fn add_filter(handle: &Handle, mut filter: TcMessage, program: &Program, e
         option(TCA_BPF_OPS, program.instructions().as_flattened()),
         TcOption::Other(effect),
     ]));
-    request(handle, NewTrafficFilter(filter), NLM_F_CREATE).await
+    request(handle, NewFilter(filter), NLM_F_CREATE).await
 }
 
 /// Replaces an `ingress` qdisc, such as the bandwidth plugin's. It has no egress hook, and that plugin's filter takes
 /// every frame before ours could see it. [`redirect`] restores that filter's effect.
 async fn add_qdisc(handle: &Handle, link: u32) -> io::Result<()> {
     let qdisc = |kind: &str| message(link, kind, TcHandle::INGRESS, CLSACT);
-    let added = request(handle, NewQueueDiscipline(qdisc("clsact")), NLM_F_CREATE).await;
-    if added.is_ok() || request(handle, DelQueueDiscipline(qdisc("ingress")), 0).await.is_err() {
+    let added = request(handle, NewQdisc(qdisc("clsact")), NLM_F_CREATE).await;
+    if added.is_ok() || request(handle, DelQdisc(qdisc("ingress")), 0).await.is_err() {
         return added;
     }
     tracing::info!(link, "replaced an ingress qdisc and its filters with clsact to isolate a pod");
-    request(handle, NewQueueDiscipline(qdisc("clsact")), NLM_F_CREATE).await
+    request(handle, NewQdisc(qdisc("clsact")), NLM_F_CREATE).await
 }
 
 /// Checks on a temporary link that the kernel can attach filters.
 pub async fn probe(handle: &Handle) -> io::Result<()> {
     const LINK: &str = "cox-tc-probe";
     if if_nametoindex(LINK).is_err() {
-        handle.link().add(LinkBridge::new(LINK).down().build()).execute().await.map_err(io::Error::other)?;
+        handle.link().add(LinkBridge::new(LINK).build()).execute().await.map_err(io::Error::other)?;
     }
     let link = if_nametoindex(LINK)?;
     let attached = attach(handle, link, Slot::Source, &Program::default().otherwise(Verdict::Drop)).await;
-    attached.and(handle.link().del(link).execute().await.map_err(io::Error::other))
+    attached.and(handle.link().del_ifindex(link).execute().await.map_err(io::Error::other))
 }
 
 /// Removes a filter. Fails if it does not exist.
 pub async fn detach(handle: &Handle, link: u32, slot: Slot) -> io::Result<()> {
-    request(handle, DelTrafficFilter(filter(link, slot)), 0).await
+    request(handle, DelFilter(filter(link, slot)), 0).await
 }
 
 fn filter(link: u32, slot: Slot) -> TcMessage {
@@ -108,7 +105,7 @@ fn filter(link: u32, slot: Slot) -> TcMessage {
 }
 
 fn filter_at(link: u32, parent: TcHandle, priority: u32) -> TcMessage {
-    let mut filter = message(link, "bpf", parent, TcHandle { major: 0, minor: 244 });
+    let mut filter = message(link, "bpf", parent, TcHandle::new(0, 244));
     filter.header.info = (priority << 16) | u32::from(ETH_P_ALL.to_be());
     filter
 }
@@ -123,10 +120,10 @@ fn message(link: u32, kind: &str, parent: TcHandle, handle: TcHandle) -> TcMessa
 async fn request(handle: &Handle, message: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
     let mut message = NetlinkMessage::from(message);
     message.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-    let mut responses = handle.clone().request(message).map_err(io::Error::other)?;
+    let mut responses = handle.request(message).map_err(io::Error::other)?;
     while let Some(response) = responses.next().await {
-        if let NetlinkPayload::Error(error) = response.payload
-            && error.code.is_some()
+        if let NetlinkPayload::Error(error) = response.map_err(io::Error::other)?.payload
+            && !error.is_ack()
         {
             return Err(error.to_io());
         }

@@ -3,16 +3,15 @@
 use anyhow::Context;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags};
 use nl_wireguard::{WireguardIpAddress, WireguardParsed, WireguardParsedPeerFlags, WireguardPeerParsed};
-use rand::TryRngCore as _;
+use rand::TryRng as _;
 use rtnetlink::{LinkUnspec, LinkWireguard};
 
 use super::peers::{Peer, Peers, Remotes};
 use super::{DEVICE, PORT};
-use crate::addresses::address;
+use crate::addresses::{self, address};
 use crate::routes::Netlink;
 
 /// Creates or repairs the interface, and returns its index.
@@ -26,20 +25,19 @@ pub async fn ensure(netlink: &Netlink, pod_cidrs: &[IpNet], mtu: u32) -> anyhow:
     let link = netlink.link(DEVICE).await?.context("the WireGuard interface was deleted by another process")?;
     let index = link.header.index;
     if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(mtu)) {
-        let change = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
+        let change = LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build();
         handle.link().set(change).execute().await.context("failed to bring the WireGuard interface up")?;
     }
     // The node's own and masqueraded packets then have a source that peers accept.
     let mut missing = Vec::from_iter(pod_cidrs.iter().map(IpNet::network));
-    let assigned: Vec<_> = handle.address().get().set_link_index_filter(index).execute().try_collect().await?;
-    for message in assigned {
+    for message in addresses::list(handle).await?.into_iter().filter(|message| message.header.index == index) {
         match missing.iter().position(|ip| Some(*ip) == address(&message)) {
             Some(found) => drop(missing.remove(found)),
             None => handle.address().del(message).execute().await.context("failed to remove a stale address")?,
         }
     }
     for ip in missing {
-        let added = handle.address().add(index, ip, IpNet::from(ip).prefix_len()).execute().await;
+        let added = handle.address().add_ip(index, ip, IpNet::from(ip).prefix_len()).execute().await;
         added.context("failed to add the WireGuard interface's IP address")?;
     }
     Ok(index)
@@ -84,7 +82,7 @@ fn change() -> WireguardParsed {
 /// The kernel turns any 32 random bytes into a valid key.
 fn private_key() -> anyhow::Result<String> {
     let mut key = [0; 32];
-    rand::rngs::OsRng.try_fill_bytes(&mut key).context("failed to generate a WireGuard key")?;
+    rand::rngs::SysRng.try_fill_bytes(&mut key).context("failed to generate a WireGuard key")?;
     Ok(BASE64_STANDARD.encode(key))
 }
 

@@ -12,20 +12,20 @@
 //! unreachable routes have the protocol `kernel`, because systemd-networkd deletes all others when it restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use anyhow::Context;
 use futures::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType};
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use rtnetlink::{IpVersion, RouteMessageBuilder};
+use netlink_packet_route::rule::{RuleAttribute, RuleMessage};
+use rtnetlink::{RouteMessageBuilder, RuleMessageBuilder};
 
 use super::peers::Remotes;
 use super::{OUTSIDE_MARK, PORT};
 use crate::plan::Plan;
-use crate::routes::{Netlink, PROTOCOL};
+use crate::routes::{Netlink, PROTOCOL, route_to};
 
 const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 const HOSTS_TABLE: u32 = PORT as u32;
@@ -55,24 +55,19 @@ pub async fn block(netlink: &Netlink, wanted: &Destinations) -> anyhow::Result<(
 /// Adds unreachable routes to the main table, and keeps the others.
 pub async fn block_also(netlink: &Netlink, ranges: &[IpNet]) -> anyhow::Result<()> {
     for to in ranges {
-        let request = netlink.handle().route().add(unreachable(*to).priority(UNREACHABLE_METRIC).build());
-        request.replace().execute().await.with_context(|| format!("cannot add the unreachable route to {to}"))?;
+        let request = netlink.handle().route().replace(unreachable(*to).priority(UNREACHABLE_METRIC).build());
+        request.execute().await.with_context(|| format!("cannot add the unreachable route to {to}"))?;
     }
     Ok(())
 }
 
 fn unreachable(to: IpNet) -> RouteMessageBuilder<IpAddr> {
-    to_route(to).kind(RouteType::Unreachable).protocol(RouteProtocol::Kernel)
+    route_to(to).kind(RouteType::Unreachable).protocol(RouteProtocol::Kernel)
 }
 
 /// Makes our routes through the interface `index` exactly `wanted`.
 pub async fn forward(netlink: &Netlink, wanted: &Destinations, index: u32) -> anyhow::Result<()> {
-    sync(netlink, wanted, (PROTOCOL, TUNNEL_METRIC), |to| to_route(to).output_interface(index).protocol(PROTOCOL)).await
-}
-
-fn to_route(to: IpNet) -> RouteMessageBuilder<IpAddr> {
-    let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(to.addr(), to.prefix_len());
-    builder.expect("a new route accepts either IP family")
+    sync(netlink, wanted, (PROTOCOL, TUNNEL_METRIC), |to| route_to(to).output_interface(index)).await
 }
 
 async fn sync(
@@ -82,15 +77,16 @@ async fn sync(
     route: impl Fn(IpNet) -> RouteMessageBuilder<IpAddr>,
 ) -> anyhow::Result<()> {
     let (routes, mut present) = (netlink.handle().route(), BTreeMap::new());
-    for query in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
-        let all: Vec<RouteMessage> = routes.get(query).execute().try_collect().await.context("cannot list routes")?;
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let all: Vec<RouteMessage> =
+            routes.dump().match_family(family).execute().try_collect().await.context("cannot list routes")?;
         let is_ours = |found: &RouteMessage| {
             found.header.protocol == protocol && found.attributes.contains(&RouteAttribute::Priority(metric))
         };
         present.extend(all.into_iter().filter(is_ours).filter_map(|found| Some((destination(&found)?, found))));
     }
     for &(table, to) in wanted.iter().filter(|key| !present.contains_key(key)) {
-        let added = routes.add(route(to).table_id(table).priority(metric).build()).replace().execute().await;
+        let added = routes.replace(route(to).table_id(table).priority(metric).build()).execute().await;
         added.with_context(|| format!("cannot add the route to {to}"))?;
     }
     for ((_, to), stale) in present.into_iter().filter(|(key, _)| !wanted.contains(key)) {
@@ -116,9 +112,9 @@ fn destination(route: &RouteMessage) -> Option<(u32, IpNet)> {
 /// Makes exactly the packets from `sources` use the table of control-plane hosts, unless they have [`OUTSIDE_MARK`].
 pub async fn set_rules(netlink: &Netlink, sources: &[IpNet]) -> anyhow::Result<()> {
     let (rules, mut missing) = (netlink.handle().rule(), sources.to_vec());
-    for version in [IpVersion::V4, IpVersion::V6] {
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         // A kernel without this IP family or without policy routing has no rules to list.
-        let all: Vec<RuleMessage> = rules.get(version).execute().try_collect().await.unwrap_or_default();
+        let all: Vec<RuleMessage> = rules.dump().match_family(family).execute().try_collect().await.unwrap_or_default();
         let ours = [RuleAttribute::Table(HOSTS_TABLE), RuleAttribute::Priority(RULE_PRIORITY)];
         for rule in all.into_iter().filter(|rule| ours.iter().all(|it| rule.attributes.contains(it))) {
             let matches = |from: &IpNet| {
@@ -132,16 +128,13 @@ pub async fn set_rules(netlink: &Netlink, sources: &[IpNet]) -> anyhow::Result<(
         }
     }
     for from in missing {
-        let mut request = rules.add().table_id(HOSTS_TABLE).action(RuleAction::ToTable).priority(RULE_PRIORITY);
-        let message = request.message_mut();
-        message.header.family = if from.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-        message.header.src_len = from.prefix_len();
-        message.attributes.extend([
-            RuleAttribute::Source(from.addr()),
-            RuleAttribute::FwMask(OUTSIDE_MARK),
-            RuleAttribute::Protocol(RouteProtocol::Kernel),
-        ]);
-        request.execute().await.with_context(|| format!("cannot add the routing rule for {from}"))?;
+        let rule = RuleMessageBuilder::<IpAddr>::new()
+            .source_prefix(from.addr(), from.prefix_len())
+            .fw_mask(OUTSIDE_MARK)
+            .table_id(HOSTS_TABLE)
+            .priority(RULE_PRIORITY)
+            .protocol(RouteProtocol::Kernel);
+        rules.add(rule.build()).execute().await.with_context(|| format!("cannot add the routing rule for {from}"))?;
     }
     Ok(())
 }

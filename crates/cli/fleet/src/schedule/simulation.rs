@@ -3,7 +3,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Observed, Rollout, decide};
 use crate::order::{Action, Order};

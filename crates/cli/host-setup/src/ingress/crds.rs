@@ -1,7 +1,6 @@
 //! The Gateway API CRDs of the standard channel, pinned by version and checksum.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -68,7 +67,7 @@ fn verified(text: &str, checksum: &str) -> anyhow::Result<String> {
 
 fn download(url: &str) -> anyhow::Result<String> {
     let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .unversioned_rustls_crypto_provider(daemon::tls::provider())
         .root_certs(RootCerts::PlatformVerifier);
     let config = ureq::Agent::config_builder()
         .tls_config(tls.build())

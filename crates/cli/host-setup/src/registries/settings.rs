@@ -211,7 +211,7 @@ fn validate(name: &str, entry: &Entry) -> anyhow::Result<()> {
 pub(super) mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom as _;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use serde_json::json;
 
     use super::*;

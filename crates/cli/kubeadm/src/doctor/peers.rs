@@ -148,7 +148,7 @@ pub fn reach(host: &Host) -> anyhow::Result<String> {
 
 /// Returns the name and the kubelet's address of a node that is Ready.
 fn kubelet_of(node: &Value) -> Option<(String, SocketAddr)> {
-    let status = Some(&node["status"]).filter(|_| has_condition(node, "Ready"))?;
+    let status = has_condition(node, "Ready").then_some(&node["status"])?;
     let address = crate::node_addresses::preferred(node, crate::node_addresses::PREFERRED_TYPES)?;
     let port = status["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64()?.try_into().ok()?;
     Some((node["metadata"]["name"].as_str()?.to_owned(), SocketAddr::new(address, port)))

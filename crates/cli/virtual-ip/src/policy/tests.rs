@@ -1,7 +1,7 @@
 //! Simulates control-plane nodes on a link.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 

@@ -38,7 +38,7 @@ impl Webhook {
         let leaf = Leaf::server("webhook", vec![Ipv4Addr::LOCALHOST.to_string()]);
         let serving = Authority::load(&ca)?.issue(&leaf, Timestamp::now())?;
         let chain = vec![CertificateDer::from_pem_slice(serving.cert_pem.as_bytes())?];
-        let mut tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut tls = ServerConfig::builder_with_provider(daemon::tls::provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain, PrivateKeyDer::from_pem_slice(serving.key_pem.as_bytes())?)?;

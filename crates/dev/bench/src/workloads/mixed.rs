@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 use super::txn_put::unchanged;
 use super::{Client, Clients, KEYS, value};

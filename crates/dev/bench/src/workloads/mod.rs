@@ -9,7 +9,7 @@ mod watch;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use rand::RngCore;
+use rand::Rng as _;
 
 use crate::environment::Environment;
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Client, Clients, KEYS, VALUE_BYTES, value};
 use crate::connection::Connection;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use history::{Answer, At, Event, History, KeyValue, Message, Outcome, RangeAnswer, Request, Response};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 type Corruption = fn(&mut History, &mut StdRng) -> Option<()>;
 
@@ -131,7 +131,7 @@ fn answered_puts(history: &History) -> Vec<usize> {
 
 fn duplicate_revision(history: &mut History, rng: &mut StdRng) -> Option<()> {
     let puts = answered_puts(history);
-    let two: Vec<usize> = puts.choose_multiple(rng, 2).copied().collect();
+    let two: Vec<usize> = puts.sample(rng, 2).copied().collect();
     let [one, other] = two[..] else { return None };
     history.operations[one].outcome = history.operations[other].outcome.clone();
     Some(())

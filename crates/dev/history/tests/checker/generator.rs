@@ -7,7 +7,7 @@ use history::{
     State, Target, Txn, TxnOp, Watch,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::store::{execute, key_range, key_value};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use history::{Answer, At, Compare, Delete, KeyValue, Keys, Put, RangeAnswer, Relation, Request, Target, TxnOp};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 pub fn execute(store: &mut mvcc::Store, rng: &mut StdRng, request: &Request) -> Result<(i64, Answer), mvcc::Error> {

@@ -59,7 +59,7 @@ mod tests {
     fn only_the_issuers_tokens_for_this_sign_in_pass() -> anyhow::Result<()> {
         let generate = || rcgen::KeyPair::generate().map(|pair| EncodingKey::from_ec_der(&pair.serialize_der()));
         let (own, other) = ((generate()?, Algorithm::ES256), (generate()?, Algorithm::ES256));
-        let shared = (EncodingKey::from_secret(b"abc"), Algorithm::HS256);
+        let shared = (EncodingKey::from_secret(b"abc").expect("not empty"), Algorithm::HS256);
         let keys =
             json!({"keys": [{"kty": "new"}, Jwk::from_encoding_key(&own.0, own.1)?, {"kty": "oct", "k": "YWJj"}]});
         for ((key, algorithm), claim, value, subject, is_valid) in [

@@ -299,7 +299,7 @@ fn a_scan_lists_each_custom_kind_once() {
 
 #[test]
 fn random_messages_name_only_their_own_words() {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     let parts = ["Kind", "Kind/", "/", "ns", "ns/a", " ", "'", ".", "..", "é", "[", "\n"];
     let (mut rng, mut count) = (rand::rngs::StdRng::seed_from_u64(1), 0);
     for _ in 0..2000 {
@@ -348,7 +348,7 @@ fn addresses_are_told_from_other_words() {
 
 #[test]
 fn random_logs_yield_only_their_own_text() {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     let long = "é".repeat(299);
     let parts =
         ["ERROR ", "nc ", "http://", "db", ":80", ":", ".svc", "@", " ", "\n", "\r\n", "\x1b[1m", "\x1b", "İ", &long];

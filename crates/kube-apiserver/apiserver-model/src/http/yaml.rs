@@ -62,7 +62,8 @@ fn first_document(text: &str) -> &str {
 fn with_texts_quoted(yaml: &str) -> String {
     let (mut out, mut copied) = (String::with_capacity(yaml.len()), 0);
     for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
-        if let (Event::Scalar(word, ScalarStyle::Plain, _, None), Some(at)) = (event, span.byte_range())
+        if let Event::Scalar { value: word, style: ScalarStyle::Plain { .. }, tag: None, .. } = event
+            && let Some(at) = span.byte_range()
             && is_text(&word)
             && let Some(before) = yaml.get(copied..at.start)
         {

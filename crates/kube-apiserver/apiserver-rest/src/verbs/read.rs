@@ -137,7 +137,7 @@ impl Continue {
             |why: String| ApiError::bad_request(format!("invalid continue token: continue key is not valid: {why}"));
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|error| {
             let at = match error {
-                DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,
+                DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol { offset: at, .. } => at,
                 DecodeError::InvalidLength(_) | DecodeError::InvalidPadding => token.len().saturating_sub(1),
             };
             invalid(format!("illegal base64 data at input byte {at}"))

@@ -26,7 +26,7 @@ pub(super) struct Share(usize);
 impl Share {
     pub fn take(bytes: usize) -> Option<Self> {
         let more = |spent| Some(spent + bytes).filter(|all| *all <= BUDGET.load(Ordering::Relaxed));
-        SPENT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Self(bytes))
+        SPENT.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Self(bytes))
     }
 }
 

@@ -137,7 +137,7 @@ impl SideFeed {
         // The list includes all earlier writes, and a store that was reset would not reach their revisions.
         self.cache.written.store(0, Ordering::Release);
         let (loader, fence, revision) = if self.class == Class::Leases {
-            match lease_location::verify(main, Some(&self.store).filter(|_| !self.feed.is_relayed())).await? {
+            match lease_location::verify(main, (!self.feed.is_relayed()).then_some(&self.store)).await? {
                 Location::Verified { .. } if self.is_other_copy_in_use(main).await? => {
                     self.refuse(lease_users::OTHER_COPY);
                     return Ok(());

@@ -58,7 +58,7 @@ impl QuotaPressure {
         let completed = &self.steps.lock().completed;
         let mut old = completed.iter().take(completed.len().saturating_sub(KEPT_STEPS).min(COMPACTED_STEPS));
         let (revision, _) = old.rfind(|(_, time)| *time + KEPT_TIME <= now || is_urgent(used_bytes, quota_bytes))?;
-        Some(*revision).filter(|_| quota_bytes > 0 && used_bytes > quota_bytes / 2)
+        (quota_bytes > 0 && used_bytes > quota_bytes / 2).then_some(*revision)
     }
 }
 

@@ -109,7 +109,7 @@ async fn an_issuer_names_users_and_changes_its_keys() {
     let by_public_key = jsonwebtoken::encode(
         &Header::new(Algorithm::HS256),
         &claims,
-        &EncodingKey::from_secret(first.1.public_key_raw()),
+        &EncodingKey::from_secret(first.1.public_key_raw()).expect("not empty"),
     );
     for token in changed.into_iter().chain([
         unsigned,

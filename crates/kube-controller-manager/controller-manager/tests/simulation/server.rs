@@ -143,7 +143,7 @@ impl Line {
 
     async fn return_from_write(&self) -> Result<(), std::io::Error> {
         let last = |left: u64| left.checked_sub(1);
-        if self.writes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, last) == Ok(1) {
+        if self.writes_left.try_update(Ordering::Relaxed, Ordering::Relaxed, last) == Ok(1) {
             self.world.count("processes killed after a write");
             self.killed.cancel();
         }

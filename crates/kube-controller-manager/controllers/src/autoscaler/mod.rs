@@ -252,8 +252,7 @@ impl<'a> View<'a> {
         self.count(&all, current);
         // Clients find a metric's status by its place.
         let statuses = all.iter().map(|one| one.as_ref().map(|proposal| proposal.status.clone()).unwrap_or_default());
-        self.shown.status.get_or_insert_default().current_metrics =
-            Some(statuses.collect()).filter(|_| !all.is_empty());
+        self.shown.status.get_or_insert_default().current_metrics = (!all.is_empty()).then(|| statuses.collect());
         let (count, failed) = (all.len(), Vec::from_iter(all.iter().filter_map(|one| one.as_ref().err().cloned())));
         failed.iter().for_each(|(reason, why)| self.warn(reason, why));
         let first = self

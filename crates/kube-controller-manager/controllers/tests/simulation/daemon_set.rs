@@ -4,7 +4,7 @@ use controllers::meta::Meta;
 use controllers::{daemon_set, pods};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use crate::for_seeds;

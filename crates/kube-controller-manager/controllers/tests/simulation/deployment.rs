@@ -4,7 +4,7 @@ use controllers::meta::Meta;
 use controllers::{deployment, pods, replica_set};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use crate::for_seeds;

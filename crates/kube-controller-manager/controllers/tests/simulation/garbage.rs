@@ -3,7 +3,7 @@ use controllers::garbage::{Graph, Node, OwnerState};
 use controllers::plan::{Op, Propagation};
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use crate::for_seeds;

@@ -4,7 +4,7 @@ use controllers::job::{self, indexes};
 use controllers::meta::Meta;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use crate::for_seeds;

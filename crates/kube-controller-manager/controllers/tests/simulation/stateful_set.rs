@@ -3,7 +3,7 @@ use controllers::stateful_set::{self, identity::ordinal_of};
 use controllers::{pods, revision};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use crate::for_seeds;

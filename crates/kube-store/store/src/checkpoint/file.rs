@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// Read at once. More would cost those who need only the next page more than it saves the others.
 const AHEAD_BYTES: usize = 32 << 10;
@@ -60,22 +60,22 @@ impl Storage {
     }
 
     /// Changes the file unless it is frozen, and discards what was read ahead.
-    fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
+    fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> Result<T, BackendError> {
         if self.is_frozen.load(Ordering::Relaxed) {
-            return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+            return Err(io::Error::from(io::ErrorKind::ReadOnlyFilesystem).into());
         }
         let mut ahead = self.ahead.lock();
         ahead.bytes.clear();
-        change(&self.file)
+        Ok(change(&self.file)?)
     }
 }
 
 impl StorageBackend for Storage {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.file.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut ahead = self.ahead.lock();
         let goes_on = offset.wrapping_sub(ahead.last) <= AHEAD_BYTES as u64;
         ahead.last = offset;
@@ -89,16 +89,16 @@ impl StorageBackend for Storage {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.change(|file| file.set_len(length))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.unsynced_bytes.store(0, Ordering::Relaxed);
-        self.file.sync_data()
+        Ok(self.file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if self.unsynced_bytes.load(Ordering::Relaxed) >= MAX_UNSYNCED_BYTES {
             self.sync_data()?;
         }

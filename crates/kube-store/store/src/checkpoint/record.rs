@@ -60,10 +60,9 @@ fn take<'a>(encoded: &mut &'a [u8]) -> Result<&'a [u8]> {
 
 /// Cuts an encoded record. There is always a piece shorter than the others, at the end.
 pub fn pieces(revision: Revision, encoded: &[u8]) -> impl Iterator<Item = (Key, &[u8])> {
-    let full = encoded.chunks_exact(PIECE_BYTES);
-    let last = full.remainder();
+    let (full, last) = encoded.as_chunks::<PIECE_BYTES>();
     let number = (0_u32..).map(move |n| (revision.main, revision.sub, n));
-    number.zip(full.chain([last]))
+    number.zip(full.iter().map(|piece| &piece[..]).chain([last]))
 }
 
 /// Puts pieces together again; keeps one record at a time.

@@ -87,7 +87,7 @@ impl Redb {
 
     #[cfg(test)]
     pub fn on(backend: impl redb::StorageBackend) -> Result<Redb> {
-        let scanned = scan(&|offset, out| backend.read(offset, out)).ok();
+        let scanned = scan(&|offset, out| backend.read(offset, out).map_err(std::io::Error::other)).ok();
         let engine = Engine::on(backend, scanned.is_some())?;
         Ok(Redb { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
     }

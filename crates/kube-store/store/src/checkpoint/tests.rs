@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use mvcc::{DeleteRange, KeyRange, Put};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use redb::StorageBackend as _;
+use rand::{RngExt, SeedableRng};
+use redb::{BackendError, StorageBackend as _};
 
 use super::engine::Engine;
 use super::redb::MAX_SPACE_PERCENT;
@@ -112,25 +112,25 @@ impl Disk {
 }
 
 impl redb::StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.with(|p| Ok(u64::try_from(p.seen.len()).expect("usize fits u64")))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let start = position(offset);
         self.with(|p| {
-            let found = p.seen.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+            let found = p.seen.get(start..start + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
             out.copy_from_slice(found);
             p.read_bytes += out.len();
             Ok(())
         })
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with(|p| p.change(Step::SetLen(len)))
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.with(|p| p.change(Step::SetLen(len)))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.with(|p| {
             p.step()?;
             p.unsynced.clear();
@@ -139,10 +139,10 @@ impl redb::StorageBackend for Disk {
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.with(|p| {
             p.written_bytes += data.len();
-            p.change(Step::Write(offset, data.to_vec()))
+            Ok(p.change(Step::Write(offset, data.to_vec()))?)
         })
     }
 }
@@ -353,7 +353,7 @@ fn releasing_memory_writes_nothing_and_loses_nothing() {
         }
         // What a restart would find, by the scan and by redb's full check.
         let disk = Disk::holding(file());
-        assert_same(&scan(&|offset, out| disk.read(offset, out)).expect("intact").0, &state);
+        assert_same(&scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact").0, &state);
         let engine = Engine::on(disk, false).expect("opens");
         assert_same(&super::load::load(engine.db().expect("open")).expect("intact").expect("saved").0, &state);
     }
@@ -452,7 +452,7 @@ fn a_scan_finds_what_redb_finds() {
     for seed in 0..3 {
         let (state, file) = killed(seed);
         let disk = Disk::holding(file);
-        let (scanned, bytes) = scan(&|offset, out| disk.read(offset, out)).expect("intact");
+        let (scanned, bytes) = scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact");
         let engine = Engine::on(disk, false).expect("opens");
         let (loaded, expected_bytes) = super::load::load(engine.db().expect("open")).expect("intact").expect("saved");
         assert_same(&scanned, &state);
@@ -466,7 +466,7 @@ fn a_restart_after_a_kill_leaves_no_pass_to_redb() {
     let (mut state, mut file) = killed(7);
     for round in 0..3 {
         let disk = Disk::holding(file);
-        let (_, held) = scan(&|offset, out| disk.read(offset, out)).expect("intact");
+        let (_, held) = scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact");
         let scanned = disk.with(|p| std::mem::take(&mut p.read_bytes));
         let mut checkpoint = Redb::on(disk.clone()).expect("opens");
         assert_same(&checkpoint.load().expect("intact").expect("saved"), &state);
@@ -488,6 +488,6 @@ fn the_checkpoint_of_a_killed_earlier_release_opens() {
     let engine = Engine::on(disk.clone(), false).expect("opens");
     engine.db().expect("open").begin_write().expect("writable").commit().expect("committed");
     let left = Disk::holding(disk.with(|p| p.seen.clone()));
-    assert!(scan(&|offset, out| left.read(offset, out)).is_err());
+    assert!(scan(&|offset, out| left.read(offset, out).map_err(io::Error::other)).is_err());
     assert_same(&Redb::on(left).expect("opens").load().expect("intact").expect("saved"), &state);
 }

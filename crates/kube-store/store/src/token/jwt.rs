@@ -139,7 +139,8 @@ fn keys(algorithm: Algorithm, private: Option<Vec<u8>>, public: Option<Vec<u8>>)
     let family = algorithm.family();
     if family == AlgorithmFamily::Hmac {
         let secret = private.context("priv-key is missing")?;
-        return Ok((Some(EncodingKey::from_secret(&secret)), DecodingKey::from_secret(&secret)));
+        let sign = EncodingKey::from_secret(&secret).context("priv-key is empty")?;
+        return Ok((Some(sign), DecodingKey::from_secret(&secret)?));
     }
     let sign = private
         .map(|pem| private_key(algorithm, &pem).context("priv-key is not a valid key for sign-method"))
@@ -162,7 +163,7 @@ fn private_key(algorithm: Algorithm, pem: &[u8]) -> jsonwebtoken::errors::Result
             Err(_) => EncodingKey::from_ec_pem(pem),
         },
         AlgorithmFamily::Ed => EncodingKey::from_ed_pem(pem),
-        AlgorithmFamily::Hmac => Ok(EncodingKey::from_secret(pem)),
+        AlgorithmFamily::Hmac => EncodingKey::from_secret(pem),
     }
 }
 
@@ -192,7 +193,7 @@ fn public_key(family: AlgorithmFamily, pem: &[u8]) -> jsonwebtoken::errors::Resu
         AlgorithmFamily::Rsa => DecodingKey::from_rsa_pem(pem),
         AlgorithmFamily::Ec => DecodingKey::from_ec_pem(pem),
         AlgorithmFamily::Ed => DecodingKey::from_ed_pem(pem),
-        AlgorithmFamily::Hmac => Ok(DecodingKey::from_secret(pem)),
+        AlgorithmFamily::Hmac => DecodingKey::from_secret(pem),
     }
 }
 
@@ -260,7 +261,7 @@ mod tests {
         let jwt = load(dir.path(), "a.key", "a.pub").expect("a pair");
         let public = std::fs::read(dir.path().join("a.pub")).expect("written above");
         let claims = Claims { username: "root".to_owned(), revision: 9, exp: now_seconds() + 60 };
-        let key = EncodingKey::from_secret(&public);
+        let key = EncodingKey::from_secret(&public).expect("not empty");
         let forged = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).expect("a secret signs");
         assert_eq!(jwt.caller(&forged), Err(Error::InvalidToken));
         let (_, body) = forged.split_once('.').expect("three parts");

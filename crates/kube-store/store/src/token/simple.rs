@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 /// The random part; with 52 letters 91 bits.
 const LETTERS: usize = 16;

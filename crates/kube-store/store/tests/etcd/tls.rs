@@ -31,7 +31,7 @@ pub fn connect_tls(server: &Server, port: u16, client: &TlsClient) -> StreamOwne
     let mut roots = RootCertStore::empty();
     roots.add(certificate("ca.crt")).expect("an authority");
     let key = PrivateKeyDer::from_pem_file(server.path(&format!("{}.key", client.file))).expect("written at the start");
-    let mut config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+    let mut config = ClientConfig::builder_with_provider(daemon::tls::provider())
         .with_protocol_versions(client.versions)
         .expect("ring speaks them")
         .with_root_certificates(roots)

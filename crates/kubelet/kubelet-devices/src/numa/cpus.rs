@@ -103,7 +103,7 @@ fn spread(mut count: usize, groups: Vec<Set>, width: usize, step: usize) -> Vec<
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

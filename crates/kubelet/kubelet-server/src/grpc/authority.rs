@@ -84,7 +84,7 @@ fn rewrite(block: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -8,7 +8,7 @@ mod node;
 mod rules;
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use node::Node;
 

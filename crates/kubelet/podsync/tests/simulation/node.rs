@@ -10,7 +10,7 @@ use podsync::{
     Container, Exit, Group, Input, Job, Kill, Memory, Plan, PodRuntime, Probed, Reason, Sandbox, Stage, Start, State,
     pod as spec,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::rules;

@@ -96,7 +96,7 @@ impl Proxy {
 
 /// The error does not quote the URL, which may contain a password.
 fn parse(url: &str) -> anyhow::Result<Intercept> {
-    let proxy = Matcher::builder().all(url).build().intercept(&Uri::from_static("https://any"));
+    let proxy = Matcher::builder().all(url).build_lossy().intercept(&Uri::from_static("https://any"));
     proxy
         .filter(|proxy| matches!(proxy.uri().scheme_str(), Some("http" | "https" | "socks5" | "socks5h")))
         .context("must be an http, https or socks5 URL")

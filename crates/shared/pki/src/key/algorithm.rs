@@ -1,8 +1,8 @@
 //! The types of key that can be generated.
 
+use rand::rngs::SysRng;
 use rcgen::KeyPair;
 use rsa::pkcs8::EncodePrivateKey as _;
-use rsa::rand_core::OsRng;
 
 use crate::Error;
 
@@ -45,7 +45,7 @@ impl Algorithm {
             Self::Rsa3072 => 3072,
             Self::Rsa4096 => 4096,
         };
-        let der = rsa::RsaPrivateKey::new(&mut OsRng, bits).ok().and_then(|key| key.to_pkcs8_der().ok());
+        let der = rsa::PrivateKey::new(&mut SysRng, bits).ok().and_then(|key| key.to_pkcs8_der().ok());
         Ok(KeyPair::try_from(der.ok_or(rcgen::Error::KeyGenerationUnavailable)?.as_bytes())?)
     }
 }

@@ -1,11 +1,11 @@
 //! Private keys. `ring` signs with those it supports. RustCrypto covers P-521 and unusual RSA sizes.
 
+use p521::ecdsa::DerSignature;
 use p521::ecdsa::signature::Signer as _;
 use rcgen::{KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
+use rsa::Pkcs1v15Sign;
 use rsa::pkcs8::{DecodePrivateKey as _, EncodePrivateKey as _, EncodePublicKey as _};
-use rsa::rand_core::OsRng;
 use rsa::traits::PublicKeyParts as _;
-use rsa::{Pkcs1v15Sign, RsaPrivateKey};
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 use yasna::models::ObjectIdentifier;
@@ -15,7 +15,7 @@ const ECDSA: &[u64] = &[1, 2, 840, 10_045, 2, 1];
 /// P-256 and P-384, which are tried if a SEC 1 key names no curve.
 const CURVES: [&[u64]; 2] = [&[1, 2, 840, 10_045, 3, 1, 7], &[1, 3, 132, 0, 34]];
 /// The sizes whose signatures `ring` verifies.
-const RSA_BITS: std::ops::RangeInclusive<usize> = 1024..=8192;
+const RSA_BITS: std::ops::RangeInclusive<u32> = 1024..=8192;
 
 /// An RSA, ECDSA (P-256, P-384 or P-521) or Ed25519 private key.
 pub struct PrivateKey {
@@ -28,7 +28,7 @@ pub struct PrivateKey {
 enum Signer {
     Ring(Box<KeyPair>),
     P521(Box<p521::ecdsa::SigningKey>),
-    Rsa(Box<RsaPrivateKey>),
+    Rsa(Box<rsa::PrivateKey>),
 }
 
 impl std::fmt::Debug for PrivateKey {
@@ -66,7 +66,8 @@ impl PrivateKey {
             let signer = p521::ecdsa::SigningKey::from_bytes(&key.to_bytes()).ok()?;
             (key.public_key().to_public_key_der().ok()?.into_vec(), Signer::P521(Box::new(signer)))
         } else {
-            let key = RsaPrivateKey::from_pkcs8_der(der).ok().filter(|key| RSA_BITS.contains(&key.n().bits()))?;
+            let key =
+                rsa::PrivateKey::from_pkcs8_der(der).ok().filter(|key| RSA_BITS.contains(&key.n().bit_width()))?;
             (key.to_public_key().to_public_key_der().ok()?.into_vec(), Signer::Rsa(Box::new(key)))
         };
         let public_key = SubjectPublicKeyInfo::from_der(&public_key_info).ok()?.1.subject_public_key.data.to_vec();
@@ -84,7 +85,7 @@ impl PrivateKey {
     }
 
     pub(crate) fn is_weak(&self) -> bool {
-        matches!(&self.signer, Signer::Rsa(key) if key.n().bits() < 2048)
+        matches!(&self.signer, Signer::Rsa(key) if key.n().bit_width() < 2048)
     }
 }
 
@@ -112,10 +113,10 @@ impl SigningKey for PrivateKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         let signature = match &self.signer {
             Signer::Ring(pair) => return SigningKey::sign(&**pair, message),
-            Signer::P521(key) => key.try_sign(message).ok().map(|signature| signature.to_der().as_bytes().to_vec()),
-            Signer::Rsa(key) => {
-                key.sign_with_rng(&mut OsRng, Pkcs1v15Sign::new::<Sha256>(), &Sha256::digest(message)).ok()
+            Signer::P521(key) => {
+                key.try_sign(message).ok().map(|signature: DerSignature| signature.as_bytes().to_vec())
             }
+            Signer::Rsa(key) => key.sign(Pkcs1v15Sign::new::<Sha256>(), &Sha256::digest(message)).ok(),
         };
         signature.ok_or(rcgen::Error::RemoteKeyError)
     }

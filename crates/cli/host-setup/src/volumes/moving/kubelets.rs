@@ -73,7 +73,7 @@ impl Kubelets {
         self.block_on(async {
             let response = self.send(&End { node, volume, operation: operation.to_owned() }, false).await?;
             let has_content = response.status() != StatusCode::NO_CONTENT;
-            Ok(Some(timeout(SILENCE, read(response)).await??).filter(|_| has_content))
+            Ok(has_content.then_some(timeout(SILENCE, read(response)).await??))
         })
     }
 
@@ -183,7 +183,7 @@ async fn relay(
 #[cfg(test)]
 mod tests {
     use local_volumes::moves::PROGRESS_FRAME;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -27,20 +27,22 @@ pub(super) fn find(yaml: &str) -> Vec<String> {
     for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
         let line = Some(span.start.line());
         let node = match event {
-            Event::SequenceStart(..) => {
+            Event::SequenceStart { .. } => {
                 open.push((line, Open::Sequence));
                 continue;
             }
-            Event::MappingStart(..) => {
+            Event::MappingStart { .. } => {
                 open.push((line, Open::Mapping { keys: HashSet::new(), key: None }));
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => Node { text: None, line: open.pop().and_then(|(line, _)| line) },
-            Event::Scalar(text, style, ..) => {
-                let is_omitted = style == ScalarStyle::Plain && matches!(&*text, "" | "~");
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                Node { text: None, line: open.pop().and_then(|(line, _)| line) }
+            }
+            Event::Scalar { value: text, style, .. } => {
+                let is_omitted = matches!(style, ScalarStyle::Plain { implicit: true, .. });
                 Node { text: Some(text), line: line.filter(|_| !is_omitted) }
             }
-            Event::Alias(_) => Node { text: None, line },
+            Event::Alias { .. } => Node { text: None, line },
             _ => continue,
         };
         let Some((_, Open::Mapping { keys, key })) = open.last_mut() else { continue };

@@ -1,7 +1,7 @@
 //! The providers whose keys are in the configuration. A value is its random nonce, then the ciphertext.
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockDecryptMut as _, BlockEncryptMut as _, KeyIvInit as _};
+use aes::cipher::{BlockModeDecrypt as _, BlockModeEncrypt as _, KeyIvInit as _};
 use aes::{Aes128, Aes192, Aes256};
 use crypto_secretbox::XSalsa20Poly1305;
 use crypto_secretbox::aead::{Aead as _, KeyInit as _};
@@ -79,7 +79,7 @@ impl Cipher {
             }
             Self::Secretbox(key) => key.encrypt(nonce[..].into(), plain).ok(),
             Self::Cbc(key) => by_length!(key, Aes => {
-                cbc::Encryptor::<Aes>::new_from_slices(key, &nonce).ok().map(|cbc| cbc.encrypt_padded_vec_mut::<Pkcs7>(plain))
+                cbc::Encryptor::<Aes>::new_from_slices(key, &nonce).ok().map(|cbc| cbc.encrypt_padded_vec::<Pkcs7>(plain))
             }),
         };
         Ok([nonce, sealed.ok_or("the value is too large to encrypt")?].concat())
@@ -96,7 +96,7 @@ impl Cipher {
             Self::Cbc(key) => by_length!(key, Aes => {
                 let cbc = cbc::Decryptor::<Aes>::new_from_slices(key, nonce).ok();
                 // One wrong key in 256 gives good padding.
-                cbc.and_then(|cbc| cbc.decrypt_padded_vec_mut::<Pkcs7>(sealed).ok()).filter(|plain| is_object(plain))
+                cbc.and_then(|cbc| cbc.decrypt_padded_vec::<Pkcs7>(sealed).ok()).filter(|plain| is_object(plain))
             }),
         };
         plain.ok_or_else(|| WRONG.to_owned())

@@ -53,8 +53,8 @@ impl Cluster {
     /// Members that applied the same entries hold the same.
     fn compare(&self, with: &Arc<Shared>, ids: &[u64]) -> Result<(), String> {
         let expected = with.state.read();
-        for member in self.members.iter().filter(|m| ids.contains(&m.id)) {
-            let state = member.shared.state.read_recursive();
+        for member in self.members.iter().filter(|m| ids.contains(&m.id) && !Arc::ptr_eq(&m.shared, with)) {
+            let state = member.shared.state.read();
             if state.kv.records() != expected.kv.records() || state.members != expected.members {
                 return Err(format!("member {} applied the same entries and does not hold the same", member.id));
             }
