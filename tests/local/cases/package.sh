@@ -6,7 +6,7 @@
 # A copy of the scripts in which nothing is compiled: plain programs are `true`, and reordered ones are `false`.
 mkdir -p docs target/{release,whole}
 cp -r "$checkout"/{hack,deploy,LICENSE,README.md} . && cp README.md docs
-printf '%s() { :; }\n' cargo compile build_static can_reorder >>hack/lib.sh
+printf '%s() { :; }\n' require cargo compile build_static can_reorder >>hack/lib.sh
 for program in $(bash -c '. hack/lib.sh; echo "${programs[@]}"') kube-store pause cluster-bench; do
     for profile in release whole; do cp /bin/true "target/$profile/$program"; done
 done
