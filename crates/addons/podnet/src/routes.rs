@@ -14,8 +14,8 @@ use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder, new_multicast_connection};
 use tokio::sync::Notify;
 
-/// `proto 99` in `ip route`: not among those that rtnetlink.h or FRR name.
-pub const PROTOCOL: RouteProtocol = RouteProtocol::Other(99);
+/// `proto 99` in `ip route`, which rtnetlink.h assigns to Open/R. Routes on existing nodes have this number.
+pub const PROTOCOL: RouteProtocol = RouteProtocol::OpenR;
 const UNREACHABLE: (RouteProtocol, RouteType) = (RouteProtocol::Kernel, RouteType::Unreachable);
 
 #[derive(Debug, thiserror::Error)]

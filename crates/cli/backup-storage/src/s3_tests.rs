@@ -163,7 +163,7 @@ fn pruning_reports_what_the_bucket_did() {
 #[test]
 fn ca_file_holds_the_servers_ca_or_its_self_signed_certificate() {
     let params = |name: &str| CertificateParams::new([name.to_owned()]).expect("a name");
-    let key = || KeyPair::generate().expect("a key");
+    let key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     // With CA:TRUE, as `openssl req -x509` creates them.
     let [own, other, misnamed] = ["127.0.0.1", "127.0.0.1", "s3.example.com"].map(|name| {
         let mut params = params(name);

@@ -72,7 +72,7 @@ pub struct Sessions {
 
 /// Returns the `Authorization` header for a token.
 pub fn bearer(token: &str) -> Result<HeaderValue, http::header::InvalidHeaderValue> {
-    let mut value = HeaderValue::try_from(format!("Bearer {token}"))?;
+    let mut value = HeaderValue::try_from(format!("Bearer {token}").into_bytes())?;
     value.set_sensitive(true);
     Ok(value)
 }

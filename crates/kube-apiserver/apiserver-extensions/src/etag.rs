@@ -17,7 +17,8 @@ pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> R
 /// Like [`document`], for a JSON payload whose hash is `current`.
 pub(crate) fn tagged(request: &Request, current: &str, hash: Option<&str>, payload: impl FnOnce() -> Payload) -> Reply {
     if hash.is_some_and(|hash| hash != current) {
-        let current = format!("{}?hash={current}", request.uri.path()).parse().expect("a URI fits a header");
+        let current = format!("{}?hash={current}", request.uri.path());
+        let current = HeaderValue::from_bytes(current.as_bytes()).expect("a URI fits a header");
         return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with(header::LOCATION, current);
     }
     let etag = HeaderValue::from_str(&format!("{current:?}")).expect("a hash is a valid header value");

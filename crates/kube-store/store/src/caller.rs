@@ -116,7 +116,9 @@ mod tests {
             let names: Vec<String> = places.iter().map(ToString::to_string).collect();
             let mut params = CertificateParams::new(names).expect("names");
             params.distinguished_name.push(DnType::CommonName, "member");
-            let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");
+            let certificate = params
+                .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+                .expect("a certificate");
             let admitted = members.admit(certificate.der(), from.parse().expect("an address")).await;
             assert_eq!(admitted.is_ok(), expected, "{places:?} from {from}: {admitted:?}");
         };

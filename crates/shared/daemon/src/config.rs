@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 
+use crate::null_collections::NullAsEmpty;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the configuration file {}", path.display())]
@@ -73,12 +75,12 @@ pub fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
     text.split_terminator('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
-/// YAML as Kubernetes reads it: YAML 1.1 booleans and octal numbers, duplicate keys refused.
+/// YAML as Kubernetes reads it: YAML 1.1 booleans and octal numbers, null for an empty collection, duplicate keys refused.
 pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
     // Stored configuration files may quote a number or a boolean.
     let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true };
-    serde_saphyr::from_str_with_options(text, options)
+    serde_saphyr::from_str_with_options(text, options).map(|NullAsEmpty(value)| value)
 }
 
 /// What [`yaml`] finds wrong, in the words of Go's decoder where clients look for them.

@@ -16,7 +16,7 @@ fn now() -> UnixTime {
 }
 
 fn key() -> KeyPair {
-    KeyPair::generate().expect("a key")
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }
 
 fn params(name: &str, is_ca: IsCa) -> CertificateParams {

@@ -23,6 +23,7 @@ pub mod join;
 mod log_limit;
 pub mod metrics;
 pub mod notify;
+mod null_collections;
 pub mod places;
 mod revoked;
 pub mod servers;

@@ -72,7 +72,9 @@ mod tests {
     fn signed_by_itself() -> Certificate {
         let mut params = CertificateParams::new(vec!["hook.default.svc".to_owned()]).expect("a name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate")
+        params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+            .expect("a certificate")
     }
 
     #[test]

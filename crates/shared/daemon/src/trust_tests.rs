@@ -24,14 +24,15 @@ fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, name);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate")
+    CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+        .expect("a certificate")
 }
 
 /// A directory with an identity, good for both sides, and the authorities that its owner believes.
 fn party(dir: &Path, issuer: &CertifiedIssuer<'static, KeyPair>, trusted: &str) -> Arc<ReloadingCert> {
     let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let cert = params.signed_by(&key, issuer).expect("a certificate");
     fs::create_dir_all(dir).expect("writable");
     fs::write(dir.join("tls.crt"), cert.pem()).expect("writable");
@@ -238,7 +239,7 @@ async fn an_authority_may_be_server_and_client_itself() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let (cert, file) = (params.self_signed(&key).expect("a certificate"), dir.path().join("all.crt"));
     fs::write(&file, cert.pem()).expect("writable");
     fs::write(dir.path().join("all.key"), key.serialize_pem()).expect("writable");
@@ -263,10 +264,12 @@ async fn a_client_may_be_said_to_be_an_authority() {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "clients");
         params.is_ca = issuer_is;
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate");
+        let issuer =
+            CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+                .expect("a certificate");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let cert = params.signed_by(&key, &issuer).expect("a certificate");
         let path = |name: &str| dir.path().join(name);
         fs::write(path("own.crt"), cert.pem()).expect("writable");

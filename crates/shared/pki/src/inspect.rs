@@ -111,7 +111,10 @@ mod tests {
 
     #[test]
     fn a_certificate_may_never_end() {
-        let (key, mut params) = (rcgen::KeyPair::generate().expect("a key"), rcgen::CertificateParams::default());
+        let (key, mut params) = (
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+            rcgen::CertificateParams::default(),
+        );
         params.not_after = rcgen::date_time_ymd(9999, 12, 31);
         let read = facts(&params.self_signed(&key).expect("signed").pem()).expect("read");
         assert!(read.not_after == Timestamp::MAX && !read.renewal_due(Timestamp::UNIX_EPOCH));

@@ -324,7 +324,9 @@ mod tests {
         let mut params = CertificateParams::new(vec!["node-1".to_owned()]).expect("a name");
         params.distinguished_name.push(DnType::CommonName, "ann");
         params.distinguished_name.push(DnType::OrganizationName, "people");
-        let request = params.serialize_request(&KeyPair::generate().expect("a key")).expect("a request");
+        let request = params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+            .expect("a request");
         let pem = request.pem().expect("a text");
         let subject = subject(&pem).expect("read");
         assert_eq!((&*subject.common_name, &subject.organizations[..]), ("ann", &["people".to_owned()][..]));
@@ -368,7 +370,8 @@ oSbWcjbV
 
     /// A request for `ann` with more sets in its subject, in DER.
     fn with_sets(more: &[&[u8]]) -> Vec<u8> {
-        let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+        let (key, mut params) =
+            (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"), CertificateParams::default());
         params.distinguished_name.push(DnType::CommonName, "ann");
         let plain = members(params.serialize_request(&key).expect("a request").der()).expect("DER");
         let mut info = members(&plain[0]).expect("DER");
@@ -417,7 +420,9 @@ oSbWcjbV
             let mut params = CertificateParams::default();
             let extension = |der: &&[u8]| rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 17], der.to_vec());
             params.custom_extensions = extensions.iter().map(extension).collect();
-            let request = params.serialize_request(&KeyPair::generate().expect("a key")).expect("a request");
+            let request = params
+                .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+                .expect("a request");
             hosts(&request.pem().expect("a text")).ok()
         };
         let plain: &[u8] = b"\x30\x03\x82\x01a";

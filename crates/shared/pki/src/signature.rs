@@ -10,15 +10,11 @@ use x509_parser::oid_registry::{
 };
 use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
-const P521_BYTES: usize = 66;
-
 /// Whether a DER-encoded ECDSA signature is valid for a P-521 public point.
 pub fn verify_p521(point: &[u8], hash: &'static digest::Algorithm, message: &[u8], signature: &[u8]) -> bool {
-    // The library refuses SHA-256 digests as too short. Leading zeros do not change the number.
-    let mut padded = [0; P521_BYTES];
-    padded[P521_BYTES - hash.output_len()..].copy_from_slice(digest::digest(hash, message).as_ref());
+    let digest = digest::digest(hash, message);
     p521::ecdsa::VerifyingKey::from_sec1_bytes(point)
-        .and_then(|key| key.verify_prehash(&padded, &p521::ecdsa::Signature::from_der(signature)?))
+        .and_then(|key| key.verify_prehash(digest.as_ref(), &p521::ecdsa::Signature::from_der(signature)?))
         .is_ok()
 }
 

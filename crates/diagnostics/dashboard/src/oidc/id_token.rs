@@ -57,7 +57,10 @@ mod tests {
 
     #[test]
     fn only_the_issuers_tokens_for_this_sign_in_pass() -> anyhow::Result<()> {
-        let generate = || rcgen::KeyPair::generate().map(|pair| EncodingKey::from_ec_der(&pair.serialize_der()));
+        let generate = || {
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map(|pair| EncodingKey::from_ec_der(&pair.serialize_der()))
+        };
         let (own, other) = ((generate()?, Algorithm::ES256), (generate()?, Algorithm::ES256));
         let shared = (EncodingKey::from_secret(b"abc").expect("not empty"), Algorithm::HS256);
         let keys =

@@ -67,7 +67,7 @@ impl FakeIssuer {
 async fn start_issuer(dir: &Path) -> anyhow::Result<OidcArgs> {
     tls::install_provider();
     let (cert_file, key_file, secret_file) = (dir.join("tls.crt"), dir.join("tls.key"), dir.join("secret"));
-    let pair = rcgen::KeyPair::generate()?;
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     std::fs::write(&cert_file, rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?.self_signed(&pair)?.pem())?;
     std::fs::write(&key_file, pair.serialize_pem())?;
     std::fs::write(&secret_file, "a~b")?;

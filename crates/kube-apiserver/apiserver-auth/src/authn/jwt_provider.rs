@@ -51,7 +51,10 @@ mod tests {
 
     #[test]
     fn both_providers_accept_valid_signatures_and_reject_others() -> anyhow::Result<()> {
-        let (pair, other) = (rcgen::KeyPair::generate()?, rcgen::KeyPair::generate()?);
+        let (pair, other) = (
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        );
         let private = jsonwebtoken::EncodingKey::from_ec_der(&pair.serialize_der());
         let signature = (DEFAULT_PROVIDER.signer_factory)(&Algorithm::ES256, &private)?.try_sign(b"claims")?;
         for verifier in [verifier_factory, DEFAULT_PROVIDER.verifier_factory] {

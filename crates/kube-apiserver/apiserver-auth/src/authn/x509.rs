@@ -36,7 +36,10 @@ mod tests {
     #[test]
     fn a_subject_may_have_a_uid() {
         for (uid, expected) in [("7", Some("7")), ("", None)] {
-            let (key, mut params) = (rcgen::KeyPair::generate().expect("a key"), rcgen::CertificateParams::default());
+            let (key, mut params) = (
+                rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+                rcgen::CertificateParams::default(),
+            );
             params.distinguished_name.push(rcgen::DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57_683, 2]), uid);
             let named = user(params.self_signed(&key).expect("signed").der());
             assert_eq!(named.map(|user| user.uid).as_deref(), expected);

@@ -136,7 +136,7 @@ pub fn respond(
     headers.insert("audit-id", audit_id.clone());
     for warning in warnings {
         let text = warning.replace('\\', "\\\\").replace('"', "\\\"").replace(['\n', '\r'], " ");
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{text}\"")) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{text}\"").as_bytes()) {
             headers.append(header::WARNING, value);
         }
     }

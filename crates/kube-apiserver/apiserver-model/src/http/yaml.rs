@@ -8,6 +8,8 @@ use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::body::MAX_BODY;
 
+/// Of a document with its aliases expanded. Each takes up to 300 bytes of memory.
+const MAX_NODES: usize = 250_000;
 const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
 
 /// Parses the first document. Also returns an error message that lists its duplicate keys, of which the last counts.
@@ -84,7 +86,7 @@ fn is_text(word: &str) -> bool {
 
 /// Aliases are bounded by what they come to, not by how many there are of one anchor.
 fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
-    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_total_scalar_bytes: 2 * MAX_BODY };
+    let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY };
     let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: repeated, budget: bounds };
     serde_saphyr::from_str_with_options(text, options)
 }

@@ -94,7 +94,10 @@ fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
         ("x-forwarded-uri", request.uri.path()),
     ];
     for (name, text) in origin.into_iter().chain((!host.is_empty()).then_some(("host", host))) {
-        to.insert(name, HeaderValue::from_str(text).expect("addresses, headers and URIs have no control characters"));
+        to.insert(
+            name,
+            HeaderValue::from_bytes(text.as_bytes()).expect("addresses, headers and URIs have no control characters"),
+        );
     }
 }
 

@@ -193,3 +193,12 @@ async fn json_ends_its_line() {
         assert!(text.ends_with(b"}\n"), "{path}");
     }
 }
+
+#[tokio::test]
+async fn a_warning_may_have_any_text() {
+    let h = Harness::start().await;
+    let (path, media) = ("/api/v1/namespaces/default/configmaps", [("content-type", "application/json")]);
+    let body = json!({"metadata": {"name": "a"}, "größe": 1}).to_string().into_bytes();
+    let (_, headers, _) = h.admin().exchange(Method::POST, path, &media, body).await;
+    assert_eq!(headers["warning"], *r#"299 - "unknown field \"größe\"""#.as_bytes());
+}

@@ -46,7 +46,7 @@ struct Key(&'static str, rcgen::KeyPair);
 
 impl Key {
     fn new(id: &'static str) -> Self {
-        Self(id, rcgen::KeyPair::generate().expect("a key"))
+        Self(id, rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
     }
 
     fn public(&self) -> Value {

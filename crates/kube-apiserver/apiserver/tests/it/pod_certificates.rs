@@ -150,7 +150,7 @@ async fn a_node_requests_only_for_its_pods_and_only_the_signer_answers() {
 async fn only_v1beta1_accepts_a_proof_of_possession() {
     use rcgen::{PublicKeyData as _, SigningKey as _};
     let h = Harness::with_flags(&["--emulated-version=1.37", "--runtime-config=certificates.k8s.io/v1beta1"]).await;
-    let (admin, key) = (h.admin(), rcgen::KeyPair::generate().expect("a key"));
+    let (admin, key) = (h.admin(), rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
     let mut request = request_of(&h, "n").await;
     let proof = key.sign(request["spec"]["podUID"].as_str().expect("a UID").as_bytes()).expect("a proof");
     request["spec"]["stubPKCS10Request"].take();

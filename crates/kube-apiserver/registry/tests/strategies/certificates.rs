@@ -81,7 +81,7 @@ fn only_those_who_approve_decide() {
 fn a_certificate_is_given_once() {
     use base64::Engine as _;
     let engine = base64::engine::general_purpose::STANDARD;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = rcgen::CertificateParams::default().self_signed(&key).expect("signed").pem();
     let rules = registry::strategy_for("certificates.k8s.io", "v1", KIND).expect("a row");
     let status = registry::Context { status: true, ..context() };

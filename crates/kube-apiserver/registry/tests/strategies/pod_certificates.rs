@@ -76,7 +76,7 @@ fn request(key: &KeyPair) -> Value {
 
 #[test]
 fn a_request_proves_its_key_and_never_changes() {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let stored = check(REQUEST, with(request(&key), "/status/certificateChain", json!("x")), None, "");
     assert_eq!((&stored["spec"]["maxExpirationSeconds"], &stored["status"]), (&json!(86400), &json!({})));
     let mut forged = KeyType::Ed25519.generate().expect("a key").stub_request;
@@ -126,7 +126,7 @@ fn issued(key: &KeyPair, name: &str, [start, end]: [i64; 2]) -> Value {
 
 #[test]
 fn a_request_is_decided_once_with_a_matching_certificate() {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let pending = check(REQUEST, request(&key), None, "");
     let write =
         |old, status, expected| check(REQUEST, with(pending.clone(), "/status", status), Some((old, true)), expected);
@@ -135,7 +135,10 @@ fn a_request_is_decided_once_with_a_matching_certificate() {
     let chain = |tail: &str| json!(format!("{}{tail}", valid["certificateChain"].as_str().expect("PEM")));
     let denied = json!({"conditions": [outcome("Denied")]});
     for (status, expected) in [
-        (issued(&KeyPair::generate().expect("a key"), "a.io", [0, 60]), "not issued to the requested public key"),
+        (
+            issued(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"), "a.io", [0, 60]),
+            "not issued to the requested public key",
+        ),
         (issued(&key, "a..io", [0, 60]), "should not contain '..'"),
         (issued(&key, "a.io", [-5, 60]), "within 5 minutes"),
         (issued(&key, "a.io", [0, 59]), "lifetime must be >= 1 hour"),

@@ -206,7 +206,7 @@ pub fn device_slice() -> Value {
 
 pub fn request() -> Value {
     use base64::Engine as _;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let signed = rcgen::CertificateParams::default().serialize_request(&key).expect("a request");
     let pem = signed.pem().expect("PEM");
     let encoded = base64::engine::general_purpose::STANDARD.encode(pem);

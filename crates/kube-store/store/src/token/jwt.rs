@@ -211,7 +211,7 @@ mod tests {
 
     /// An ES256 key pair in files of the given names.
     fn write_keys(dir: &std::path::Path, private: &str, public: &str) {
-        let key = rcgen::KeyPair::generate().expect("randomness");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness");
         std::fs::write(dir.join(private), key.serialize_pem()).expect("writable");
         std::fs::write(dir.join(public), key.public_key_pem()).expect("writable");
     }

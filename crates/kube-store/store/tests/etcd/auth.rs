@@ -296,7 +296,7 @@ async fn a_certificate_names_nobody_unless_asked_to() {
 #[tokio::test]
 async fn signed_tokens_carry_the_revision() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let key = rcgen::KeyPair::generate().expect("randomness");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness");
     let (private, public) = (dir.path().join("key"), dir.path().join("pub"));
     std::fs::write(&private, key.serialize_pem()).expect("writable");
     std::fs::write(&public, key.public_key_pem()).expect("writable");

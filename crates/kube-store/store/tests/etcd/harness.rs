@@ -63,7 +63,7 @@ pub fn write_certificates(dir: &Path) {
     let mut ca = CertificateParams::new(Vec::new()).expect("no names");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca_key = KeyPair::generate().expect("randomness");
+    let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness");
     let ca_cert = ca.self_signed(&ca_key).expect("a valid CA");
     let issuer = Issuer::new(ca, ca_key);
     std::fs::write(dir.join("ca.crt"), ca_cert.pem()).expect("writable");
@@ -101,7 +101,7 @@ fn write_certificate(dir: &Path, file: &str, common_name: Option<&str>, issuer: 
         leaf.distinguished_name.push(DnType::CommonName, name);
     }
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate().expect("randomness");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness");
     let cert = leaf.signed_by(&key, issuer).expect("a valid leaf");
     std::fs::write(dir.join(format!("{file}.crt")), cert.pem()).expect("writable");
     std::fs::write(dir.join(format!("{file}.key")), key.serialize_pem()).expect("writable");

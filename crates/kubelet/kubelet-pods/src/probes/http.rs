@@ -203,7 +203,7 @@ fn request(
         }
     }
     for header in headers().filter(|h| !h.value.is_empty()) {
-        builder = builder.header(&header.name, &header.value);
+        builder = builder.header(&header.name, header.value.as_bytes());
     }
     builder.header("connection", "close").body(Empty::new()).map_err(|e| e.to_string())
 }
@@ -269,6 +269,15 @@ pub(crate) mod tests {
 
     fn target(https: bool, host: &str, port: u16, path: &str) -> Target {
         Target { https, host: host.into(), port, path: path.into() }
+    }
+
+    #[test]
+    fn a_header_may_have_any_text() {
+        let action = serde_json::json!({"port": 80, "httpHeaders": [{"name": "city", "value": "Köln"}]});
+        let action = serde_json::from_value(action).expect("an action");
+        let options = RequestOptions { action: &action, user_agent: "probe", timeout: Duration::ZERO };
+        let request = request(&target(false, "a", 80, "/"), &options, true).expect("a request");
+        assert_eq!(request.headers()["city"], *"Köln".as_bytes());
     }
 
     #[test]

@@ -62,7 +62,10 @@ fn static_credential(info: &AuthInfo, credentials: &Credentials) -> anyhow::Resu
 fn impersonation(info: &AuthInfo) -> anyhow::Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     let mut add = |suffix: &str, value: &str| {
-        headers.try_append(HeaderName::try_from(format!("impersonate-{suffix}"))?, HeaderValue::from_str(value)?)?;
+        headers.try_append(
+            HeaderName::try_from(format!("impersonate-{suffix}"))?,
+            HeaderValue::from_bytes(value.as_bytes())?,
+        )?;
         anyhow::Ok(())
     };
     info.as_user.get().into_iter().try_for_each(|name| add("user", name))?;

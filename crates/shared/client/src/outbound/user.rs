@@ -44,7 +44,7 @@ pub(crate) fn basic_auth(name: &str, password: &str) -> HeaderValue {
 }
 
 fn sensitive(text: &str) -> anyhow::Result<HeaderValue> {
-    let mut value = HeaderValue::from_str(text).context("the token contains control characters")?;
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).context("the token contains control characters")?;
     value.set_sensitive(true);
     Ok(value)
 }

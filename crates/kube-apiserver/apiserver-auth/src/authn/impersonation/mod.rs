@@ -169,7 +169,7 @@ mod tests {
         assert!(wanted(&headers).expect("none").is_none());
         headers.insert(GROUP, HeaderValue::from_static("g"));
         assert!(wanted(&headers).is_err());
-        headers.insert(USER, "jürgen".parse().expect("a value"));
+        headers.insert(USER, HeaderValue::from_bytes("jürgen".as_bytes()).expect("a value"));
         assert_eq!(wanted(&headers).expect("a user").expect("impersonates").name, "jürgen");
     }
 
