@@ -63,7 +63,7 @@ def nested_schema(levels):
 def bombs():
     """A name, words of the refusal that show it to be the one meant, and the request."""
     aliases = "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 9}]\n" for n in range(12))
-    yield "YAML aliases of aliases", "Nodes", ("POST", PODS, aliases, YAML)
+    yield "YAML aliases of aliases", "max_nodes", ("POST", PODS, aliases, YAML)
     yield "YAML aliases of a long text", "ScalarBytes", ("POST", PODS, f"a: &a {LONG}\nb: [{'*a,' * 2000}]", YAML)
     deep = '{"apiVersion":"bombs.io/v1","kind":"Target","free":' + '{"free":' * 300_000 + "1" + "}" * 300_001
     yield "deep JSON", "recursion limit", ("POST", TARGETS, deep, JSON)
