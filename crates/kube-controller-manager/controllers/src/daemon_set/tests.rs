@@ -172,6 +172,15 @@ fn a_new_pod_that_has_brought_its_node_down_stops_the_rollout() {
 }
 
 #[test]
+fn old_pods_within_min_ready_seconds_are_replaced_one_at_a_time() {
+    check_rollout(0, &["a-old-young", "b-old-young"], &["delete pods/a-old-young"]);
+    check_rollout(0, &["a-old", "b-old-young"], &["delete pods/b-old-young"]);
+    check_rollout(0, &["a-unready", "b-old-young"], &[]);
+    check_rollout(1, &["a-old-young", "b-old-young"], &["create pods/ds-"]);
+    check_rollout(1, &["a", "b-unready", "t-old-young"], &[]);
+}
+
+#[test]
 fn a_surge_goes_on_when_the_new_pod_becomes_available() {
     let plan = run(&rolling(1), &["a-old", "a-young", "b"], &mut new_backoff());
     assert_eq!(plan.requeue_after, Some(Duration::from_secs(7)));

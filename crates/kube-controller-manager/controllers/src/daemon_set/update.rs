@@ -40,7 +40,7 @@ impl<'a> View<'a> {
         if self.max_surge() == 0 {
             return self.replace();
         }
-        let (stranded, broken): (Vec<_>, Vec<_>) = self.stranded().into_iter().partition(|pod| self.available(pod));
+        let (stranded, broken): (Vec<_>, Vec<_>) = self.stranded().into_iter().partition(|pod| pods::is_ready(pod));
         broken.into_iter().for_each(|pod| self.changes.delete(pod));
         let wrecked = self.wrecked();
         self.surge(wrecked);
@@ -80,7 +80,7 @@ impl<'a> View<'a> {
         (new.len() <= 1 && old.len() <= 1).then(|| Pair { new: new.first().copied(), old: old.first().copied() })
     }
 
-    /// Deletes old pods: broken ones at once, others as far as availability allows. Whoever is being deleted,
+    /// Deletes old pods: unready ones at once, others as far as availability allows. Whoever is being deleted,
     /// missing or doubled counts as unavailable, also on a node that is gone or, as one that is down, wants no pod any
     /// more: it may be the rollout that has brought it down.
     fn replace(&mut self) {
@@ -96,7 +96,7 @@ impl<'a> View<'a> {
                     // Finished pods are the placement's, which waits between attempts.
                     unavailable += 1;
                 }
-                Some(Pair { new: None, old: Some(old) }) if !self.available(old) => {
+                Some(Pair { new: None, old: Some(old) }) if !pods::is_ready(old) => {
                     unavailable += 1;
                     broken.push(old);
                 }
@@ -104,6 +104,8 @@ impl<'a> View<'a> {
                 _ => unavailable += 1,
             }
         }
+        // A Ready pod serves even before minReadySeconds, so it counts against the limit. It is replaced first.
+        candidates.sort_by_key(|pod| self.available(pod));
         let room = usize::try_from(self.max_unavailable() - unavailable).unwrap_or_default();
         broken.into_iter().chain(candidates.into_iter().take(room)).for_each(|pod| self.changes.delete(pod));
     }
@@ -117,7 +119,7 @@ impl<'a> View<'a> {
                 None => surging += 1,
                 Some(Pair { old: None, .. }) => {}
                 Some(Pair { new: Some(new), old: Some(_) }) => surging += i32::from(!self.available(new)),
-                Some(Pair { new: None, old: Some(old) }) if !self.available(old) => urgent.push(node.name().to_owned()),
+                Some(Pair { new: None, old: Some(old) }) if !pods::is_ready(old) => urgent.push(node.name().to_owned()),
                 Some(Pair { new: None, old: Some(_) }) => candidates.push(node.name().to_owned()),
             }
         }
