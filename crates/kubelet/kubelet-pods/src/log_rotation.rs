@@ -1,62 +1,129 @@
-//! Keeps container logs within their size: rename, ask the runtime to reopen, pack the old ones.
+//! Keeps container logs within `containerLogMaxSize`: renames a full log, has the runtime reopen it, and compresses older ones.
+//!
+//! Sizes are read much more often than `containerLogMonitorInterval`, because a container can fill a log in a second.
 
-use std::io::Write;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use cri::v1::ReopenContainerLogRequest;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::blocking;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::{log_links, sandbox};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
 
+use crate::entry;
 use crate::manager::Pods;
 
-pub async fn run(settings: &Settings, cri: &cri::Client, pods: &Pods) {
-    loop {
-        tokio::time::sleep(settings.config.container_log_monitor_interval.max(std::time::Duration::from_secs(1))).await;
-        log_links::sweep(settings);
-        sweep(settings, cri, pods).await;
-    }
+const MIN_MONITOR_INTERVAL: Duration = Duration::from_secs(1);
+/// How often sizes are read in one monitor interval, normally and after a log has grown fast.
+const CHECKS: u32 = 10;
+const FAST_CHECKS: u32 = 100;
+/// A log grows fast if it gains this fraction of its limit between two checks.
+const FAST_GROWTH_DIVISOR: u64 = 10;
+/// Logs that wait for compression. One that finds the queue full is compressed after its next rotation.
+const MAX_QUEUED: usize = 256;
+
+/// The log of a running container.
+struct Log {
+    pod: Arc<Pod>,
+    container: String,
+    id: String,
+    restart_count: u32,
+    /// At the last check.
+    bytes: u64,
 }
 
-/// One look at every running container's log.
-async fn sweep(settings: &Settings, cri: &cri::Client, pods: &Pods) {
-    for entry in pods.all() {
-        let pod = entry.desired().pod;
-        let dir = sandbox::log_dir(settings, &pod);
-        for container in entry.view().runtime.containers.iter().filter(|c| c.is_running()) {
-            let path = dir.join(&container.name).join(format!("{}.log", container.restart_count));
-            let Ok(size) = std::fs::metadata(&path).map(|found| found.len()) else {
-                // Somebody has removed it, and the runtime fills a file that nobody can read or rotate.
-                let _ =
-                    cri.reopen_container_log(ReopenContainerLogRequest { container_id: container.id.clone() }).await;
-                continue;
-            };
-            log_links::ensure(settings, &pod, &container.name, &container.id, container.restart_count);
-            if size < settings.log_max_bytes {
+pub async fn run(settings: &Settings, cri: &cri::Client, pods: &Pods) {
+    let (rotated, mut queue) = mpsc::channel::<PathBuf>(MAX_QUEUED);
+    // Compression takes long enough for a log to overflow, so it must not delay the checks.
+    let compress_all = async {
+        while let Some(path) = queue.recv().await {
+            if let Ok(Err(error)) = blocking::spawn(move || compress_older(&path)).await {
+                tracing::warn!(%error, "failed to compress a rotated container log");
+            }
+        }
+    };
+    futures::future::join(monitor(settings, cri, pods, rotated), compress_all).await;
+}
+
+async fn monitor(settings: &Settings, cri: &cri::Client, pods: &Pods, rotated: mpsc::Sender<PathBuf>) {
+    let interval = settings.config.container_log_monitor_interval.max(MIN_MONITOR_INTERVAL);
+    let (mut changes, mut logs) = (entry::changes(), BTreeMap::new());
+    let (mut next_repair, mut fast_until) = (Instant::now() + interval, Instant::now());
+    loop {
+        tokio::time::sleep(interval / if Instant::now() < fast_until { FAST_CHECKS } else { CHECKS }).await;
+        let is_repair_due = Instant::now() >= next_repair;
+        if is_repair_due || changes.borrow_and_update().has_changed() {
+            logs = running(settings, pods, &logs);
+        }
+        if is_repair_due {
+            repair(settings, cri, &logs).await;
+            next_repair = Instant::now() + interval;
+        }
+        for (path, log) in &mut logs {
+            let Ok(bytes) = std::fs::metadata(path).map(|found| found.len()) else { continue };
+            if bytes.saturating_sub(log.bytes) > settings.log_max_bytes / FAST_GROWTH_DIVISOR {
+                fast_until = Instant::now() + interval;
+            }
+            // A log whose rotation failed is tried again with the repairs.
+            let is_due = bytes >= settings.log_max_bytes && (log.bytes < settings.log_max_bytes || is_repair_due);
+            log.bytes = bytes;
+            if !is_due {
                 continue;
             }
-            if let Err(error) = rotate(settings, cri, &path, &container.id).await {
-                tracing::warn!(error = format!("{error:#}"), log = %path.display(), "failed to rotate container log");
+            match rotate(settings, cri, path, &log.id).await {
+                Ok(()) => {
+                    log.bytes = 0;
+                    let _ = rotated.try_send(path.clone());
+                }
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), log = %path.display(), "failed to rotate container log");
+                }
             }
         }
     }
 }
 
+/// Lists the logs of running containers, with the sizes that are `known`.
+fn running(settings: &Settings, pods: &Pods, known: &BTreeMap<PathBuf, Log>) -> BTreeMap<PathBuf, Log> {
+    let mut logs = BTreeMap::new();
+    for entry in pods.all() {
+        let pod = entry.desired().pod;
+        let dir = sandbox::log_dir(settings, &pod);
+        for container in entry.view().runtime.containers.iter().filter(|c| c.is_running()) {
+            let (name, id, restart_count) = (container.name.clone(), container.id.clone(), container.restart_count);
+            let path = dir.join(&name).join(format!("{restart_count}.log"));
+            let bytes = known.get(&path).map_or(0, |log| log.bytes);
+            logs.insert(path, Log { pod: pod.clone(), container: name, id, restart_count, bytes });
+        }
+    }
+    logs
+}
+
+/// Restores the links to logs, and logs that were deleted.
+async fn repair(settings: &Settings, cri: &cri::Client, logs: &BTreeMap<PathBuf, Log>) {
+    log_links::sweep(settings);
+    for (path, log) in logs {
+        if path.exists() {
+            log_links::ensure(settings, &log.pod, &log.container, &log.id, log.restart_count);
+        } else {
+            // Otherwise the runtime fills a file that nobody can read or rotate.
+            let _ = cri.reopen_container_log(ReopenContainerLogRequest { container_id: log.id.clone() }).await;
+        }
+    }
+}
+
 async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -> anyhow::Result<()> {
-    let old = rotated(path)?;
-    // The newest stays readable as it is: followers are still at its end.
-    let keep = settings.config.container_log_max_files.saturating_sub(2) as usize;
-    for excess in old.iter().take(old.len().saturating_sub(keep)) {
-        std::fs::remove_file(excess)?;
-    }
-    for plain in old.iter().skip(old.len().saturating_sub(keep)).filter(|p| p.extension().is_none_or(|e| e != "gz")) {
-        let plain = plain.clone();
-        blocking::spawn(move || compress(&plain)).await??;
-    }
-    let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f");
-    let aside = PathBuf::from(format!("{}.{stamp}", path.display()));
+    // The limit includes the log that is rotated now, and its successor.
+    remove_oldest(path, settings.config.container_log_max_files.saturating_sub(2) as usize)?;
+    let aside = path.with_added_extension(jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f").to_string());
     std::fs::rename(path, &aside)?;
     if let Err(error) = cri.reopen_container_log(ReopenContainerLogRequest { container_id: id.to_owned() }).await {
         // The runtime still writes to the old file: give it its name back.
@@ -66,24 +133,45 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
     Ok(())
 }
 
-/// Oldest first: the time is in the name.
-fn rotated(path: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let prefix = format!("{}.", path.file_name().unwrap_or_default().to_string_lossy());
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let names = std::fs::read_dir(dir)?.flatten().map(|e| e.path());
-    let mut old: Vec<PathBuf> =
-        names.filter(|p| p.file_name().is_some_and(|n| n.to_string_lossy().starts_with(&prefix))).collect();
-    old.sort();
-    Ok(old)
+/// Lists the rotated files by their uncompressed names. They are oldest first, because the time is in the name.
+fn rotated(path: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
+    let prefix = format!("{}.", path.file_name().unwrap_or_default().display());
+    let uncompressed = |entry: std::fs::DirEntry| {
+        let name = entry.file_name();
+        let time = name.to_str()?.strip_prefix(&prefix)?.trim_end_matches(".tmp").trim_end_matches(".gz");
+        Some(path.with_added_extension(time))
+    };
+    Ok(std::fs::read_dir(path.with_file_name(""))?.flatten().filter_map(uncompressed).collect())
+}
+
+/// Rotation removes and compresses files at the same time.
+fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn remove_oldest(path: &Path, keep: usize) -> std::io::Result<()> {
+    for old in rotated(path)?.into_iter().rev().skip(keep) {
+        for file in ["", "gz.tmp", "gz"].map(|extension| old.with_added_extension(extension)) {
+            ignore_missing(std::fs::remove_file(file))?;
+        }
+    }
+    Ok(())
+}
+
+/// Leaves the newest rotated file as it is, because followers are still at its end.
+fn compress_older(path: &Path) -> std::io::Result<()> {
+    let compress_all =
+        |old: BTreeSet<PathBuf>| old.iter().rev().skip(1).try_for_each(|old| ignore_missing(compress(old)));
+    ignore_missing(rotated(path).and_then(compress_all))
 }
 
 fn compress(path: &Path) -> std::io::Result<()> {
-    let packed = PathBuf::from(format!("{}.gz", path.display()));
-    let unfinished = PathBuf::from(format!("{}.tmp", packed.display()));
+    let (packed, unfinished) = (path.with_added_extension("gz"), path.with_added_extension("gz.tmp"));
+    let mut plain = std::fs::File::open(path)?;
     let file = std::fs::File::create(&unfinished)?;
-    file.set_permissions(std::fs::metadata(path)?.permissions())?;
+    file.set_permissions(plain.metadata()?.permissions())?;
     let mut encoder = GzEncoder::new(file, Compression::default());
-    std::io::copy(&mut std::fs::File::open(path)?, &mut encoder)?;
+    std::io::copy(&mut plain, &mut encoder)?;
     encoder.finish()?.flush()?;
     std::fs::rename(&unfinished, &packed)?;
     std::fs::remove_file(path)
@@ -97,15 +185,13 @@ mod tests {
     fn packs_and_orders() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("0.log");
-        for name in ["0.log", "0.log.2", "0.log.1", "1.log"] {
+        for name in ["0.log", "0.log.2", "0.log.1", "0.log.1.gz.tmp", "0.log.0.gz", "0.log.0.gz.tmp", "1.log"] {
             std::fs::write(dir.path().join(name), name).expect("writable");
         }
-        let names = |list: Vec<PathBuf>| -> Vec<String> {
-            list.iter().map(|p| p.file_name().expect("a name").to_string_lossy().into_owned()).collect()
-        };
-        assert_eq!(names(rotated(&path).expect("readable")), ["0.log.1", "0.log.2"]);
-        compress(&dir.path().join("0.log.1")).expect("packed");
-        assert_eq!(names(rotated(&path).expect("readable")), ["0.log.1.gz", "0.log.2"]);
+        remove_oldest(&path, 2).expect("removed");
+        compress_older(&path).expect("packed");
+        let names = BTreeSet::from_iter(dir.path().read_dir().expect("readable").flatten().map(|it| it.file_name()));
+        assert_eq!(Vec::from_iter(names), ["0.log", "0.log.1.gz", "0.log.2", "1.log"]);
         let mut text = String::new();
         let packed = std::fs::File::open(dir.path().join("0.log.1.gz")).expect("there");
         std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(packed), &mut text).expect("gzip");
