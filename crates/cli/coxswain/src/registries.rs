@@ -27,6 +27,9 @@ pub struct Registry {
     pub ca_file: Option<PathBuf>,
     /// Allows plain HTTP, and HTTPS without certificate verification.
     pub insecure: bool,
+    /// Allows HTTPS without certificate verification, but not plain HTTP.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub insecure_skip_verify: bool,
 }
 
 /// The HTTP proxy for image pulls. An empty value means no proxy.
@@ -92,7 +95,9 @@ pub fn add_credentials(registries: &mut Registries, json: &str) -> anyhow::Resul
 /// The `hosts.toml` of one registry. It expects each host's CA as `ca.crt` beside that host's own `hosts.toml`.
 pub fn hosts_toml(host: &str, registries: &Registries) -> String {
     let tls = |host: &str| match registries.get(host)? {
-        Registry { insecure: true, .. } => Some("skip_verify = true\n".to_owned()),
+        Registry { insecure: true, .. } | Registry { insecure_skip_verify: true, .. } => {
+            Some("skip_verify = true\n".to_owned())
+        }
         Registry { ca_file: Some(_), .. } => Some(format!("ca = {}\n", quote(&format!("../{host}/ca.crt")))),
         _ => None,
     };
@@ -129,6 +134,13 @@ mod tests {
                 .ends_with("\"a.example\".auth]\n  username = \"me\"\n  password = \"x:\\\"\\n[y]\"\n")
         );
         assert!(add_credentials(&mut registries, r#"{"auths": {"a.example": {}}, "credsStore": "pass"}"#).is_err());
+    }
+
+    #[test]
+    fn skipping_verification_does_not_allow_plain_http() {
+        let registry = Registry { insecure_skip_verify: true, ..Registry::default() };
+        let text = hosts_toml("r.example", &Registries::from([("r.example".into(), registry)]));
+        assert!(text.contains("skip_verify = true") && !text.contains("http://"), "{text}");
     }
 
     #[test]

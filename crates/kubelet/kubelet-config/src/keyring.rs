@@ -66,12 +66,17 @@ pub fn of_node(root_dir: &Path) -> Keyring {
 pub fn matching(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
     let mut found: Vec<_> = keyring.iter().filter(|(pattern, _)| is_for(pattern, image)).collect();
     found.sort_by_key(|(pattern, _)| std::cmp::Reverse(split(pattern)));
-    found.into_iter().map(|(_, login)| login.config()).collect()
+    found.into_iter().map(|(_, login)| login.config(image)).collect()
 }
 
 impl Login {
-    /// Without the server's address: the runtime would hold the password back from any that is spelled otherwise.
-    fn config(&self) -> AuthConfig {
+    /// Without a server address, containerd would also send the password to the registry's mirrors. It compares the
+    /// address literally with the host that it contacts, so that comes from the image and not from the login's pattern.
+    fn config(&self, image: &str) -> AuthConfig {
+        let host = match registry(image) {
+            "docker.io" => "registry-1.docker.io",
+            other => other,
+        };
         let decoded = base64::prelude::BASE64_STANDARD_NO_PAD.decode(self.auth.trim().trim_end_matches('='));
         let pair = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
         let (username, password) = pair.split_once(':').unwrap_or((&self.username, &self.password));
@@ -79,6 +84,7 @@ impl Login {
             username: username.into(),
             password: password.into(),
             identity_token: self.identitytoken.clone(),
+            server_address: format!("https://{host}"),
             ..AuthConfig::default()
         }
     }
@@ -147,6 +153,21 @@ mod tests {
         ["localhost/app", "reg.example/app", "a.reg.example.evil/app", "a.reg.example:1/app"]
             .into_iter()
             .for_each(|image| check(image, &[]));
+    }
+
+    #[test]
+    fn a_login_is_only_for_the_host_of_its_registry() {
+        for (pattern, image, host) in [
+            ("https://index.docker.io/v1/", "nginx", "registry-1.docker.io"),
+            ("docker.io", "index.docker.io/me/app", "registry-1.docker.io"),
+            ("index.docker.io", "docker.io/me/app:1", "registry-1.docker.io"),
+            ("registry-1.docker.io", "registry-1.docker.io/me/app", "registry-1.docker.io"),
+            ("http://localhost:5000/v2/", "localhost:5000/app", "localhost:5000"),
+            ("*.example/team", "a.example/team/app", "a.example"),
+        ] {
+            let keyring = Keyring::from([(pattern.to_owned(), Login::from(None))]);
+            assert_eq!(matching(&keyring, image)[0].server_address, format!("https://{host}"), "{pattern}");
+        }
     }
 
     #[test]

@@ -138,14 +138,18 @@ pub fn no_number_is_too_large_for_a_node(c: &Cluster) -> anyhow::Result<()> {
 }
 
 pub fn a_private_image_is_not_for_the_neighbours(c: &Cluster) -> anyhow::Result<()> {
-    let run = |name: &str, password: &str, policy: &str| {
-        let login = format!("--docker-server=images.invalid --docker-username=user --docker-password={password}");
+    let is_local_cluster = c.dir().join("nodes").exists();
+    let own = if is_local_cluster { coxswain::cluster::REGISTRY } else { "172.31.0.1:5000" };
+    let run_from = |registry: &str, name: &str, password: &str, policy: &str| {
+        let login = format!("--docker-server={registry} --docker-username=user --docker-password={password}");
         c.k(&format!("create secret docker-registry {name} {login}"))?;
-        let container =
-            format!("{{name: c, image: 'images.invalid/private/coxswain/web:v1', imagePullPolicy: {policy}}}");
+        let container = format!("{{name: c, image: '{registry}/private/coxswain/web:v1', imagePullPolicy: {policy}}}");
         let spec = format!("{{nodeName: node-1, imagePullSecrets: [{{name: {name}}}], containers: [{container}]}}");
         c.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {spec}\n"))
     };
+    let run = |name: &str, password: &str, policy: &str| run_from(own, name, password, policy);
+    // The test registry is the mirror of all others, and would accept this password.
+    run_from("images.invalid", "mirrored", "secret", "Always")?;
     run("owner", "secret", "IfNotPresent")?;
     c.await_json("pod owner", "{.status.phase}", "Running")?;
     run("colleague", "secret", "Never")?;
@@ -154,11 +158,12 @@ pub fn a_private_image_is_not_for_the_neighbours(c: &Cluster) -> anyhow::Result<
     c.await_json("pod colleague", "{.status.phase}", "Running")?;
     c.await_json("pod neighbour", "{.status.containerStatuses[0].state.waiting.reason}", "ErrImageNeverPull")?;
     // A refused pull must end at the test registry, without a DNS lookup.
-    c.await_json("pod refused", "{.status.containerStatuses[0].state.waiting.reason}", "ImagePullBackOff")?;
-    let is_local_cluster = c.dir().join("nodes").exists();
+    for pod in ["pod refused", "pod mirrored"] {
+        c.await_json(pod, "{.status.containerStatuses[0].state.waiting.reason}", "ImagePullBackOff")?;
+    }
     if is_local_cluster {
         let log = c.log("node-1.containerd")?;
         anyhow::ensure!(!log.contains("https://images.invalid"), "containerd tried the real registry");
     }
-    c.k("delete pod,secret owner colleague neighbour refused --now").map(drop)
+    c.k("delete pod,secret owner colleague neighbour refused mirrored --now").map(drop)
 }

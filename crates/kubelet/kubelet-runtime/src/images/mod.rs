@@ -212,7 +212,9 @@ impl Images {
         found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
     }
 
-    /// Each matching credential in turn, or none at all. Returns what the one that worked proves.
+    /// Tries each matching credential in turn, and then none. Returns what the attempt that worked proves.
+    ///
+    /// containerd uses its own credentials, such as a mirror's, only for a request that has none.
     async fn pull_with_any(
         &self,
         pod: &Pod,
@@ -221,15 +223,20 @@ impl Images {
         sandbox: &PodSandboxConfig,
     ) -> Result<Vec<String>, String> {
         attempts.extend(self.of_node(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANYBODY.into()])));
-        attempts.extend(attempts.is_empty().then(|| (None, vec![ANYBODY.into()])));
+        attempts.push((None, vec![ANYBODY.into()]));
         let mut last = String::new();
         for (auth, proofs) in attempts {
             let spec =
                 ImageSpec { image: image.to_owned(), user_specified_image: image.to_owned(), ..ImageSpec::default() };
+            let has_credentials = auth.is_some();
             let request = PullImageRequest { image: Some(spec), auth, sandbox_config: Some(sandbox.clone()) };
             match self.cri.pull_image(request).await {
                 Ok(_) => return Ok(proofs),
-                Err(error) => last = error.to_string().replace("rpc error: code = Unknown desc = ", ""),
+                Err(error) if has_credentials || last.is_empty() => {
+                    last = error.to_string().replace("rpc error: code = Unknown desc = ", "");
+                }
+                // The reason why the credentials failed is the more useful one.
+                Err(_) => {}
             }
         }
         Err(last)

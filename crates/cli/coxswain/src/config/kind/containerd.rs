@@ -60,13 +60,13 @@ fn mirrors(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
 }
 
 fn access(out: &mut Translation, path: &str, host: &str, entry: &mut Value) {
-    let is_insecure = take(entry, "/tls/insecure_skip_verify") == true;
+    let skips_verification = take(entry, "/tls/insecure_skip_verify") == true;
     let [ca, username, password] = ["/tls/ca_file", "/auth/username", "/auth/password"]
         .map(|pointer| take(entry, pointer).as_str().map(str::to_owned));
     let ca_file = ca.as_ref().and_then(|ca| source_of(ca.as_ref(), &out.control_plane_mounts));
     out.ignore_if(ca.is_some() && ca_file.is_none(), &format!("{path} ca_file of {host}"), NOT_MOUNTED);
     let registry = out.file.config.registries.entry(host.to_owned()).or_default();
-    registry.insecure |= is_insecure;
+    registry.insecure_skip_verify |= skips_verification;
     registry.ca_file = ca_file.or(registry.ca_file.take());
     registry.username = username.or(registry.username.take());
     registry.password = password.or(registry.password.take());
