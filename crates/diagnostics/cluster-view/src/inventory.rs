@@ -188,7 +188,9 @@ impl Source for Inventory<'_> {
     fn get(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
         match kind.kind {
             _ if name.is_empty() => return Ok(None),
-            "Lease" | "PodMetrics" => {}
+            // A scan needs the Lease of every node, so those are listed.
+            "Lease" if namespace != crate::source::NODE_LEASES => {}
+            "PodMetrics" => {}
             _ if !self.covers(namespace) && !namespace.is_empty() => {}
             "ConfigMap" | "Secret" if self.exists(kind, namespace, name) == Some(false) => return Ok(None),
             "ConfigMap" | "Secret" => {}

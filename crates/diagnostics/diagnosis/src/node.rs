@@ -1,13 +1,16 @@
 //! Nodes.
 
 use cluster_view::object::Object as _;
-use cluster_view::source::{LEASE, NODE};
+use cluster_view::source::{LEASE, NODE, NODE_LEASES};
 use serde_json::Value;
 
 use crate::investigation::{Investigation, Lookup};
+use crate::problem::Certainty;
 use crate::report::Cause;
 use crate::{disruption, text};
 
+/// The default duration of a node's Lease.
+const MIN_HEARTBEAT_SECONDS: i64 = 40;
 const PRESSURES: [(&str, &str); 4] = [
     ("MemoryPressure", "Find the pods that use more memory than they request. Add memory, or move pods off the node."),
     ("DiskPressure", "Free disk space or inodes on the node."),
@@ -80,12 +83,32 @@ fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
             .fact(text::condition(condition))
             .fix("Fix the component that the condition names. The kubelet's log has details.");
     } else if !node.is_ready() {
-        let lease = cx.get(LEASE, "kube-node-lease", name).found();
+        let lease = cx.get(LEASE, NODE_LEASES, name).found();
         let heartbeat = lease.map(|lease| text::duration(cx.age(&lease, "/spec/renewTime")));
         cx.report(Cause::NodeNotReady, &format!("Node {name} is not Ready: its kubelet is not reporting"))
             .facts(node.condition("Ready", "Unknown").map(text::condition))
             .facts(heartbeat.map(|age| format!("The last heartbeat was {age} ago")))
             .fix("Check that the machine and its kubelet are running, and can reach the API server.");
+    } else {
+        check_heartbeat(cx, name);
+    }
+}
+
+/// A Node stays Ready until the controller manager notices that its kubelet is gone, which takes longer after a failover.
+fn check_heartbeat(cx: &mut Investigation<'_>, name: &str) {
+    let lease = cx.read(LEASE, NODE_LEASES, name);
+    let Some(lease) = cx.available("the heartbeats of nodes", lease).flatten() else { return };
+    let age = cx.age(&lease, "/spec/renewTime");
+    if age > MIN_HEARTBEAT_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
+        // The time is from the node's own clock, so this is not certain.
+        cx.suspect(
+            Certainty::Symptom,
+            Cause::NodeNotReady,
+            &format!("Node {name} is marked Ready, but sends no heartbeats"),
+        )
+        .shared(name)
+        .fact(format!("The last heartbeat was {} ago", text::duration(age)))
+        .fix("Check that the machine and its kubelet are running, can reach the API server, and have the right time.");
     }
 }
 

@@ -28,6 +28,8 @@ pub const HTTP_ROUTE: Kind<'static> = v1("gateway.networking.k8s.io", "HTTPRoute
 pub const INGRESS: Kind<'static> = v1("networking.k8s.io", "Ingress", "ingresses");
 pub const INGRESS_CLASS: Kind<'static> = v1("networking.k8s.io", "IngressClass", "ingressclasses");
 pub const JOB: Kind<'static> = v1("batch", "Job", "jobs");
+/// The namespace of the Leases that kubelets renew as heartbeats.
+pub const NODE_LEASES: &str = "kube-node-lease";
 pub const LEASE: Kind<'static> = v1("coordination.k8s.io", "Lease", "leases");
 pub const LIMIT_RANGE: Kind<'static> = v1("", "LimitRange", "limitranges");
 pub const MUTATING_WEBHOOKS: Kind<'static> =

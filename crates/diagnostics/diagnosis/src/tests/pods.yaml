@@ -165,6 +165,14 @@ event of an earlier pod:
 evicted:
   expect: PodFailed
   objects: [Failed/p: {status: {reason: Evicted}}]
+lost node that is still marked Ready:
+  expect: Unknown ?NodeNotReady
+  scan: ''
+  objects: [Node/n1: {}, Pod/p: {}, Lease/n1: {metadata: {namespace: kube-node-lease}, spec: {renewTime: T-120}}]
+node with a recent heartbeat:
+  expect: Healthy
+  scan: ''
+  objects: [Node/n1: {}, Pod/p: {}, Lease/n1: {metadata: {namespace: kube-node-lease}, spec: {renewTime: T-10}}]
 stale status on a lost node:
   expect: NodeNotReady
   prints: ["pod/p > node/n1"]
