@@ -143,4 +143,6 @@ old="$(pv v-small-0)"
 kubectl delete statefulset small && kubectl delete pvc v-small-0 && kubectl wait --for=delete "pv/$old" --timeout=90s
 prints 'Deleted the partial copy' coxswain volumes move default/v-small-0 --abort
 eventually has_volumes 2
-prints 'PVC default/data-db-0' coxswain node remove node-1
+refuses 'PVC default/data-db-0' coxswain node remove node-1
+kubectl get node node-1
+prints 'PVC default/data-db-0' coxswain node remove node-1 --abandon-volumes

@@ -158,6 +158,9 @@ enum NodeCommand {
     Remove {
         /// Node name, for example node-2
         node: String,
+        /// Remove the node even if it is running and has the only copy of PersistentVolumes; their data stays on disk
+        #[arg(long)]
+        abandon_volumes: bool,
         #[command(flatten)]
         grace: down::Grace,
     },
@@ -365,7 +368,9 @@ impl NodeCommand {
         let ((node, warnings), result) = match self {
             Self::Exec { node, command } => return nodes::exec(&selector.load()?, &node, &command),
             Self::Add => ((nodes::add(selector)?, Vec::new()), "added"),
-            Self::Remove { node, grace } => (nodes::remove(selector, &node, grace)?, "removed"),
+            Self::Remove { node, abandon_volumes, grace } => {
+                (nodes::remove(selector, &node, grace, abandon_volumes)?, "removed")
+            }
             Self::Stop { node, grace } => (nodes::stop(selector, &node, grace)?, "stopped"),
             Self::Start { node } => ((nodes::start(selector, &node)?, Vec::new()), "started"),
         };

@@ -76,7 +76,12 @@ pub fn stop(selector: &Selector, name: &str, grace: Grace) -> anyhow::Result<(No
 }
 
 /// Stops and deletes a node, and returns it with the warnings about its pods.
-pub fn remove(selector: &Selector, name: &str, grace: Grace) -> anyhow::Result<(Node, Vec<String>)> {
+pub fn remove(
+    selector: &Selector,
+    name: &str,
+    grace: Grace,
+    abandon_volumes: bool,
+) -> anyhow::Result<(Node, Vec<String>)> {
     let (mut cluster, _lock) = lock_running(selector)?;
     let node = cluster.find_node(name)?;
     let wipe = cluster.command("down --wipe");
@@ -85,6 +90,7 @@ pub fn remove(selector: &Selector, name: &str, grace: Grace) -> anyhow::Result<(
         "{name} is the only node; add another first, or delete the cluster with `{wipe}`"
     );
     data_dir::check_unmounted(std::slice::from_ref(&node.dir))?;
+    host_setup::volumes::check_stranded(cluster.api(), &node.name, "coxswain", abandon_volumes)?;
     for port in cluster.settings.ports.extract_if(.., |port| port.node == name) {
         eprintln!("warning: host port {} is no longer published, because {name} is being removed", port.host);
     }
@@ -97,7 +103,6 @@ pub fn remove(selector: &Selector, name: &str, grace: Grace) -> anyhow::Result<(
 /// Deletes a node and its pods. Its files are deleted too, unless they include the data of PersistentVolumes.
 fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
     let (api, name) = (cluster.api()?, &node.name);
-    host_setup::volumes::warn_of_stranded(cluster.api(), name, "coxswain");
     down::stop_node(cluster, node)?;
     let volumes = node_data::volumes(cluster, node)?;
     api.delete(&format!("/api/v1/nodes/{name}"))?;

@@ -54,7 +54,7 @@ enum Command {
         /// Move the cluster to this Kubernetes version, v1.36 or v1.37, once all hosts run the same release
         #[arg(long, value_name = "VERSION", conflicts_with_all = ["packages", "config", "allow_downgrade", "no_wait"])]
         kubernetes_version: Option<String>,
-        /// Accept packages that are older than the running release, without the checks of a rollback
+        /// Accept packages that are older than the running release
         #[arg(long)]
         allow_downgrade: bool,
         #[command(flatten)]

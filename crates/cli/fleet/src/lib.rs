@@ -29,4 +29,5 @@ pub use cli::{Fleet, enable, join_flag};
 pub use host::Host;
 pub use local::UNITS;
 pub use order::Pin;
+pub use plan::is_older_release;
 pub use transfer::PORT;

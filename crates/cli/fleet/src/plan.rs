@@ -20,7 +20,7 @@ pub struct Plan {
     pub has_work: bool,
     /// The control-plane nodes that cannot take part. Workers must not get ahead of them.
     pub blockers: Vec<String>,
-    /// Whether some host would move to an older version, which skips the checks of a rollback.
+    /// Whether some host would move to an older version.
     pub is_downgrade: bool,
     /// The hosts that would stop the rollout halfway and split the pod network.
     pub without_wireguard: Vec<String>,
@@ -75,6 +75,12 @@ pub fn make(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
         rows.push([node.name.clone(), node.role().to_owned(), release(node), printable(&text)]);
     }
     Plan { table: table::render(["NODE", "ROLE", "RELEASE", "PLAN"], rows.into_iter()), ..plan }
+}
+
+/// Whether a release, which is named `VERSION-DIGEST`, has an older package than `other`.
+pub fn is_older_release(release: &str, other: &str) -> bool {
+    let [version, other] = [release, other].map(|name| name.rsplit_once('-').unwrap_or_default().0);
+    sort_key(version) < sort_key(other)
 }
 
 /// Orders versions by their numbers. A hyphen or a tilde starts a pre-release, which comes before the release.

@@ -1,8 +1,9 @@
 //! The preconditions of `kubeadm upgrade rollback`, which `docs/upgrade.md` lists by release.
 
 use std::path::Path;
+use std::process::Command;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use local_volumes::moves::{INCOMING, MOVE};
 use local_volumes::{DEFAULT_PARENT, limited};
 use serde_json::Value;
@@ -41,6 +42,13 @@ impl Generation {
             (true, true) => Self::Release8da634bc,
         }
     }
+}
+
+/// Has the release in the directory `current` [`check`] an older package, because only that release knows what it added.
+pub fn check_downgrade(current: &str, package: &Path) -> anyhow::Result<()> {
+    let status = Command::new(format!("{current}/kubeadm")).args(["upgrade", "check-downgrade"]).arg(package).status();
+    ensure!(status.context("cannot run the current release's kubeadm")?.success(), "the downgrade checks failed");
+    Ok(())
 }
 
 /// Fails if the release in the directory `previous` cannot take over the node, and names what to do first.

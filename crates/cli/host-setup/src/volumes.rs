@@ -13,7 +13,7 @@ use local_volumes::{CLAIM_LINKS, LEGACY_RECORDS, RECORDS, Record};
 use serde_json::Value;
 
 pub use self::command::Volumes;
-pub use self::stranded::warn_of_stranded;
+pub use self::stranded::check_stranded;
 use crate::rest::Api;
 use crate::{files, system};
 

@@ -18,7 +18,7 @@ pub struct Release {
     /// The version of the programs, and a digest of the rest.
     pub name: String,
     /// Where the package has put the programs.
-    from: PathBuf,
+    pub from: PathBuf,
     programs: BTreeSet<&'static str>,
     files: BTreeMap<String, String>,
 }

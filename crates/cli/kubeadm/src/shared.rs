@@ -188,10 +188,10 @@ pub fn take_back(api: &Api, release: &str) -> anyhow::Result<()> {
     if documents(&api.get(PATH)?["data"]) == after { replace(api, &after, &before) } else { Ok(()) }
 }
 
-/// Returns the stored documents as [`take_back`] would leave them, as one YAML file.
-pub fn after_take_back(api: &Api, release: &str) -> anyhow::Result<String> {
+/// Returns the stored documents as one YAML file, as [`take_back`] would leave them if a `release` is given.
+pub fn after_take_back(api: &Api, release: Option<&str>) -> anyhow::Result<String> {
     let stored = documents(&api.get(PATH)?["data"]);
-    let change = recorded_change(release)?.filter(|[_, after]| stored == *after);
+    let change = release.map(recorded_change).transpose()?.flatten().filter(|[_, after]| stored == *after);
     let data = change.map_or(stored, |[before, _]| before);
     Ok(Vec::from_iter(KINDS.iter().filter_map(|kind| data[kind].as_str())).join("\n---\n"))
 }

@@ -111,6 +111,9 @@ pub fn two_hosts_get_over_the_end_of_any_daemon(h: &Hosts) -> anyhow::Result<()>
 
 pub fn two_hosts_are_told_what_is_wrong(h: &Hosts) -> anyhow::Result<()> {
     well(h)?;
+    let older = "echo 0.9 >/usr/lib/coxswain/version; kubeadm upgrade plan; kubeadm upgrade apply --dry-run";
+    contains(&h.sh("cp-1", older)?, &["The installed package is older", "this is a downgrade from 1-"])?;
+    h.sh("cp-1", "echo 1 >/usr/lib/coxswain/version")?;
     h.sh("node-1", "systemctl stop kube-proxy; iptables -t nat -F; chmod 644 /etc/kubernetes/kubelet.conf")?;
     contains(
         &h.refused("node-1", "kubeadm doctor")?,

@@ -1,30 +1,45 @@
 //! The volumes that removing a node leaves without a way to reach their data.
 
+use std::time::Duration;
+
+use anyhow::bail;
 use api::meta;
 use serde_json::Value;
 
 use super::VOLUMES;
 use crate::rest::{Api, each};
 
-/// Prints the PVs that only `node` can mount. `command` is the program that has `volumes move`.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checks the PVs that only `node` can mount, before it is removed. `command` is the program that has `volumes move`.
 ///
-/// A failure is only a warning, because a node may have to be removed while the API server is unwell.
-pub fn warn_of_stranded(api: anyhow::Result<Api>, node: &str, command: &str) {
+/// Fails if the kubelet is reachable, so that they can still be moved, unless the user chose to `abandon` them. Otherwise it
+/// only warns, also if the check fails, because a node may have to be removed while the API server is unavailable.
+pub fn check_stranded(api: anyhow::Result<Api>, node: &str, command: &str, abandon: bool) -> anyhow::Result<()> {
     let list = |api: Api| {
         let object = api.find(&format!("/api/v1/nodes/{node}"))?.unwrap_or_default();
         let hostname = meta::label(&object, "kubernetes.io/hostname").unwrap_or(node);
-        anyhow::Ok(Vec::from_iter(api.list(VOLUMES)?.iter().filter_map(|volume| describe(volume, node, hostname))))
+        let lines = Vec::from_iter(api.list(VOLUMES)?.iter().filter_map(|volume| describe(volume, node, hostname)));
+        // The Ready condition lags behind a reset, and is stale after a restore.
+        let is_reachable =
+            || api.with_timeout(PROBE_TIMEOUT).get(&format!("/api/v1/nodes/{node}/proxy/healthz")).is_ok();
+        anyhow::Ok((lines.join("\n  "), !lines.is_empty() && is_reachable()))
     };
+    let advice =
+        format!("To keep using those of the built-in StorageClasses, run `{command} volumes move --from-node {node}`");
     match api.and_then(list) {
-        Ok(lines) if lines.is_empty() => {}
-        Ok(lines) => eprintln!(
-            "warning: removing {node} strands these volumes; their data stays on its disk:\n  {}\nTo keep using those of \
-             the built-in StorageClasses, run `{command} volumes move --from-node {node}`. If the node is gone by then, \
-             first add it again under the same name.",
-            lines.join("\n  ")
+        Ok((volumes, _)) if volumes.is_empty() => {}
+        Ok((volumes, true)) if !abandon => bail!(
+            "{node} has the only copy of these volumes, so it was not removed:\n  {volumes}\n{advice} first. To remove \
+             the node without them, add --abandon-volumes"
+        ),
+        Ok((volumes, _)) => eprintln!(
+            "warning: removing {node} strands these volumes; their data stays on its disk:\n  {volumes}\n{advice} after \
+             adding the node again under the same name."
         ),
         Err(error) => eprintln!("warning: failed to list the volumes of {node}: {error:#}"),
     }
+    Ok(())
 }
 
 /// Returns a line for a PV that is pinned to the node, unless its data has been moved or is being deleted.

@@ -51,6 +51,9 @@ enum Command {
         /// Name of the node to remove
         #[arg(value_parser = node_name)]
         name: String,
+        /// Remove the node even if it is reachable and has the only copy of PersistentVolumes; their data stays on its disk
+        #[arg(long)]
+        abandon_volumes: bool,
         /// Print the steps without running them
         #[arg(long)]
         dry_run: bool,
@@ -351,10 +354,10 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Init(args) => args.run(),
         Command::Join(args) => args.run(),
         Command::Reset(args) => args.run(),
-        Command::RemoveNode { name, dry_run } => {
+        Command::RemoveNode { name, abandon_volumes, dry_run } => {
             let host = Host::control_plane()?;
             ensure!(name != host.name(), "cannot remove the local node with remove-node: run `kubeadm reset` instead");
-            host_setup::volumes::warn_of_stranded(host.api(), &name, "kubeadm");
+            host_setup::volumes::check_stranded(host.api(), &name, "kubeadm", abandon_volumes)?;
             Plan::default().then("remove-node", [Step::RemoveNode(name)]).run(&host, dry_run)
         }
         Command::ChangeAddress(args) => args.run(),

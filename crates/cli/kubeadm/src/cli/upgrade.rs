@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daemon::flags::BooleanArg as _;
 use features::Version;
-use host_setup::files;
+use host_setup::{files, rollback};
 use serde_json::Value;
 use version_move::{Move, Versions, choice};
 
@@ -37,6 +37,9 @@ pub enum Upgrade {
         #[arg(long, value_parser = ["preflight"])]
         skip_phases: Option<String>,
     },
+    /// Check that the older package in a directory can take over this node. Its `upgrade apply` runs this
+    #[command(hide = true)]
+    CheckDowngrade { package: PathBuf },
 }
 
 #[derive(Debug, Args)]
@@ -208,6 +211,9 @@ impl Upgrade {
                     (_, Some(stale)) => println!("Components still run {stale}. Run: kubeadm upgrade apply"),
                     _ if release.name == running && moving.is_some() => {}
                     _ if release.name == running => println!("This host is up to date."),
+                    _ if fleet::is_older_release(&release.name, &running) => {
+                        println!("The installed package is older. To downgrade, run: kubeadm upgrade apply")
+                    }
                     _ => println!("To apply the upgrade, run: kubeadm upgrade apply"),
                 }
                 if let Some([stored, _]) = versions {
@@ -229,6 +235,11 @@ impl Upgrade {
             Self::Apply(apply) => apply.run(&now, running, |all| all.apply),
             Self::Node(apply) => apply.run(&now, running, |all| all.node),
             Self::Rollback { dry_run, skip_phases } => roll_back(&now, running, dry_run, skip_phases.is_none()),
+            Self::CheckDowngrade { package } => {
+                version_move::check_rollback(&now, &package, true)?;
+                let stored = |api: &_| shared::after_take_back(api, None);
+                rollback::check(&package, now.name(), || now.api(), stored, || host_volumes::of(&now, None))
+            }
         }
     }
 }
@@ -259,10 +270,16 @@ impl Apply {
         skip_phases.extend(release::left().map(|_| "backup".to_owned()));
         let (before, after): (Vec<_>, Vec<_>) =
             skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
-        if !before.iter().any(|phase| phase == "preflight") {
-            crate::doctor::kernel::features(&new).context("preflight failed (--skip-phases=preflight skips it)")?;
-        }
         let release = Release::of(&new)?;
+        let is_downgrade = fleet::is_older_release(&release.name, &running);
+        if is_downgrade {
+            println!("[preflight] this is a downgrade from {running} to {}", release.name);
+        }
+        if !before.iter().any(|phase| phase == "preflight") {
+            let checked = if is_downgrade { rollback::check_downgrade(CURRENT, &release.from) } else { Ok(()) };
+            let checked = checked.and_then(|()| crate::doctor::kernel::features(&new));
+            checked.context("preflight failed (--skip-phases=preflight skips it)")?;
+        }
         let (name, moving) = (release.name.clone(), Move::plan(&new, versions)?);
         if let Some(report) = moving.as_ref().map(Move::check).transpose()?.flatten() {
             report.confirm(yes || force || options.force_upgrade || dry_run)?;
@@ -293,8 +310,8 @@ fn roll_back(now: &Host, running: String, dry_run: bool, has_preflight: bool) ->
     crate::lease_store::check_rollback(&old)?;
     // A rollback that has already switched releases must be able to finish.
     if has_preflight && running != name {
-        let stored = |api: &_| shared::after_take_back(api, &running);
-        host_setup::rollback::check(&dir, now.name(), || now.api(), stored, || host_volumes::of(now, None))?;
+        let stored = |api: &_| shared::after_take_back(api, Some(&running));
+        rollback::check(&dir, now.name(), || now.api(), stored, || host_volumes::of(now, None))?;
     }
     let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
     // The release that is left may be unreadable, which must not prevent the rollback.
