@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 use crate::null_collections::NullAsEmpty;
+use crate::yaml_scalars::{self, OddDecimal};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -80,7 +81,8 @@ pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
     // Stored configuration files may quote a number or a boolean.
     let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true };
-    serde_saphyr::from_str_with_options(text, options).map(|NullAsEmpty(value)| value)
+    serde_saphyr::from_str_with_options(&yaml_scalars::normalize(text, OddDecimal::Text), options)
+        .map(|NullAsEmpty(value)| value)
 }
 
 /// What [`yaml`] finds wrong, in the words of Go's decoder where clients look for them.

@@ -33,6 +33,7 @@ pub mod tls;
 pub mod tls_policy;
 pub mod trust;
 pub mod watch_file;
+pub mod yaml_scalars;
 pub mod z_pages;
 
 pub use telemetry::LogArgs;

@@ -2,8 +2,8 @@
 
 mod duplicate_keys;
 
+use daemon::yaml_scalars::{self, OddDecimal};
 use serde_json::Value;
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::body::MAX_BODY;
@@ -16,7 +16,7 @@ const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
     daemon::indentation::check(text)?;
-    let text = &with_texts_quoted(text);
+    let text = &yaml_scalars::normalize(text, OddDecimal::Float);
     let words = |error: Error| daemon::config::yaml_fault(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
         Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => (
@@ -60,30 +60,6 @@ fn first_document(text: &str) -> &str {
     &text[..length]
 }
 
-/// Quotes the plain words that are texts to Go and something else to our parser. Faults are left for that one to tell.
-fn with_texts_quoted(yaml: &str) -> String {
-    let (mut out, mut copied) = (String::with_capacity(yaml.len()), 0);
-    for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
-        if let Event::Scalar { value: word, style: ScalarStyle::Plain { .. }, tag: None, .. } = event
-            && let Some(at) = span.byte_range()
-            && is_text(&word)
-            && let Some(before) = yaml.get(copied..at.start)
-        {
-            out.extend([before, "'", &word, "'"]);
-            copied = at.end;
-        }
-    }
-    out + &yaml[copied..]
-}
-
-/// A number that is too large, such as the commit `123e456`, or a keyword in mixed case.
-fn is_text(word: &str) -> bool {
-    let is_keyword =
-        ["null", "true", "false", "yes", "no", "on", "off"].iter().any(|known| word.eq_ignore_ascii_case(known));
-    let is_mixed = || word.contains(char::is_lowercase) && word[1..].contains(char::is_uppercase);
-    is_keyword && is_mixed() || word.parse().is_ok_and(f64::is_infinite)
-}
-
 /// Aliases are bounded by what they come to, not by how many there are of one anchor.
 fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
     let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY };
@@ -123,7 +99,7 @@ mod tests {
 
     #[test]
     fn words_are_what_they_are_to_go() {
-        let (value, _) = read("\u{feff}[é, &a 123e456, *a, oN, On, ON, nULL, 1e2]".as_bytes()).expect("YAML");
-        assert_eq!(value, json!(["é", "123e456", "123e456", "oN", true, true, "nULL", 100]));
+        let (value, _) = read("\u{feff}[é, &a 123e456, *a, oN, On, ON, nULL, 1e2, 08]".as_bytes()).expect("YAML");
+        assert_eq!(value, json!(["é", "123e456", "123e456", "oN", true, true, "nULL", 100, 8]));
     }
 }
