@@ -2,7 +2,7 @@
 
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
-/// What becomes of a decimal number that is not a 64-bit integer, such as `08` or one with 20 digits.
+/// How to rewrite a decimal number that is not a 64-bit integer, such as `08` or one with 20 digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OddDecimal {
     /// As in Go, for a document without a type.

@@ -8,7 +8,7 @@ use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::body::MAX_BODY;
 
-/// Of a document with its aliases expanded. Each takes up to 300 bytes of memory.
+/// The most nodes in a document with its aliases expanded. Each takes up to 300 bytes of memory.
 const MAX_NODES: usize = 250_000;
 const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
 
