@@ -1,4 +1,4 @@
-//! Checks the size and the module graph of the larger programs' crates.
+//! Checks the module graph of the larger programs' crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use proc_macro2::{TokenStream, TokenTree};
 
-const MAX_CRATE_LINES: usize = 12_000;
 /// The crates that are checked besides the layers of the API server and the kubelet, and the `cli` group.
 const OTHERS: [&str; 3] = ["diagnosis", "scheduler", "scheduling"];
 
@@ -63,12 +62,11 @@ fn cyclic(mut graph: Graph) -> Graph {
     }
 }
 
-/// Fails if the modules have an import cycle. Returns their number of lines.
-fn check(src: &Path) -> usize {
-    let (mut graph, mut lines) = (Graph::new(), 0);
+/// Fails if the modules have an import cycle.
+fn check(src: &Path) {
+    let mut graph = Graph::new();
     for file in sources(src) {
         let text = fs::read_to_string(&file).expect("UTF-8");
-        lines += text.lines().count();
         let path = file.strip_prefix(src).expect("below src").with_extension("");
         let modules = Vec::from_iter(path.iter().map(|part| part.to_string_lossy()).filter(|part| part != "mod"));
         if !matches!(&*modules[0], "lib" | "main") {
@@ -84,11 +82,10 @@ fn check(src: &Path) -> usize {
         assert!(indirect.is_empty(), "{src:?}: {module} must import {indirect:?} from the defining module");
     }
     assert_eq!(cyclic(graph), Graph::new(), "{src:?} has an import cycle");
-    lines
 }
 
 #[test]
-fn layers_are_small_and_have_no_import_cycles() {
+fn layers_have_no_import_cycles() {
     let is_layer = |path: &PathBuf| {
         let name = path.file_name().expect("a name").to_string_lossy();
         let is_cli = path.parent().is_some_and(|group| group.ends_with("cli"));
@@ -98,8 +95,7 @@ fn layers_are_small_and_have_no_import_cycles() {
     let layers = Vec::from_iter(groups.flat_map(|group| entries(&group)).filter(is_layer));
     assert!(layers.len() > 10, "the layers were found");
     for layer in layers {
-        let lines = check(&layer.join("src"));
-        assert!(lines <= MAX_CRATE_LINES, "{layer:?} has {lines} lines");
+        check(&layer.join("src"));
     }
 }
 

@@ -1,6 +1,4 @@
 //! Code written against the crate before it was split into layers still runs.
-//!
-//! Checks that only need to compile are in `tests/released-api`.
 
 #![allow(deprecated)]
 
