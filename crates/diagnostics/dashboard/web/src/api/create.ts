@@ -1,11 +1,12 @@
+import { isStillCreated } from "../model/create";
 import { hasCode, toError } from "../model/errors";
 import { omit, textField, toJson, type Fields } from "../model/json";
 import { apiPath, type Resource } from "../model/resources";
 import { withQuery } from "../model/routes";
-import type { Ref } from "../model/types";
+import type { KubeObject, Ref } from "../model/types";
 import { pause } from "./connection";
 import { discover } from "./discovery";
-import { requestText } from "./http";
+import { request, requestText } from "./http";
 
 const CRD_WAIT_SECONDS = 10;
 
@@ -13,6 +14,8 @@ export interface CreateResult {
   /** Identifies the manifest, so that a retry skips what has been created. */
   key: string;
   ref: Ref;
+  /** Set if this attempt or an earlier one created the object. */
+  uid?: string;
   outcome: "Created" | "Valid" | "Not checked" | "Failed";
   message: string;
 }
@@ -26,8 +29,21 @@ async function createOne(
   const path = withQuery(apiPath(resource, ref.namespace), { fieldValidation: "Strict", dryRun: dryRun && "All" });
   const body = { ...manifest, metadata: omit(manifest.metadata, ["resourceVersion"]) };
   const { text, warnings } = await requestText(path, { method: "POST", body });
-  const name = textField(JSON.parse(text), "metadata", "name");
-  return { ref: { ...ref, name }, outcome: dryRun ? "Valid" : "Created", message: warnings.join("\n") };
+  const { name, uid } = (JSON.parse(text) as Partial<KubeObject>).metadata ?? {};
+  const result = { ref: { ...ref, name: name ?? "" }, message: warnings.join("\n") };
+  return dryRun ? { ...result, outcome: "Valid" } : { ...result, uid, outcome: "Created" };
+}
+
+/** Checks an object that an earlier attempt created. Returns undefined if it has been deleted since. */
+async function recheck(resource: Resource, earlier: CreateResult): Promise<CreateResult | undefined> {
+  const { ref, uid = "" } = earlier;
+  try {
+    const live = await request(apiPath(resource, ref.namespace, ref.name));
+    if (isStillCreated(uid, live)) return { ...earlier, outcome: "Created", message: "By an earlier attempt." };
+  } catch (error) {
+    const message = `An earlier attempt created it, but it cannot be read: ${toError(error).message}`;
+    if (!hasCode(error, 404)) return { ...earlier, outcome: "Not checked", message };
+  }
 }
 
 /** Creates the objects in order and continues after a failure, like kubectl create. */
@@ -47,6 +63,9 @@ export async function createAll(
       name: textField(manifest, "metadata", "name"),
     };
     const key = toJson([ref.namespace, manifest]);
+    const previous = earlier.find(
+      (result) => result.key === key && result.uid && !results.some(({ uid }) => uid === result.uid),
+    );
     const accepted = manifests.filter((_, index) => results[index] && results[index].outcome !== "Failed");
     const newKind = accepted.some((other) => textField(other, "spec", "names", "kind") === ref.kind);
     const newNamespace = accepted.some(
@@ -60,15 +79,13 @@ export async function createAll(
       }
       const resource = served();
       if (!resource) throw new Error(`The cluster does not serve kind ${ref.kind} in ${ref.apiVersion}.`);
-      const done = earlier.find(
-        (result) => result.key === key && result.outcome === "Created" && !results.includes(result),
-      );
+      const done = previous && (await recheck(resource, previous));
       results.push(done ?? { key, ...(await createOne(resource, manifest, ref, dryRun)) });
     } catch (error) {
       if (dryRun && ((newKind && !served()) || (newNamespace && hasCode(error, 404)))) {
         results.push({ key, ref, outcome: "Not checked", message: "Its namespace or CRD must be created first." });
       } else {
-        results.push({ key, ref, outcome: "Failed", message: toError(error).message });
+        results.push({ key, ref, ...previous, outcome: "Failed", message: toError(error).message });
       }
     }
   }

@@ -47,7 +47,7 @@ export function Loading() {
 }
 
 /** Replaces an expired token without discarding unsaved edits. */
-function SignInAgain() {
+export function SignInAgain() {
   const { authenticated, mode } = session.get();
   return (
     authenticated && mode === "token" && <Button onClick={() => signOut().catch(checkSession)}>Sign in again</Button>

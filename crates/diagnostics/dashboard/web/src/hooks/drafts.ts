@@ -1,22 +1,15 @@
 import { load, save } from "../api/storage";
 import { Store } from "../api/store";
+import { appended, mayBeSecret, type Draft } from "../model/drafts";
 import { useStore } from "./store";
-
-export interface Draft {
-  /** The YAML that the edit started from. */
-  base: string;
-  text: string;
-}
 
 export const CREATE_DRAFT = "/create";
 
 /** Unsaved edits by page. They outlive navigation, an expired session and, except for Secrets, a reload. */
 export const drafts = new Store(JSON.parse(load("drafts", "sessionStorage") || "{}") as Record<string, Draft>);
 
-const maybeSecret = ({ base, text }: Draft) => /\bSecret\b|\bstringData\b/.test(`${base}\n${text}`);
-
 drafts.subscribe(() => {
-  const storable = Object.entries(drafts.get()).filter(([, draft]) => !maybeSecret(draft));
+  const storable = Object.entries(drafts.get()).filter(([, draft]) => !mayBeSecret(draft));
   save("drafts", JSON.stringify(Object.fromEntries(storable)), "sessionStorage");
 });
 
@@ -30,9 +23,13 @@ export function setDraft(route: string, draft?: Draft) {
 }
 
 /** Adds a document to the Create page, after anything already typed there. */
-export function appendToCreateDraft(text: string) {
-  const existing = drafts.get()[CREATE_DRAFT]?.text ?? "";
-  setDraft(CREATE_DRAFT, { base: "", text: existing.trim() ? `${existing.replace(/\n$/, "")}\n---\n${text}` : text });
+export function appendToCreateDraft(text: string, namespace: string) {
+  setDraft(CREATE_DRAFT, appended(drafts.get()[CREATE_DRAFT], text, namespace));
+}
+
+export function setCreateNamespace(namespace: string) {
+  const draft = drafts.get()[CREATE_DRAFT];
+  if (draft) setDraft(CREATE_DRAFT, { ...draft, namespace });
 }
 
 export const useDraft = (route: string): Draft | undefined => useStore(drafts)[route];

@@ -51,7 +51,7 @@ export function RestoreButton({
       const live = exists ? await readExact(path) : undefined;
       const text = toYaml(restorable(version.object, live));
       if (live) setDraft(route, { base: toYaml(editable(live)), text });
-      else appendToCreateDraft(text);
+      else appendToCreateDraft(text, namespace);
       navigate(exists ? withQuery(route, { tab: "yaml" }) : withQuery(CREATE_DRAFT, { ns: namespace }));
     },
     onError: (error) => toast(error.message),

@@ -64,7 +64,8 @@ export default function ObjectPage({
 
   function content() {
     if (loading) return <Loading />;
-    if (!object && draft && tab === "YAML") return <OrphanedDraft route={address.route} draft={draft} error={error} />;
+    if (!object && draft && tab === "YAML")
+      return <OrphanedDraft route={address.route} namespace={namespace} draft={draft} error={error} />;
     if (!object && error) return <Failure error={error} />;
     if (tab === "History") return <HistoryTab {...address} object={object} />;
     if (!object)

@@ -1,6 +1,6 @@
 import { useMutation, useQueryClient } from "@tanstack/react-query";
 import { Upload } from "lucide-react";
-import { useRef, useState } from "react";
+import { useEffect, useRef, useState } from "react";
 import { createAll, type CreateResult } from "../api/create";
 import { session } from "../api/session";
 import { Badge } from "../components/Badge";
@@ -12,19 +12,19 @@ import { ErrorNotice, Notice } from "../components/states";
 import { useCanCreate } from "../hooks/access";
 import { appendToCreateDraft, CREATE_DRAFT, drafts, setDraft, useDraft } from "../hooks/drafts";
 import { useStore } from "../hooks/store";
-import { useNamespace } from "../hooks/url";
+import { setParam, useNamespace } from "../hooks/url";
 import { MAX_INPUT_SIZE, parseManifests, TOO_LARGE } from "../model/yaml";
 
 const TONES = { Created: "ok", Valid: "ok", "Not checked": "neutral", Failed: "error" } as const;
 
-async function openFile(file: File) {
+async function openFile(file: File, namespace: string) {
   if (file.size === 0) throw new Error(`${file.name} is empty.`);
   if (file.size > MAX_INPUT_SIZE) throw new Error(TOO_LARGE);
   const bytes = new Uint8Array(await file.arrayBuffer());
   // Windows PowerShell writes UTF-16 with a byte order mark.
   const encoding = bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8";
   try {
-    appendToCreateDraft(new TextDecoder(encoding, { fatal: true }).decode(bytes));
+    appendToCreateDraft(new TextDecoder(encoding, { fatal: true }).decode(bytes), namespace);
   } catch {
     throw new Error(`${file.name} is not UTF-8 or UTF-16 text.`);
   }
@@ -53,12 +53,18 @@ function Results({ results }: { results: CreateResult[] }) {
 export default function CreatePage() {
   const queries = useQueryClient();
   const own = useStore(session).namespace;
-  const namespace = useNamespace() || own || "default";
+  const selected = useNamespace() || own || "default";
+  const draft = useDraft(CREATE_DRAFT);
+  // A draft keeps its namespace until the user picks another on this page. The top bar follows it.
+  const namespace = draft?.namespace || selected;
+  useEffect(() => {
+    if (namespace !== selected) setParam("ns", namespace);
+  }, [namespace, selected]);
   const allowed = useCanCreate(namespace);
-  const text = useDraft(CREATE_DRAFT)?.text ?? "";
+  const text = draft?.text ?? "";
   const fileInput = useRef<HTMLInputElement>(null);
   const [partial, setPartial] = useState<CreateResult[]>([]);
-  const open = useMutation({ mutationFn: openFile });
+  const open = useMutation({ mutationFn: (file: File) => openFile(file, namespace) });
   const create = useMutation({
     mutationFn: async ({ dryRun }: { dryRun: boolean }) => {
       open.reset();
@@ -111,7 +117,7 @@ export default function CreatePage() {
       )}
       <ErrorNotice error={open.error ?? create.error} />
       {create.data && open.isIdle && <Results results={create.data} />}
-      <Editor value={text} onChange={(text) => setDraft(CREATE_DRAFT, { base: "", text })} />
+      <Editor value={text} onChange={(text) => setDraft(CREATE_DRAFT, { base: "", text, namespace })} />
     </>
   );
 }

@@ -3,6 +3,7 @@ import { navigate } from "wouter/use-browser-location";
 import { session } from "../api/session";
 import { save } from "../api/storage";
 import { Picker } from "../components/Picker";
+import { setCreateNamespace } from "../hooks/drafts";
 import { useRows } from "../hooks/lists";
 import { setParam, useNamespace } from "../hooks/url";
 import { BUILT_IN, segment } from "../model/resources";
@@ -19,6 +20,7 @@ export function NamespacePicker({ restricted, onClose }: { restricted: boolean; 
   function choose(ns: string) {
     if (restricted) save("namespace", ns);
     const route = parseRoute(location.pathname);
+    if (route.page === "create" && ns) setCreateNamespace(ns);
     if (route.page === "object") navigate(withQuery(`/r/${segment(route.resource)}`, { ns }));
     else setParam("ns", ns, false);
   }
