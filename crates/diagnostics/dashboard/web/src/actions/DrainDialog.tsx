@@ -1,12 +1,13 @@
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { useEffect, useState } from "react";
-import { drain } from "../api/drain";
+import { drain, findLocalPvcs } from "../api/drain";
 import { Badge } from "../components/Badge";
 import { ConfirmDialog } from "../components/ConfirmDialog";
 import { Checkbox } from "../components/inputs";
 import { SimpleTable } from "../components/layout";
 import { ErrorNotice, Loading, Notice } from "../components/states";
 import { usePods } from "../hooks/lists";
-import { planDrain, type DrainStep } from "../model/drain";
+import { drainSummary, evicts, planDrain, pvcsOf, type DrainStep } from "../model/drain";
 import { count } from "../model/quantity";
 import { sortBy } from "../model/table";
 import { keyOf } from "../model/watch";
@@ -14,12 +15,16 @@ import type { ActionProps } from "../object/props";
 
 const BADGES = {
   blocked: { tone: "error", label: "Blocked" },
+  stop: { tone: "warning", label: "Stop" },
   evict: { tone: "ok", label: "Evict" },
   skip: { tone: "neutral", label: "Skip" },
 } as const;
 
-function Step({ step: { pod, action, reason }, refusal }: { step: DrainStep; refusal?: string }) {
-  const progress = action === "evict" && (pod.metadata.deletionTimestamp ? "Terminating" : refusal && "Waiting");
+const ORDER = Object.keys(BADGES);
+
+function Step({ step, refusal }: { step: DrainStep; refusal?: string }) {
+  const { pod, action, reason } = step;
+  const progress = evicts(step) && (pod.metadata.deletionTimestamp ? "Terminating" : refusal && "Waiting");
   return (
     <tr>
       <td>{keyOf(pod)}</td>
@@ -32,19 +37,29 @@ function Step({ step: { pod, action, reason }, refusal }: { step: DrainStep; ref
 export function DrainDialog({ object, onClose }: ActionProps) {
   const { name } = object.metadata;
   const { items, phase, error } = usePods(object);
-  const [options, setOptions] = useState({ unmanaged: false, emptyDir: false });
+  const [options, setOptions] = useState({ unmanaged: false, emptyDir: false, localVolumes: false });
   const [refusals, setRefusals] = useState<Record<string, string>>({});
   const [running, setRunning] = useState<AbortController>();
   useEffect(() => () => running?.abort(), [running]);
-  const plan = sortBy(planDrain(items, options), ({ action }) => action);
-  const blocked = phase === "loading" || phase === "failed" || plan.some(({ action }) => action === "blocked");
+  const local = useQuery({
+    queryKey: ["local-pvcs", name, items.flatMap(pvcsOf)],
+    queryFn: ({ signal }) => findLocalPvcs(name, items, signal),
+    enabled: phase !== "loading" && !running,
+    placeholderData: keepPreviousData,
+    gcTime: 0,
+  });
+  const plan = sortBy(local.data ? planDrain(items, options, local.data) : [], ({ action }) => ORDER.indexOf(action));
+  const blocked = !local.data || phase === "failed" || plan.some(({ action }) => action === "blocked");
 
   function start() {
     const controller = new AbortController();
     setRunning(controller);
     return drain(name, options, controller.signal, (pod, refusal) =>
       setRefusals((old) => ({ ...old, [keyOf(pod)]: refusal })),
-    ).finally(() => setRunning(undefined));
+    ).finally(() => {
+      setRunning(undefined);
+      setRefusals({});
+    });
   }
 
   return (
@@ -53,15 +68,15 @@ export function DrainDialog({ object, onClose }: ActionProps) {
       wide
       danger
       confirm="Drain"
-      done={`Drained ${name}`}
+      done={(steps: DrainStep[]) => drainSummary(name, steps)}
       disabled={blocked}
       action={start}
       onClose={onClose}
     >
       {running ? (
         <Notice tone="warning">
-          Draining: {count(plan.filter(({ action }) => action === "evict").length, "pod")} left. Closing this dialog
-          stops the drain and leaves the node cordoned.
+          Draining: {count(plan.filter(evicts).length, "pod")} left. Closing this dialog stops the drain and leaves the
+          node cordoned.
         </Notice>
       ) : (
         <>
@@ -77,11 +92,16 @@ export function DrainDialog({ object, onClose }: ActionProps) {
               value={options.emptyDir}
               onChange={(emptyDir) => setOptions({ ...options, emptyDir })}
             />
+            <Checkbox
+              label="Stop pods with local volumes"
+              value={options.localVolumes}
+              onChange={(localVolumes) => setOptions({ ...options, localVolumes })}
+            />
           </div>
         </>
       )}
-      <ErrorNotice error={error} />
-      {phase === "loading" && <Loading />}
+      <ErrorNotice error={error ?? local.error} />
+      {local.isPending && <Loading />}
       {plan.length > 0 && (
         <div className="card">
           <SimpleTable headings={["Pod", "Plan", "Details"]}>

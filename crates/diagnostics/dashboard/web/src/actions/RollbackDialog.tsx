@@ -6,11 +6,11 @@ import { Badge } from "../components/Badge";
 import { ConfirmDialog } from "../components/ConfirmDialog";
 import { Diff } from "../components/Diff";
 import { Card } from "../components/layout";
-import { Empty, Failure, Loading } from "../components/states";
+import { Empty, Failure, Loading, Notice } from "../components/states";
 import { podScope, useObjects } from "../hooks/lists";
 import { field } from "../model/json";
 import { BUILT_IN } from "../model/resources";
-import { revisionsOf, rollbackPatch } from "../model/rollback";
+import { revisionsOf, rollbackPatch, rollbackTarget } from "../model/rollback";
 import { toYaml } from "../model/yaml";
 import type { ActionProps } from "../object/props";
 
@@ -21,8 +21,10 @@ export default function RollbackDialog({ object, path, onClose }: ActionProps) {
     podScope(object),
   );
   const revisions = revisionsOf(object, items);
-  const [chosen, setChosen] = useState<number>();
-  const target = revisions.find(({ number }) => number === chosen) ?? revisions[1];
+  const [chosen, setChosen] = useState<string>();
+  // The default is chosen once, so that a new revision does not move the selection.
+  if (!chosen && phase !== "loading" && revisions[1]?.uid) setChosen(revisions[1].uid);
+  const target = rollbackTarget(revisions, chosen);
   const placeholder = error ? (
     <Failure error={error} />
   ) : phase === "loading" ? (
@@ -40,19 +42,19 @@ export default function RollbackDialog({ object, path, onClose }: ActionProps) {
       action={() => target && patch(path, rollbackPatch(object, target), "strategic-merge")}
       onClose={onClose}
     >
-      {!target ? (
+      {!chosen ? (
         placeholder
       ) : (
         <>
           <div className="card divided" role="radiogroup" aria-label="Revision">
-            {revisions.map(({ number, template, cause, created }, index) => (
-              <label key={number} className="choice padded">
+            {revisions.map(({ uid, number, template, cause, created }, index) => (
+              <label key={uid} className="choice padded">
                 <input
                   type="radio"
                   name="revision"
                   disabled={index === 0}
-                  checked={number === target.number}
-                  onChange={() => setChosen(number)}
+                  checked={uid === target?.uid}
+                  onChange={() => setChosen(uid)}
                 />
                 <strong>Revision {number}</strong>
                 <span className="grow truncate muted">
@@ -63,9 +65,13 @@ export default function RollbackDialog({ object, path, onClose }: ActionProps) {
               </label>
             ))}
           </div>
-          <Card title="Changes to the pod template">
-            <Diff before={toYaml(field(object, "spec", "template"))} after={toYaml(target.template)} />
-          </Card>
+          {target ? (
+            <Card title="Changes to the pod template">
+              <Diff before={toYaml(field(object, "spec", "template"))} after={toYaml(target.template)} />
+            </Card>
+          ) : (
+            <Notice tone="warning">The selected revision has become the current one, or was deleted.</Notice>
+          )}
         </>
       )}
     </ConfirmDialog>

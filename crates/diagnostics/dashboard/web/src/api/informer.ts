@@ -1,4 +1,4 @@
-import { hasCode, isUnreachable, toError } from "../model/errors";
+import { hasCode, isUnreachable, toError, TOLERATED_ERRORS } from "../model/errors";
 import { textField } from "../model/json";
 import { withQuery, type Params } from "../model/routes";
 import type { KubeObject } from "../model/types";
@@ -17,8 +17,6 @@ const REWATCH_DELAY_MS = 500;
 const RECONNECT_DELAY_MS = 2000;
 const POLL_INTERVAL_MS = 10_000;
 const MAX_BACKOFF_MS = 30_000;
-/** A restarting API server can reject valid requests briefly, so loaded items outlast this many errors. */
-const TOLERATED_ERRORS = 3;
 
 export interface Snapshot<T> {
   items: T[];

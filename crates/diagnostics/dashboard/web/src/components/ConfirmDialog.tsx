@@ -4,18 +4,21 @@ import { Dialog, type DialogProps } from "./Dialog";
 import { ErrorNotice } from "./states";
 import { toast } from "./Toast";
 
-interface Props extends DialogProps {
+interface Props<T> extends DialogProps {
   confirm: string;
   /** The notification after success. */
-  done: string;
-  action: () => unknown;
+  done: string | ((result: T) => string);
+  action: () => T | Promise<T>;
   danger?: boolean;
   disabled?: boolean;
 }
 
 /** Runs an action after confirmation. It stays open with the error if the action fails. */
-export function ConfirmDialog({ confirm, done, action, danger, disabled, children, ...dialog }: Props) {
-  const { mutate, error, isPending } = useMutation({ mutationFn: async () => action(), onSuccess: () => toast(done) });
+export function ConfirmDialog<T>({ confirm, done, action, danger, disabled, children, ...dialog }: Props<T>) {
+  const { mutate, error, isPending } = useMutation({
+    mutationFn: async (): Promise<T> => action(),
+    onSuccess: (result) => toast(typeof done === "string" ? done : done(result)),
+  });
   return (
     <Dialog {...dialog}>
       <form
@@ -24,10 +27,13 @@ export function ConfirmDialog({ confirm, done, action, danger, disabled, childre
           mutate(undefined, { onSuccess: dialog.onClose });
         }}
       >
-        <div className="dialog-body">
-          {children}
-          <ErrorNotice error={error} />
-        </div>
+        <div className="dialog-body">{children}</div>
+        {/* It is outside the body, so that a long body cannot scroll it out of view. */}
+        {error && (
+          <div className="dialog-body">
+            <ErrorNotice error={error} />
+          </div>
+        )}
         <footer>
           <Button data-autofocus onClick={dialog.onClose}>
             Cancel

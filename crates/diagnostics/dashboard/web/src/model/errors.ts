@@ -1,5 +1,8 @@
 import { textField } from "./json.ts";
 
+/** A restarting API server can reject valid requests briefly, so lists and drains outlast this many errors. */
+export const TOLERATED_ERRORS = 3;
+
 /** A failed request. The code is the HTTP status, or 0 if kube-dashboard did not answer. */
 export class ApiError extends Error {
   readonly code;

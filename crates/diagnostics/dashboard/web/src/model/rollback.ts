@@ -7,6 +7,8 @@ import type { ControllerRevision, KubeObject, Workload } from "./types.ts";
 const CHANGE_CAUSE = "kubernetes.io/change-cause";
 
 export interface Revision {
+  /** Identifies the revision. Its number changes when someone rolls back to it. */
+  uid?: string;
   number: number;
   created?: string;
   cause?: string;
@@ -14,12 +16,13 @@ export interface Revision {
 }
 
 function toRevision(object: KubeObject): Revision {
-  const { annotations, creationTimestamp } = object.metadata;
+  const { annotations, creationTimestamp, uid } = object.metadata;
   const { revision, data } = object as ControllerRevision;
   const template: PodTemplateSpec = omit(field(data ?? object, "spec", "template"), ["$patch"]);
   const labels = { ...template.metadata?.labels };
   if (!data) delete labels["pod-template-hash"];
   return {
+    uid,
     number: data ? revision : Number(annotations?.["deployment.kubernetes.io/revision"]),
     created: creationTimestamp,
     cause: annotations?.[CHANGE_CAUSE],
@@ -36,6 +39,10 @@ export function revisionsOf(workload: KubeObject, candidates: KubeObject[]): Rev
     true,
   );
 }
+
+/** Returns the chosen revision, unless it has been deleted or has become the current one. */
+export const rollbackTarget = (revisions: Revision[], chosen?: string) =>
+  revisions.slice(1).find(({ uid }) => uid === chosen);
 
 /** Builds a strategic merge patch that replaces the pod template. It fails if the workload was recreated. */
 export function rollbackPatch(workload: Workload, revision: Revision) {

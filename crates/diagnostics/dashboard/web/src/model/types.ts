@@ -1,4 +1,5 @@
 import type * as apps from "kubernetes-types/apps/v1.js";
+import type * as autoscaling from "kubernetes-types/autoscaling/v2.js";
 import type * as batch from "kubernetes-types/batch/v1.js";
 import type * as core from "kubernetes-types/core/v1.js";
 import type { ObjectMeta } from "kubernetes-types/meta/v1.js";
@@ -31,6 +32,7 @@ export interface Workload extends KubeObject {
   status?: apps.DeploymentStatus;
 }
 
+export type Autoscaler = KubeObject & autoscaling.HorizontalPodAutoscaler;
 export type ControllerRevision = KubeObject & apps.ControllerRevision;
 export type CronJob = KubeObject & batch.CronJob;
 export type DaemonSet = KubeObject & apps.DaemonSet;
@@ -39,6 +41,7 @@ export type Job = KubeObject & batch.Job;
 export type KubeEvent = KubeObject & core.Event;
 export type KubeNode = KubeObject & core.Node;
 export type Pod = KubeObject & core.Pod;
+export type Pv = KubeObject & core.PersistentVolume;
 export type Pvc = KubeObject & core.PersistentVolumeClaim;
 export type Service = KubeObject & core.Service;
 
