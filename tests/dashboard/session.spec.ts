@@ -1,7 +1,7 @@
 import { expect } from "@playwright/test";
 import { kubectl, run } from "./cluster";
 import { test } from "./fixtures";
-import { forbidReload, row } from "./page";
+import { forbidReload, row, screenshot } from "./page";
 
 test("a link works once, and its session serves reloads and new tabs", async ({
   page,
@@ -36,11 +36,18 @@ test("a link works once, and its session serves reloads and new tabs", async ({
   expect((await context.request.get("/api/v1/secrets")).status()).toBe(401);
 });
 
-test("the page recovers from an API server restart", async ({ page, link, namespace, expectedFailures }) => {
+test("the page recovers from a hung and a restarted API server", async ({
+  page,
+  link,
+  namespace,
+  expectedFailures,
+}) => {
   await kubectl(`create configmap before -n ${namespace}`);
+  await page.clock.install();
   await page.goto(await link(`/r/configmaps?ns=${namespace}`));
   const checkNoReload = await forbidReload(page);
-  await expect(page.getByText("Live", { exact: true })).toBeVisible();
+  const live = page.getByText("Live", { exact: true });
+  await expect(live).toBeVisible();
 
   expectedFailures.push(/^(403|429|502|503) \/(api|version)/);
   const status = JSON.parse(await run("coxswain", ["status", "-o=json"])) as {
@@ -49,6 +56,19 @@ test("the page recovers from an API server restart", async ({ page, link, namesp
   const server = status.components.find(({ name }) => name === "kube-apiserver");
   if (!server?.pid) throw new Error("kube-apiserver is not running");
   const banner = page.getByText("Disconnected from the API server");
+  process.kill(server.pid, "SIGSTOP");
+  try {
+    // The next heartbeat, and then its timeout.
+    await page.clock.fastForward(5000);
+    await page.clock.fastForward(10_000);
+    await expect(banner).toBeVisible();
+    await expect(live).toBeHidden();
+    await screenshot(page, "hung");
+  } finally {
+    process.kill(server.pid, "SIGCONT");
+  }
+  await expect(live).toBeVisible();
+
   process.kill(server.pid, "SIGKILL");
   try {
     await expect(banner).toBeVisible();

@@ -1,6 +1,6 @@
 import { QueryClient, QueryClientProvider } from "@tanstack/react-query";
 import { createRoot } from "react-dom/client";
-import { connection } from "./api/connection";
+import { connection, startHeartbeat } from "./api/connection";
 import { session, startSession } from "./api/session";
 import { useStore } from "./hooks/store";
 import { DraftGuard } from "./shell/DraftGuard";
@@ -27,6 +27,7 @@ session.subscribe(() => session.get().authenticated || queries.removeQueries());
 addEventListener("hashchange", () => void startSession());
 addEventListener("storage", ({ key }) => key === "coxswain.session" && void startSession());
 void startSession();
+startHeartbeat();
 
 function App() {
   const { authenticated } = useStore(session);

@@ -3,6 +3,7 @@ import { authorization, checkSession, session } from "./session";
 import { Store } from "./store";
 
 const PROBE_INTERVAL_MS = 1000;
+const HEARTBEAT_INTERVAL_MS = 5000;
 const PROBE_TIMEOUT_MS = 10_000;
 
 export const connection = new Store<"connected" | "api-down" | "dashboard-down">("connected");
@@ -44,6 +45,11 @@ async function probe() {
   }
   probing = false;
   connection.set("connected");
+}
+
+/** Probes while the page is visible. A hung server fails no request, and its watches look like quiet ones. */
+export function startHeartbeat() {
+  setInterval(() => probing || document.hidden || void probe(), HEARTBEAT_INTERVAL_MS);
 }
 
 /** Updates the connection and session state after a failure, and returns the error. */

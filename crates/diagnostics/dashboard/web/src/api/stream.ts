@@ -45,7 +45,9 @@ export function streamLines(
     let errorBody = "";
 
     const abort = () => finish();
+    const unsubscribe = connection.subscribe(() => finish(lost));
     function finish(error?: Error) {
+      unsubscribe();
       signal.removeEventListener("abort", abort);
       closeSocket(socket);
       if (error) reject(error);
