@@ -4,7 +4,19 @@ import { connect } from "node:tls";
 import { expect } from "@playwright/test";
 import { app, create, Daemon, field, kubectl, MARKUP, run, serverFlags } from "./cluster";
 import { test } from "./fixtures";
-import { act, button, card, editor, navigate, openTab, row, scanUntil, screenshot, sessionHeaders } from "./page";
+import {
+  act,
+  button,
+  card,
+  editor,
+  navigate,
+  openTab,
+  replaceLine,
+  row,
+  scanUntil,
+  screenshot,
+  sessionHeaders,
+} from "./page";
 
 const PORT = 8090;
 let daemon: Daemon;
@@ -129,8 +141,8 @@ test("the scan and the timeline show one namespace and nothing of another", asyn
     [other, "classified"],
   ] as const) {
     await kubectl(`create configmap ${name} -n ${ns} --from-literal=colour=red`);
-    await kubectl(`patch configmap ${name} -n ${ns} -p`, JSON.stringify({ data: { colour: MARKUP } }));
-    await kubectl(`delete configmap ${name} -n ${ns}`);
+    await kubectl(`patch configmap ${name} -n ${ns} -p`, JSON.stringify({ data: { colour: `${MARKUP}\nblue` } }));
+    await kubectl(`delete configmap ${name} -n ${ns} --cascade=foreground`);
     await create(ns, `${app(1)}        envFrom: [{configMapRef: {name: ${name}}}]`);
   }
   await kubectl(`create secret generic classified -n ${namespace}`);
@@ -165,8 +177,13 @@ test("the scan and the timeline show one namespace and nothing of another", asyn
 
   await test.step("the timeline has changes and their users, and controllers on request", async () => {
     await navigate(page, "Timeline");
-    await expect(row(page, "ConfigMap/settings")).toHaveText([/Deleted.*admin/, /Updated/, /Created/]);
-    await expect(row(page, "data.colour").getByRole("insertion")).toContainText(MARKUP);
+    await expect(row(page, "ConfigMap/settings")).toHaveText([
+      /Deleted.*admin/,
+      /Terminating.*admin/,
+      /Updated/,
+      /Created/,
+    ]);
+    expect(await row(page, "data.colour").getByRole("insertion").innerText()).toBe(`${MARKUP}\nblue`);
     await expect(row(page, "system:kube-scheduler")).toHaveCount(0);
     await screenshot(page, "timeline");
     await page.getByLabel("Include controllers").check();
@@ -214,6 +231,21 @@ test("unsaved edits outlive a session only for their author", async ({ page, nam
   await expect(editor(page)).toContainText("private: text");
   await signIn("other");
   await expect(editor(page)).not.toContainText("private: text");
+
+  await test.step("the editor offers to sign in again once the token is rejected", async () => {
+    await kubectl(`create configmap settings -n ${namespace} --from-literal=mine=old`);
+    await page.goto(`/r/configmaps/${namespace}/settings?tab=yaml`);
+    await replaceLine(page, "mine: old", "mine: new");
+    // A real token lives for at least ten minutes.
+    await page.route("**/api/v1/**", (route) => route.fulfill({ status: 401 }));
+    await page.reload();
+    await expect(page.getByText("Your edits are kept")).toBeVisible();
+    await button(page, "Sign in again").click();
+    await page.unrouteAll();
+    await page.getByLabel("Bearer token").fill(await kubectl(`create token other -n ${namespace}`));
+    await button(page, "Sign in").click();
+    await expect(editor(page)).toContainText("mine: new");
+  });
 });
 
 test("health, metrics, Host check and certificate reload", async ({ request }) => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LogCursor, MAX_LOG_LINES, mergeLines, printable } from "../src/model/logs.ts";
+import { LogCursor, MAX_LOG_LINES, mergeLines, printable, printableLines } from "../src/model/logs.ts";
 
 test("a resumed log has no repeated or lost lines, wherever it was interrupted", () => {
   // stdout and stderr are stamped separately, so times can step back.
@@ -22,6 +22,10 @@ test("times are converted to UTC", () => {
 
 test("colours are removed and control characters are shown", () => {
   assert.equal(printable("\x1b[1;31m<b>\x1b[0m\t\x07\u202e\r"), "<b>\t\\u{7}\\u{202e}");
+});
+
+test("a value keeps its line breaks", () => {
+  assert.equal(printableLines("a\nb\r\n\x07\n"), "a\nb\\r\n\\u{7}↵");
 });
 
 test("the buffer drops the oldest lines", () => {

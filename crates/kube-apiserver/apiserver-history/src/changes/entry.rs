@@ -1,5 +1,7 @@
 //! Turns the records of one change into an entry of the timeline.
 
+use std::collections::BTreeMap;
+
 use api::meta;
 use apiserver_model::catalog::Kind;
 use bytes::Bytes;
@@ -24,13 +26,47 @@ pub struct StoredChange<'a> {
     before: Option<Bytes>,
     after: Option<Bytes>,
     deleted: Option<Bytes>,
+    /// Known even if the object was not kept.
+    is_deletion: bool,
+}
+
+/// Returns the entries of `changes`, which must be newest first, with their revisions.
+///
+/// A controller finishes a deletion that waits for dependents, a finalizer or a grace period. If that write is hidden,
+/// the deletion gets an entry of the user who requested it. Such entries are out of order.
+pub fn entries<'a>(
+    changes: impl Iterator<Item = &'a StoredChange<'a>>,
+    shows_controllers: bool,
+) -> impl Iterator<Item = (u64, Value)> {
+    let mut hidden_deletions = BTreeMap::new();
+    changes.flat_map(move |change| {
+        let object = (change.kind.storage_path.as_str(), change.namespace, change.name.as_str());
+        let entry = change.entry(shows_controllers);
+        let completion = match &entry {
+            None if change.is_deletion => {
+                hidden_deletions.insert(object, change);
+                None
+            }
+            Some(entry) if entry["operation"] != "Updated" => {
+                hidden_deletions.remove(&object).and_then(|deletion| deletion.completion_of(entry))
+            }
+            _ => None,
+        };
+        completion.into_iter().chain(entry.map(|entry| (change.revision, entry)))
+    })
 }
 
 impl<'a> StoredChange<'a> {
     /// Creates the change that `record` belongs to, without adding the record.
     pub fn new(kind: &'a Kind, namespace: &'a str, record: &Record<'_>) -> Self {
         let (name, revision, time) = (record.name.to_owned(), record.revision, record.time);
-        Self { kind, namespace, name, revision, time, author: None, before: None, after: None, deleted: None }
+        let (author, before, after, deleted) = (None, None, None, None);
+        Self { kind, namespace, name, revision, time, author, before, after, deleted, is_deletion: false }
+    }
+
+    /// Notes what a record does, without keeping its body.
+    pub fn note(&mut self, record: &Record<'_>) {
+        self.is_deletion |= record.role == Role::BeforeDeletion;
     }
 
     pub fn add(&mut self, record: Record<'_>) {
@@ -46,8 +82,17 @@ impl<'a> StoredChange<'a> {
         self.author.as_ref().is_some_and(|author| author::is_component(&author.user))
     }
 
+    /// Returns the entry of this deletion, if `request` started it.
+    fn completion_of(&self, request: &Value) -> Option<(u64, Value)> {
+        let mut entry = (request["operation"] == "Terminating").then(|| request.clone())?;
+        entry["operation"] = "Deleted".into();
+        entry["time"] = meta::format_time(Timestamp::from_second(self.time).ok()?).into();
+        entry["resourceVersion"] = self.revision.to_string().into();
+        Some((self.revision, entry))
+    }
+
     /// Returns `None` if the change is hidden, lacks a record, or changed no tracked field.
-    pub fn entry(&self, shows_controllers: bool) -> Option<Value> {
+    fn entry(&self, shows_controllers: bool) -> Option<Value> {
         let decode = |body: &Bytes| serde_json::from_slice::<Value>(&[&body[..], b"}"].concat()).ok();
         let (operation, before, object) = match (&self.before, &self.after, &self.deleted) {
             (Some(before), Some(after), _) => {
@@ -109,7 +154,50 @@ fn is_controller_write(user: Option<&str>, manager: Option<&str>, object: &Value
 
 #[cfg(test)]
 mod tests {
+    use apiserver_model::catalog::Catalog;
+
     use super::*;
+
+    #[test]
+    fn a_deletion_that_a_controller_finishes_is_shown_if_its_request_is() {
+        const COLLECTOR: &str = "system:serviceaccount:kube-system:generic-garbage-collector";
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("", "v1", "configmaps").expect("built in");
+        let (live, marked) = (r#"{"metadata":{}"#, r#"{"metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"}"#);
+        let edited = format!(r#"{marked},"data":{{"k":"v"}}"#);
+        let request = [(Role::BeforeUpdate, live), (Role::AfterUpdate, marked)];
+        let edit = [(Role::BeforeUpdate, marked), (Role::AfterUpdate, edited.as_str())];
+        let removal = [(Role::BeforeDeletion, marked)];
+        let writes: [(&str, &str, &[(Role, &str)]); 7] = [
+            ("a", "ann", &request),
+            ("stuck", "ann", &request),
+            ("a", "bob", &edit),
+            ("a", COLLECTOR, &removal),
+            ("a", COLLECTOR, &request),
+            ("a", COLLECTOR, &removal),
+            ("dependent", COLLECTOR, &removal),
+        ];
+        let changes = Vec::from_iter((1..).zip(writes).map(|(revision, (name, user, states))| {
+            let record = |role, body: &str| Record { name, revision, time: 0, role, body: body.to_owned().into() };
+            let author = record(Role::Author, &json!({"user": user}).to_string());
+            let mut change = StoredChange::new(kind, "n", &author);
+            change.add(author);
+            for &(role, body) in states {
+                change.note(&record(role, body));
+                change.add(record(role, body));
+            }
+            change
+        }));
+        let line = |(_, it): (u64, Value)| json!([it["resourceVersion"], it["operation"], it["name"], it["user"]]);
+        let expected = json!([
+            ["3", "Updated", "a", "bob"],
+            ["2", "Terminating", "stuck", "ann"],
+            ["4", "Deleted", "a", "ann"],
+            ["1", "Terminating", "a", "ann"],
+        ]);
+        assert_eq!(Value::from_iter(entries(changes.iter().rev(), false).map(line)), expected);
+        assert_eq!(entries(changes.iter().rev(), true).count(), changes.len());
+    }
 
     #[test]
     fn people_and_pipelines_are_not_controllers() {

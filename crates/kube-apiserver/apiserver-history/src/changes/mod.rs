@@ -71,16 +71,18 @@ pub async fn read(
     }
     Ok(blocking::apart(|| {
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for entry in changes.values().rev().filter_map(|change| change.entry(shows_controllers)) {
+        for (revision, entry) in entry::entries(changes.values().rev(), shows_controllers) {
             if entries.len() == limit || bytes > MAX_RESPONSE_BYTES {
                 warnings.insert("the timeline is longer than the limit; the oldest changes are left out");
                 break;
             }
             let encoded = entry.to_string();
             bytes += encoded.len();
-            entries.push(encoded);
+            entries.push((revision, encoded));
         }
         entries.reverse();
+        entries.sort_by_key(|(revision, _)| *revision);
+        let entries = Vec::from_iter(entries.into_iter().map(|(_, encoded)| encoded));
         let envelope = json!({
             "apiVersion": "history.coxswain.io/v1",
             "kind": "Timeline",

@@ -27,6 +27,10 @@ export function printable(text: string): string {
   );
 }
 
+/** Like `printable`, but keeps line breaks. A final one gets a mark, because it would be invisible. */
+export const printableLines = (text: string) =>
+  text.replace(/\n$/, "↵").replaceAll("\r", "\\r").split("\n").map(printable).join("\n");
+
 /** Parses one container's timestamped log, and skips the lines that a resumed request repeats. */
 export class LogCursor {
   private time = "";

@@ -12,7 +12,7 @@ import { ObjectLink } from "../components/ObjectLink";
 import { Empty, Loading, Notice } from "../components/states";
 import { setParam, useFilter, useNamespace, useParam } from "../hooks/url";
 import { groupByHelm, type Entry } from "../model/helm";
-import { printable } from "../model/logs";
+import { printable, printableLines } from "../model/logs";
 import { count } from "../model/quantity";
 import { apiPath, defineResource } from "../model/resources";
 import { withQuery } from "../model/routes";
@@ -61,9 +61,9 @@ function ChangedObject({ change, showNamespace }: { change: Change; showNamespac
       <ul className="changed-fields">
         {fields.map(({ path, before, after }, index) => (
           <li key={index}>
-            <span className="muted">{printable(path)}</span> {before !== null && <del>{printable(before)}</del>}
+            <span className="muted">{printable(path)}</span> {before !== null && <del>{printableLines(before)}</del>}
             {before !== null && after !== null && " → "}
-            {after !== null && <ins>{printable(after)}</ins>}
+            {after !== null && <ins>{printableLines(after)}</ins>}
           </li>
         ))}
       </ul>
