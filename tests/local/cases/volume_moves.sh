@@ -12,6 +12,15 @@ inside() { kubectl exec "$1" -- sh -c "$2"; }
 metrics() { kubectl get --raw "/api/v1/nodes/$(field "pod/$1" .spec.nodeName)/proxy/metrics"; }
 is_on() { [[ $(field "pod/$1" .spec.nodeName) == "$2" ]] && inside "$1" true; }
 has_volumes() { [[ $(find "$cluster/volumes" -maxdepth 1 -name 'pvc-*' | wc -l) == "$1" ]]; }
+delete_old_copies() {
+    kubectl get pv -o json | jq -r '.items[] | select(.status.phase == "Released").metadata.name' |
+        xargs -I@ kubectl patch pv @ -p '{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}'
+}
+# expire PV...: skips the minute that the cluster waits for a silent command.
+expire() {
+    kubectl wait "${@/#/pv/}" '--for=jsonpath={.metadata.annotations.local\.coxswain\.io/move-deadline}'
+    kubectl annotate pv "$@" --overwrite local.coxswain.io/move-deadline=2000-01-01T00:00:00Z
+}
 
 # stateful NAME CLASS SIZE VOLUME...: a StatefulSet whose pod has each volume at /VOLUME.
 stateful() {
@@ -104,15 +113,24 @@ eventually is_on db-0 node-2
 [[ $(field "pv/$old" '.status.phase}{.spec.persistentVolumeReclaimPolicy') == ReleasedRetain && -s $data/rows ]]
 [[ $(field "pv/$(pv data-db-0)" .spec.persistentVolumeReclaimPolicy) == Delete ]]
 prints log inside db-0 'cat /wal/log'
-kubectl get pv -o json | jq -r '.items[] | select(.status.phase == "Released").metadata.name' |
-    xargs -I@ kubectl patch pv @ -p '{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}'
 
-# The command dies during the pause. A cancelled move lets the pod start again.
+# The old PV is as in an earlier backup. Its node still knows of the move.
+kubectl patch pv "$old" -p '{"metadata": {"annotations": {"local.coxswain.io/move": null}}, "spec": {"claimRef": {"name": "stale", "uid": null}}}'
+claim stale && pod stale node-1 'persistentVolumeClaim: {claimName: stale}'
+eventually prints "volumes adopt $(pv data-db-0)" events stale
+prints Stale coxswain volumes list
+kubectl annotate pv "$old" "local.coxswain.io/use-stale-copy=$(pv data-db-0)" && kubectl annotate pod stale look=now
+eventually inside stale 'test -s /v/rows'
+kubectl delete pod/stale pvc/stale && kubectl wait "pv/$old" '--for=jsonpath={.status.phase}=Released'
+delete_old_copies
+
+# The command dies during the pause. The cluster lets the pod start again.
 FAILPOINTS='volume-move-evict=return' refuses 'Stopping pod' coxswain volumes move default/data-db-0 --to-class local
 eventually refuses 'is being moved' coxswain why pod/db-0
 refuses 'already moving' coxswain volumes move default/data-db-0 --to-node node-1
-coxswain volumes move default/data-db-0 --abort
+expire "$(pv data-db-0)"
 eventually is_on db-0 node-2
+coxswain volumes move default/data-db-0 --abort
 
 # The command dies while there is no PVC, and a GitOps tool recreates it with the former class.
 kubectl patch pvc v-small-0 -p '{"spec": {"resources": {"requests": {"storage": "48Mi"}}}}'
@@ -137,12 +155,25 @@ after="$(describe "$data")"
 diff <(echo "$before") <(echo "$after")
 (($(du -sm "$data" | cut -f1) < 25))
 
-# A PVC is deleted while its move is interrupted.
+# The command dies after it has decided for the first of two copies. The cluster finishes both moves.
+FAILPOINTS='volume-move-commit=return' refuses 'last changes' coxswain volumes move default/data-db-0 --to-node node-2
+expire "$(pv data-db-0)" "$(pv wal-db-0)"
+eventually is_on db-0 node-2
+prints log inside db-0 'cat /wal/log'
+eventually prints VolumeMoveFinished events data-db-0 && eventually prints VolumeMoveFinished events wal-db-0
+[[ $(field pvc/data-db-0 .metadata.labels.tier)$(field "pv/$(pv wal-db-0)" .spec.persistentVolumeReclaimPolicy) == goldDelete ]]
+delete_old_copies
+
+# A PVC is deleted while its move is interrupted. The copy is all that is left.
 FAILPOINTS='volume-move-copy=return' refuses copying coxswain volumes move default/v-small-0 --to-node node-2
 old="$(pv v-small-0)"
 kubectl delete statefulset small && kubectl delete pvc v-small-0 && kubectl wait --for=delete "pv/$old" --timeout=90s
-prints 'Deleted the partial copy' coxswain volumes move default/v-small-0 --abort
+prints 'Kept the copy' coxswain volumes move default/v-small-0 --abort
+eventually prints Orphaned coxswain volumes list
+copy="$(coxswain volumes list | awk '$2 == "Orphaned" { print $1 }')"
+prints rows cat "$cluster/volumes/$copy/table"
+coxswain volumes remove --force "$copy"
 eventually has_volumes 2
-refuses 'PVC default/data-db-0' coxswain node remove node-1
-kubectl get node node-1
-prints 'PVC default/data-db-0' coxswain node remove node-1 --abandon-volumes
+refuses 'PVC default/data-db-0' coxswain node remove node-2
+kubectl get node node-2
+prints 'PVC default/data-db-0' coxswain node remove node-2 --abandon-volumes

@@ -221,6 +221,12 @@ impl Api {
         self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }
 
+    /// Deletes the object at `path`, unless it has changed since it was read.
+    pub(crate) fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
+        let options = serde_json::json!({"preconditions": {"resourceVersion": api::meta::resource_version(object)}});
+        self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
+    }
+
     /// Applies an object on the server as the field manager `kubeadm`, overriding conflicts.
     pub fn apply(&self, object: &Value) -> anyhow::Result<Value> {
         let path = format!("{}?fieldManager=kubeadm&force=true", path_of(object));

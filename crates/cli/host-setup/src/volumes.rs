@@ -8,22 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use local_volumes::moves::{INCOMING, MOVE};
-use local_volumes::{CLAIM_LINKS, LEGACY_RECORDS, RECORDS, Record};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use local_volumes::moves::{INCOMING, MOVE, USE_STALE};
+use local_volumes::{CLAIM_LINKS, CREATED, LEGACY_RECORDS, RECORDS, Record};
 use serde_json::Value;
 
 pub use self::command::Volumes;
 pub use self::stranded::check_stranded;
-use crate::rest::Api;
+use crate::rest::{Api, each};
 use crate::{files, system};
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 /// The state of a directory that no PV refers to.
 pub const ORPHANED: &str = "Orphaned";
 /// The state of a PV whose directory does not exist.
-pub const MISSING: &str = "Missing";
+const MISSING: &str = "Missing";
 /// The state of a directory that a pod has mounted, although no PV was found for it.
 pub const IN_USE: &str = "InUse";
+/// The state of a restored PV that is older than a move of its data.
+const STALE: &str = "Stale";
 
 /// Maps a node's name and a path in that node to the path on this host.
 pub type PathMap = Box<dyn Fn(&str, &Path) -> PathBuf>;
@@ -45,8 +48,48 @@ pub struct Volume {
     record: Record,
     /// The directory on this host.
     pub host_path: PathBuf,
-    /// The PV's phase or its part in a move, [`ORPHANED`], [`IN_USE`] or [`MISSING`].
+    /// The PV's phase or its part in a move, [`ORPHANED`], [`IN_USE`], `Missing` or `Stale`.
     pub state: String,
+    /// For a stale volume, what to do about it.
+    objection: Option<String>,
+    /// For the current copy of a moved volume, the earlier PV to which a restore has bound its PVC.
+    stale_volume: Option<String>,
+}
+
+impl Volume {
+    /// Compares a directory with the cluster's PVs. Returns `None` if there is nothing to list.
+    fn new(record: Record, host_path: PathBuf, exists: bool, is_used: bool, live: &[Value]) -> Option<Self> {
+        let own = live.iter().find(|volume| api::meta::name(volume) == record.name());
+        let own = own.filter(|volume| volume["status"]["phase"] != "Released").and_then(decode);
+        let objection = own.and_then(|volume| record.objection(&volume));
+        let state = match state(&record.path, exists, live) {
+            _ if objection.is_some() => STALE,
+            Some(MISSING | "Released") if record.moved_to.is_some() => exists.then_some("OldCopy")?,
+            Some(ORPHANED) if is_used => IN_USE,
+            state => state?,
+        };
+        let is_stale = |volume: &&Value| {
+            record.replaces.iter().any(|name| name == api::meta::name(volume))
+                && volume["status"]["phase"] == "Bound"
+                && api::meta::annotation(volume, USE_STALE).is_none()
+        };
+        let stale_volume = live.iter().find(is_stale).filter(|_| record.moved_to.is_none() && !record.is_partial());
+        let stale_volume = stale_volume.map(|volume| api::meta::name(volume).to_owned());
+        Some(Self { record, host_path, state: state.to_owned(), objection, stale_volume })
+    }
+
+    /// Returns what is wrong with the volume, and what to do about it.
+    pub fn fault(&self) -> Option<String> {
+        let (path, name, claim) = (self.host_path.display(), self.record.name(), &self.record.claim);
+        match &*self.state {
+            MISSING => Some(format!("{path} is missing: mount its disk or restore it")),
+            ORPHANED if self.record.is_successor() => Some(format!(
+                "{path} is orphaned, and may hold the newest data of PVC {claim}: run `kubeadm volumes adopt {name}`"
+            )),
+            ORPHANED => Some(format!("{path} is orphaned: run `kubeadm volumes adopt` or `kubeadm volumes remove`")),
+            _ => self.objection.clone(),
+        }
+    }
 }
 
 impl VolumeHost {
@@ -83,6 +126,7 @@ impl VolumeHost {
             if let Some(mut copy) = read(&Record::copy_path(path)) {
                 // The disk may have moved.
                 copy.path.clone_from(&record.path);
+                copy.moved_to = copy.moved_to.or(record.moved_to.take());
                 *record = copy;
             }
             record.is_limited = if path.exists() { path.is_file() } else { record.is_limited };
@@ -92,16 +136,20 @@ impl VolumeHost {
 
     /// Lists the volumes. Fails if the API server does not answer, so that no volume is mistaken for an orphan.
     pub fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
-        let (records, mut volumes) = (self.records()?, Vec::new());
+        let mut records = self.records()?;
         let live = self.live(&records).context("failed to read the cluster's PersistentVolumes")?;
-        let used = self.paths_in_use()?;
-        for (host_path, record) in records {
-            let is_used = used.iter().any(|path| path.starts_with(&record.path));
-            let state = state(&record.path, host_path.exists(), &live)
-                .map(|state| if is_used && state == ORPHANED { IN_USE } else { state });
-            volumes.extend(state.map(|state| Volume { record, host_path, state: state.to_owned() }));
+        // A volume can be gone together with its records, as after a restore or on a new disk.
+        for record in live.iter().filter_map(expected) {
+            if self.nodes.iter().any(|(node, _)| *node == record.node) {
+                records.entry((self.on_host)(&record.node, &record.path)).or_insert(record);
+            }
         }
-        Ok(volumes)
+        let used = self.paths_in_use()?;
+        let describe = |(host_path, record): (PathBuf, Record)| {
+            let (exists, is_used) = (host_path.exists(), used.iter().any(|path| path.starts_with(&record.path)));
+            Volume::new(record, host_path, exists, is_used, &live)
+        };
+        Ok(records.into_iter().filter_map(describe).collect())
     }
 
     fn paths_in_use(&self) -> anyhow::Result<BTreeSet<PathBuf>> {
@@ -116,7 +164,7 @@ impl VolumeHost {
     }
 
     fn live(&self, records: &BTreeMap<PathBuf, Record>) -> anyhow::Result<Vec<Value>> {
-        if self.may_list && !records.is_empty() {
+        if self.may_list {
             return self.api.list(VOLUMES);
         }
         let is_name = |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
@@ -124,7 +172,26 @@ impl VolumeHost {
             Err(error) if local_volumes::is_unrelated(&error.to_string()) => None,
             other => other.transpose(),
         };
-        records.values().map(Record::name).filter(is_name).filter_map(get).collect()
+        let claimed = self.claimed()?;
+        let names = BTreeSet::from_iter(records.values().map(Record::name).chain(claimed.iter().map(String::as_str)));
+        names.into_iter().filter(|name| !name.is_empty()).filter(is_name).filter_map(get).collect()
+    }
+
+    /// Returns the names of the PVs of the nodes' pods, which a worker's credentials allow.
+    fn claimed(&self) -> anyhow::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for (node, _) in &self.nodes {
+            for pod in self.api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))? {
+                let list = format!("/api/v1/namespaces/{}/persistentvolumeclaims", api::meta::namespace(&pod));
+                // The pod may be gone by now, and with it the permission.
+                let volume_name = |volume: &Value| {
+                    let claim = volume["persistentVolumeClaim"]["claimName"].as_str()?;
+                    self.api.get(&format!("{list}/{claim}")).ok()?["spec"]["volumeName"].as_str().map(str::to_owned)
+                };
+                names.extend(each(&pod["spec"]["volumes"]).filter_map(volume_name));
+            }
+        }
+        Ok(names)
     }
 
     /// Returns the named volume, if no PV refers to it.
@@ -132,6 +199,7 @@ impl VolumeHost {
         let mut named = self.volumes()?.into_iter().filter(|volume| volume.record.name() == name);
         let volume = named.next().with_context(|| format!("this host has no volume {name:?}; see `volumes list`"))?;
         ensure!(named.next().is_none(), "several directories are named {name}; see `volumes list`");
+        ensure!(volume.state != "Incoming", "{name} is the target of a move; finish it, or run `volumes move --abort`");
         ensure!(
             volume.state == ORPHANED,
             "{name} is {}, not orphaned: a PersistentVolume or a pod still refers to it",
@@ -147,7 +215,14 @@ impl VolumeHost {
             "a worker cannot check whether a PersistentVolume of another name uses {name}; pass --kubeconfig with \
              permission to list PersistentVolumes"
         );
-        self.orphan(name)
+        let volume = self.orphan(name)?;
+        if let Some(stale) = &volume.stale_volume {
+            anyhow::bail!(
+                "{name} holds the current data of PVC {}, which is bound to the stale {stale}; see `volumes adopt {name}`",
+                volume.record.claim
+            );
+        }
+        Ok(volume)
     }
 
     /// Deletes an orphaned directory and its records, unless a pod uses it or it contains a mount.
@@ -161,6 +236,17 @@ impl VolumeHost {
             self.nodes.iter().flat_map(|(_, root)| [RECORDS, LEGACY_RECORDS].map(|it| root.join(it).join(name)));
         records.chain([Record::copy_path(&host_path)]).try_for_each(files::remove)
     }
+}
+
+fn decode(volume: &Value) -> Option<PersistentVolume> {
+    codec::from_value(volume).ok()
+}
+
+/// Returns the record of a built-in PV that is bound and has had data.
+fn expected(volume: &Value) -> Option<Record> {
+    let has_data = volume["status"]["phase"] == "Bound" && api::meta::annotation(volume, CREATED).is_some();
+    let volume = has_data.then(|| decode(volume))??;
+    Record::of(&volume, local_volumes::node_name(&volume)?)
 }
 
 /// Returns `None` if neither the directory nor a PV exists. A PV of any name that points into the directory counts.
@@ -210,5 +296,35 @@ mod tests {
             let live = [json!({"spec": {"hostPath": {"path": named}}, "status": {"phase": "Bound"}})];
             assert_eq!(state("/data/pvc-1".as_ref(), exists, &live), expected, "{named}");
         }
+    }
+
+    fn bound(name: &str, annotations: &Value) -> Value {
+        let mut volume = json!({"metadata": {"name": name, "uid": "u", "annotations": annotations}, "status": {"phase": "Bound"},
+            "spec": {"local": {"path": format!("/data/{name}")}, "nodeAffinity": local_volumes::affinity("n", None)}});
+        volume["metadata"]["annotations"][api::volumes::PROVISIONED_BY] = json!(api::volumes::LOCAL);
+        volume
+    }
+
+    #[test]
+    fn a_bound_pv_that_has_had_data_is_missing_even_without_a_record() {
+        assert_eq!(expected(&bound("pvc-1", &json!({}))), None);
+        let live = [bound("pvc-1", &json!({CREATED: "true"}))];
+        let volume = Volume::new(expected(&live[0]).expect("a record"), "/data/pvc-1".into(), false, false, &live);
+        assert!(volume.and_then(|it| it.fault()).expect("a fault").contains("is missing"));
+    }
+
+    #[test]
+    fn after_a_restore_the_current_copy_is_not_offered_for_removal() {
+        let (mut old, mut new) = (Record::at("/data/pvc-1"), Record::at("/data/pvc-2"));
+        old.moved_to = Some(local_volumes::Successor { volume: "pvc-2".into(), node: "b".into() });
+        (new.replaces, new.claim_uid) = (vec!["pvc-1".into()], "c".into());
+        let live = [bound("pvc-1", &json!({}))];
+        for (record, exists) in [(&old, true), (&old, false), (&new, true)] {
+            let volume = Volume::new(record.clone(), record.path.clone(), exists, false, &live).expect("listed");
+            let fault = volume.fault().expect("a fault");
+            assert!(fault.contains("volumes adopt pvc-2") && !fault.contains("remove"), "{fault}");
+            assert_eq!(volume.stale_volume.is_some(), record == &new);
+        }
+        assert!(Volume::new(old, PathBuf::new(), false, false, &[]).is_none(), "only its record is left");
     }
 }

@@ -221,7 +221,7 @@ const CHECKS: &[Check] = &[
         "Volumes",
         When::Running,
         |host| peers::api(host).and_then(|_| crate::host_volumes::check(host)),
-        "run `kubeadm volumes adopt` or `kubeadm volumes remove` for an orphan; mount or restore a missing directory",
+        "follow the advice above; `kubeadm volumes list` shows all volumes",
     ),
     check("Disk", When::Running, disk_latency, "put /var/lib/kube-store on a faster or dedicated disk"),
     check(

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::ensure;
 use host_setup::rest::Api;
 use host_setup::system;
-use host_setup::volumes::{MISSING, ORPHANED, VolumeHost};
+use host_setup::volumes::{Volume, VolumeHost};
 use local_volumes::DEFAULT_PARENT;
 
 use crate::config::Host;
@@ -21,11 +21,10 @@ pub fn of(host: &Host, kubeconfig: Option<&Path>) -> anyhow::Result<VolumeHost> 
     Ok(all.with_list_permission(host.is_control_plane || kubeconfig.is_some()))
 }
 
-/// The `doctor` check for orphaned and missing directories.
+/// The `doctor` check for orphaned, missing and stale volumes.
 pub fn check(host: &Host) -> anyhow::Result<String> {
     let volumes = of(host, None)?.volumes()?;
-    let faults = volumes.iter().filter(|volume| [ORPHANED, MISSING].contains(&&*volume.state));
-    let faults = Vec::from_iter(faults.map(|it| format!("{} is {}", it.host_path.display(), it.state.to_lowercase())));
-    ensure!(faults.is_empty(), "{}", faults.join(", "));
-    Ok(format!("{} in the default StorageClass, none orphaned or missing", volumes.len()))
+    let faults = Vec::from_iter(volumes.iter().filter_map(Volume::fault));
+    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    Ok(format!("{} on this host, none orphaned or missing", volumes.len()))
 }

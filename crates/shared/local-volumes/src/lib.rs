@@ -11,12 +11,13 @@ pub mod moves;
 mod new_volume;
 mod reclaim;
 mod record;
+pub mod switch;
 mod volume;
 
 pub use adoption::adoption_manifest;
 pub use new_volume::{new_volume, parent_directory};
 pub use reclaim::{Decision, decide, owns_legacy_directory};
-pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
+pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record, Successor};
 pub use volume::{
     CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, directory, is_built_in, is_provisioned, is_unrelated, node_name,
 };

@@ -3,6 +3,8 @@
 //! The source PV holds a [`Move`] in its annotation [`MOVE`]. The target PV has [`INCOMING`] until it has replaced the
 //! source. The scheduler and the kubelet start no pod on a PV for which [`hold`] returns a reason.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,6 +15,19 @@ use crate::volume::annotation;
 pub const MOVE: &str = "local.coxswain.io/move";
 /// Annotation of the target PV, with the name of the source PV.
 pub const INCOMING: &str = "local.coxswain.io/incoming";
+/// Annotation of the target PV, with the comma-separated names of the PVs that had its data before, the latest first.
+pub const REPLACES: &str = "local.coxswain.io/replaces";
+/// Annotation of a source PV that holds pods, with the time from which the PV controller finishes or undoes the move. The
+/// controller sets it, and a running command keeps removing it, so their clocks need not agree.
+pub const DEADLINE: &str = "local.coxswain.io/move-deadline";
+/// How long a command may be silent before the PV controller takes over.
+pub const TAKEOVER_AFTER: Duration = Duration::from_secs(60);
+/// Node annotation with the comma-separated UIDs of the PVs that the node has recorded as stale copies.
+pub const SUPERSEDED: &str = "local.coxswain.io/superseded";
+/// Annotation with which an administrator lets pods use a stale copy. Its value is the name of the PV that was lost.
+pub const USE_STALE: &str = "local.coxswain.io/use-stale-copy";
+/// The error for a command whose move has changed without it.
+pub const TAKEN_OVER: &str = "another command or the PV controller has taken over the move";
 /// The first component of the kubelet's paths, `POST /localVolumes/PV_NAME/OPERATION`.
 pub const ROUTE: &str = "localVolumes";
 /// The protocol to which the operations `send` and `receive` upgrade.
@@ -69,12 +84,27 @@ pub struct Move {
     /// While `Switching`, the PVC to create.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim: Option<Value>,
+    /// While `Paused` with a verified copy and a `claim`, the source PV that decides for a group of PVCs. This move
+    /// switches if that one does in the same run, so that the volumes of a pod end up on one node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
 }
 
 impl Move {
     /// Reads the annotation of a PV, if it has one.
     pub fn of(volume: &PersistentVolume) -> Option<serde_json::Result<Self>> {
         annotation(volume, MOVE).map(serde_json::from_str)
+    }
+
+    /// Whether the target has become the current copy.
+    pub fn is_committed(&self) -> bool {
+        matches!(self.phase, Phase::Switching | Phase::Moved)
+    }
+
+    /// Returns the move in another phase, without what only `Paused` and `Switching` need.
+    #[must_use]
+    pub fn entering(&self, phase: Phase) -> Self {
+        Self { phase, claim: None, follows: None, ..self.clone() }
     }
 }
 
@@ -104,14 +134,16 @@ pub fn reserves(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> boo
 
 /// Returns why no pod may start with this PV, as a predicate of its PVC.
 pub fn hold(volume: &PersistentVolume) -> Option<String> {
-    let moving = || "is being moved; if `volumes move` was interrupted, run it again".to_owned();
+    let moving =
+        || "is being moved; if `volumes move` was interrupted, the cluster takes over after a minute".to_owned();
     if is_incoming(volume) {
         return Some(moving());
     }
     match Move::of(volume)? {
         Ok(Move { phase: Phase::Copying | Phase::Aborting, .. }) => None,
         Ok(Move { phase: Phase::Moved, target, .. }) => Some(format!(
-            "has a PersistentVolume whose data was moved to {target}; to use the stale copy, remove its annotation {MOVE}"
+            "has a PersistentVolume whose data was moved to {target}; to use the stale copy, replace its annotation \
+             {MOVE} with {USE_STALE}={target}"
         )),
         _ => Some(moving()),
     }

@@ -15,8 +15,8 @@ pub enum Decision {
     Orphaned,
     /// The recorded PV was released by the recorded PVC, and its policy is `Delete`.
     Delete,
-    /// The recorded PV was released by another PVC than the one that last used the data, as after a restore. Keep the
-    /// directory, and stop holding the PV.
+    /// The recorded PV was released by another PVC than the one that last used the data, or does not know that the data
+    /// was moved, as after a restore. Keep the directory, and stop holding the PV.
     Disown,
 }
 
@@ -29,7 +29,9 @@ pub fn decide(record: &Record, volume: Option<&PersistentVolume>) -> Decision {
     let is_released = phase(volume) == Some("Released") && !live.claim_uid.is_empty();
     match is_released && policy == Some("Delete") && !record.uid.is_empty() && live.uid == record.uid {
         false => Decision::Keep,
-        true if live.claim_uid == record.claim_uid => Decision::Delete,
+        true if live.claim_uid == record.claim_uid && (record.moved_to.is_none() || live.moved_to.is_some()) => {
+            Decision::Delete
+        }
         true => Decision::Disown,
     }
 }
@@ -73,6 +75,8 @@ mod tests {
     fn only_the_recorded_pv_orders_a_deletion() {
         let record = Record::of(&released_with("/status/phase", json!("Bound")), "n").expect("provisioned");
         assert_eq!(decide(&record, None), Decision::Orphaned);
+        let stale = Record { moved_to: Some(crate::Successor::default()), ..record.clone() };
+        assert_eq!(decide(&stale, Some(&released_with("/status/phase", json!("Released")))), Decision::Disown);
         for (pointer, value, expected) in [
             ("/status/phase", json!("Released"), Decision::Delete),
             ("/status/phase", json!("Bound"), Decision::Keep),

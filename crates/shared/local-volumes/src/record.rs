@@ -6,7 +6,8 @@ use api::volumes::claim_ref;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde::{Deserialize, Serialize};
 
-use crate::volume::directory;
+use crate::moves::{Move, REPLACES, USE_STALE, placeholder_uid};
+use crate::volume::{annotation, directory};
 
 /// The directory in which the default StorageClass creates volumes on kubeadm hosts.
 pub const DEFAULT_PARENT: &str = "/var/lib/coxswain-volumes";
@@ -47,6 +48,22 @@ pub struct Record {
     pub is_limited: bool,
     /// For a migrated record whose PV is not known yet: when the directory was created, in Unix seconds.
     pub legacy_created: Option<i64>,
+    /// Set if this is a stale copy. It outlives the directory, because a restored cluster knows nothing of the move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<Successor>,
+    /// The PVs from which the data was moved here.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
+}
+
+/// The volume to which the data of another was moved.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(default)]
+pub struct Successor {
+    /// The name of its PV.
+    pub volume: String,
+    /// Its node.
+    pub node: String,
 }
 
 impl Record {
@@ -54,6 +71,8 @@ impl Record {
     pub fn of(volume: &PersistentVolume, node: &str) -> Option<Self> {
         let (spec, claim) = (volume.spec.as_ref()?, claim_ref(volume).cloned().unwrap_or_default());
         let capacity = spec.capacity.as_ref().and_then(|all| all.get("storage"));
+        let committed = Move::of(volume).and_then(Result::ok).filter(Move::is_committed);
+        let replaces = annotation(volume, REPLACES).into_iter().flat_map(|list| list.split(','));
         Some(Self {
             path: directory(volume)?.to_owned(),
             node: node.to_owned(),
@@ -66,7 +85,56 @@ impl Record {
             is_local: spec.local.is_some(),
             is_limited: crate::limited::is_limited(volume),
             legacy_created: None,
+            moved_to: committed.map(|Move { target, node, .. }| Successor { volume: target, node }),
+            replaces: replaces.map(str::to_owned).collect(),
         })
+    }
+
+    /// Whether this is the target of a move that no PVC has been bound to.
+    pub fn is_partial(&self) -> bool {
+        !self.replaces.is_empty() && self.claim_uid == placeholder_uid(self.name())
+    }
+
+    /// Whether the record is kept only to say where the data went.
+    pub fn is_tombstone(&self) -> bool {
+        self.moved_to.is_some() && self.uid.is_empty()
+    }
+
+    /// Whether the data was moved or adopted here, and has not moved on. Other PVs are named after their PVC's UID.
+    pub fn is_successor(&self) -> bool {
+        let has_other_claim = !self.claim_uid.is_empty() && self.claim_uid != placeholder_uid(self.name());
+        self.moved_to.is_none() && (has_other_claim || !self.replaces.is_empty())
+    }
+
+    /// Returns why `volume`, the PV of this directory, must not be used, if the node knows of a move that the PV does not.
+    pub fn objection(&self, volume: &PersistentVolume) -> Option<String> {
+        let (live, name) = (Self::of(volume, &self.node)?, self.name());
+        if live.is_partial() && !self.replaces.is_empty() && !self.is_partial() {
+            return Some(format!(
+                "the move to {name} has finished before, and the cluster was restored; pass --abort, and adopt {name}"
+            ));
+        }
+        let Successor { volume: target, node } = self.moved_to.as_ref().filter(|_| live.moved_to.is_none())?;
+        (annotation(volume, USE_STALE) != Some(target)).then(|| {
+            format!(
+                "PersistentVolume {name} is stale: its data was moved to {target} on node {node}, and the cluster was \
+                 restored from an earlier backup. To use the current data, scale the workload to 0, delete PVC {}, run \
+                 `kubeadm volumes adopt {target} | kubectl apply -f -` on {node} (`coxswain volumes` in a local \
+                 cluster), and scale the workload up. Only if that copy is lost, run `kubectl annotate pv {name} \
+                 {USE_STALE}={target}`",
+                live.claim
+            )
+        })
+    }
+
+    /// Returns the record to write if the PV shows that a move of this idle volume has been committed or finished.
+    pub fn after_move(&self, volume: &PersistentVolume) -> Option<Self> {
+        let live = Self::of(volume, &self.node).filter(|live| live.uid == self.uid && live.path == self.path)?;
+        let is_bound = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
+        match &live.moved_to {
+            Some(_) => self.moved_to.is_none().then(|| Self { moved_to: live.moved_to, ..self.clone() }),
+            None => (self.is_partial() && self.moved_to.is_none() && is_bound).then_some(live),
+        }
     }
 
     /// Describes a directory of which only the path is known.
@@ -92,7 +160,48 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use api::volumes::{LOCAL, PROVISIONED_BY};
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::moves::MOVE;
+
+    fn volume(claim_uid: &str, mut annotations: Value) -> PersistentVolume {
+        annotations[PROVISIONED_BY] = json!(LOCAL);
+        let spec =
+            json!({"local": {"path": "/data/pvc-1"}, "claimRef": {"namespace": "ns", "name": "x", "uid": claim_uid}});
+        let metadata = json!({"name": "pvc-1", "uid": "u", "annotations": annotations});
+        serde_json::from_value(json!({"metadata": metadata, "spec": spec, "status": {"phase": "Bound"}})).expect("a PV")
+    }
+
+    #[test]
+    fn a_moved_volume_stays_stale_whatever_a_backup_says() {
+        let phase = |name: &str| json!({MOVE: json!({"phase": name, "target": "pvc-2", "node": "b"}).to_string()});
+        let current = Record::of(&volume("1", json!({})), "a").expect("provisioned");
+        assert_eq!(current.after_move(&volume("1", phase("Paused"))), None);
+        let stale = current.after_move(&volume("1", phase("Switching"))).expect("committed");
+        for (annotations, is_refused) in [
+            (json!({}), true),
+            (phase("Copying"), true),
+            (phase("Paused"), true),
+            (phase("Moved"), false),
+            (json!({USE_STALE: "pvc-earlier"}), true),
+            (json!({USE_STALE: "pvc-2"}), false),
+        ] {
+            let restored = volume("1", annotations.clone());
+            assert_eq!(stale.objection(&restored).is_some(), is_refused, "{annotations}");
+            assert_eq!((current.objection(&restored), stale.after_move(&restored)), (None, None));
+        }
+    }
+
+    #[test]
+    fn a_finished_copy_never_becomes_a_partial_one_again() {
+        let [incoming, bound] = ["1", "c"].map(|uid| volume(uid, json!({REPLACES: "pvc-0"})));
+        let partial = Record::of(&incoming, "b").expect("provisioned");
+        let finished = partial.after_move(&bound).expect("bound");
+        assert_eq!((partial.objection(&incoming), finished.objection(&bound)), (None, None));
+        assert!(finished.objection(&incoming).is_some() && finished.is_successor());
+    }
 
     #[test]
     fn only_a_whole_record_of_the_named_volume_is_parsed() {

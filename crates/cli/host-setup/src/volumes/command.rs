@@ -16,7 +16,8 @@ pub struct Volumes {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the volume directories on this host. Orphaned ones have no PersistentVolume; Missing ones have no directory
+    /// List the volume directories on this host. Orphaned ones have no PersistentVolume; Missing ones have no directory;
+    /// Stale ones were moved after the restored backup
     List,
     /// Print a PersistentVolume and a PVC for an orphaned directory, for `kubectl apply -f -`
     Adopt {
@@ -80,7 +81,7 @@ impl Volumes {
 }
 
 fn list(volumes: &[Volume]) -> (Value, String) {
-    let row = |Volume { record, host_path, state }: &Volume| {
+    let row = |Volume { record, host_path, state, .. }: &Volume| {
         [record.name(), state, &record.claim, &record.node, &host_path.to_string_lossy()].map(str::to_owned)
     };
     let objects = volumes.iter().map(row).map(|[name, state, claim, node, path]| {
@@ -91,6 +92,12 @@ fn list(volumes: &[Volume]) -> (Value, String) {
 }
 
 fn adopt(host: &VolumeHost, name: &str, claim: Option<String>) -> anyhow::Result<Value> {
+    if let Some(newer) = host.records()?.into_values().find(|it| it.name() == name).and_then(|it| it.moved_to) {
+        eprintln!(
+            "warning: the data of {name} was moved on to {} on node {}; adopt that one",
+            newer.volume, newer.node
+        );
+    }
     let Volume { mut record, host_path, .. } = host.orphan(name)?;
     if record.is_limited {
         // The record has the capacity from before any expansion.

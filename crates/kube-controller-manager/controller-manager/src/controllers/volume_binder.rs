@@ -8,7 +8,7 @@ use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::volume::tally;
-use controllers::volume::{claim, host_path, limited, local_reclaim};
+use controllers::volume::{claim, host_path, limited, local_reclaim, moves};
 use controllers::{Failure, Plan, in_use};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -78,14 +78,21 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Shell {
-    fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
+    fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Caches { claims, volumes, storage_classes, nodes, .. } = &self.caches;
         if key.namespace.is_empty() {
             let Some(volume) = volumes.get(key) else { return Plan::default() };
             let claim = claim_key(&volume).and_then(|key| claims.get(&key));
             let node = local_reclaim::node_name(&volume).and_then(|name| nodes.get(&Key::new("", name)));
-            return host_path::reclaim(&volume, claim.as_deref())
-                .unwrap_or_else(|| local_reclaim::plan(&volume, claim.as_deref(), node.as_deref()));
+            let (claim, node) = (claim.as_deref(), node.as_deref());
+            let usual = host_path::reclaim(&volume, claim).unwrap_or_else(|| local_reclaim::plan(&volume, claim, node));
+            let observed = moves::Observed {
+                claim,
+                node,
+                volume: &|name| volumes.get(&Key::new("", name)),
+                users: &|| claim_key(&volume).map(|key| self.pods_by_claim.get(&key.to_string())).unwrap_or_default(),
+            };
+            return usual.ops.is_empty().then(|| moves::plan(&volume, &observed, now)).flatten().unwrap_or(usual);
         }
         let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));

@@ -10,6 +10,7 @@ pub mod host_path;
 pub mod limited;
 pub mod local_reclaim;
 mod migration;
+pub mod moves;
 pub mod provision;
 pub mod release;
 pub mod tally;

@@ -16,6 +16,7 @@ use kubelet_common::metrics;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
 use local_volumes::limited::{REPORT, Report, Room};
+use local_volumes::moves::SUPERSEDED;
 use local_volumes::{DEFAULT_PARENT, Decision, HELD, Record, decide, owns_legacy_directory};
 use serde_json::json;
 use tokio::sync::Notify;
@@ -36,6 +37,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const REMINDER: Duration = Duration::from_secs(30 * 60);
 /// Keeps the Node's annotations below their size limit. Further volumes may become orphans instead of being deleted.
 const MAX_LISTED: usize = 4000;
+/// The same for stale copies. If the command dies in the move of a further one, it must be run again.
+const MAX_SUPERSEDED: usize = 1000;
 const STARTUP_ATTEMPTS: usize = 5;
 /// How often the room for limited volumes is measured.
 const ROOM_INTERVAL: Duration = Duration::from_secs(15);
@@ -101,9 +104,13 @@ impl Reclaimer<'_> {
         Ok(())
     }
 
-    fn list(&self) -> String {
-        let uids = BTreeSet::from_iter(self.records().all().into_iter().map(|record| record.uid));
-        Vec::from_iter(uids.into_iter().filter(|uid| !uid.is_empty()).take(MAX_LISTED)).join(",")
+    /// Returns the values of the annotations [`HELD`] and [`SUPERSEDED`].
+    fn list(&self) -> [String; 2] {
+        let records = self.records().all();
+        [(false, MAX_LISTED), (true, MAX_SUPERSEDED)].map(|(only_stale, limit)| {
+            let listed = records.iter().filter(|it| !it.uid.is_empty() && (!only_stale || it.moved_to.is_some()));
+            Vec::from_iter(BTreeSet::from_iter(listed.map(|it| &*it.uid)).into_iter().take(limit)).join(",")
+        })
     }
 
     /// Measures the room for limited volumes, and allocates any blocks that their images have lost.
@@ -133,9 +140,10 @@ impl Reclaimer<'_> {
         report
     }
 
-    async fn publish(&self, list: &str, room: &Report) -> Result<Node> {
+    async fn publish(&self, [held, stale]: &[String; 2], room: &Report) -> Result<Node> {
         let (nodes, params) = (Api::<Node>::all(self.client.clone()), PatchParams::default());
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {HELD: list, REPORT: json!(room).to_string()}}}));
+        let annotations = json!({HELD: held, SUPERSEDED: stale, REPORT: json!(room).to_string()});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
         let answer = timeout(REQUEST_TIMEOUT, Box::pin(nodes.patch(&self.settings.node_name, &params, &patch))).await;
         answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
@@ -147,7 +155,7 @@ impl Reclaimer<'_> {
             let list = self.list();
             let room = Box::pin(self.measure(cache.get().as_deref())).await;
             let differs = |node: &Node| {
-                node.metadata.annotations.as_ref().and_then(|all| all.get(HELD)) != Some(&list)
+                [HELD, SUPERSEDED].map(|key| node.metadata.annotations.as_ref()?.get(key)) != list.each_ref().map(Some)
                     || Report::of(&node.metadata).is_none_or(|published| published.is_outdated_by(&room))
             };
             tokio::select! {
@@ -180,6 +188,7 @@ impl Reclaimer<'_> {
     /// Checks every idle volume. `orphans` holds when each was last reported.
     async fn poll(&self, orphans: &mut BTreeMap<PathBuf, Instant>) {
         let mut idle = self.records().all();
+        idle.retain(|record| !record.is_tombstone());
         if !idle.is_empty() {
             let used = layout::paths_in_use(&self.settings.pods_dir());
             idle.retain(|record| record.legacy_created.is_some() || !used.contains(&record.path));
@@ -199,7 +208,7 @@ impl Reclaimer<'_> {
         metrics::orphaned_local_volumes(orphans.len());
     }
 
-    /// Returns a volume's record and PV, and completes a migrated record. The caller holds the volume's lock.
+    /// Returns a volume's record and PV, and completes a migrated or moved record. The caller holds the volume's lock.
     async fn look_up(&self, name: &str) -> Result<(Record, Option<PersistentVolume>)> {
         let record = self.records().get(name).ok_or("its record was removed")?;
         let volumes = Api::<PersistentVolume>::all(self.client.clone());
@@ -210,7 +219,8 @@ impl Reclaimer<'_> {
             other => other?,
         };
         let owner = volume.as_ref().filter(|volume| owns_legacy_directory(&record, volume));
-        let Some(completed) = owner.and_then(|owner| Record::of(owner, &record.node)) else {
+        let migrated = owner.and_then(|owner| Record::of(owner, &record.node));
+        let Some(completed) = migrated.or_else(|| record.after_move(volume.as_ref()?)) else {
             return Ok((record, volume));
         };
         let (records, saved) = (self.records(), completed.clone());
@@ -242,7 +252,7 @@ impl Reclaimer<'_> {
         let (kind, reason, message) = match blocking::spawn(reclaim).await.map_err(|e| e.to_string())? {
             Ok(true) => (Type::Normal, "VolumeDeleted", format!("Deleted {place}")),
             Ok(false) => {
-                let why = if exists { "it was last used through another PV or PVC" } else { "it is missing" };
+                let why = if exists { "it was moved, or last used through another PV or PVC" } else { "it is missing" };
                 (Type::Warning, "VolumeOrphaned", format!("Did not delete {place}, because {why}"))
             }
             Err(error) => (Type::Warning, "VolumeFailedDelete", error),

@@ -56,6 +56,18 @@ impl Records {
         write(&self.file(record.name()), record)
     }
 
+    /// Returns the record that a PV leads to. Fails if the PV is older than a move that this node has recorded.
+    pub fn renewed(&self, mut record: Record, volume: &PersistentVolume) -> Result<Record> {
+        // After a reset, a pod can start before the records are recovered from their copies.
+        for old in self.get(record.name()).into_iter().chain(read(&Record::copy_path(&record.path))) {
+            old.objection(volume).map_or(Ok(()), Err)?;
+            if record.replaces.is_empty() {
+                record.replaces = old.replaces;
+            }
+        }
+        Ok(record)
+    }
+
     /// Creates the directory or image of a new volume, or checks that of a used one. `has_existed` comes from the PV.
     pub fn prepare(&self, record: &Record, has_existed: bool, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
         let (path, kind) = (&record.path, if record.is_limited { "image file" } else { "directory" });
@@ -78,8 +90,8 @@ impl Records {
         self.save(record)
     }
 
-    /// Deletes a directory and then its records. Returns false, and changes nothing, if the disk is not mounted or
-    /// the directory has since been used through another PV.
+    /// Deletes a directory and then its records, which stay as tombstones if the data was moved. Returns false, and changes
+    /// nothing, if the disk is not mounted or the directory has since been used through another PV.
     pub fn delete(&self, record: &Record) -> Result<bool> {
         let (path, copy) = (&record.path, Record::copy_path(&record.path));
         let is_ours = match read(&copy) {
@@ -97,6 +109,12 @@ impl Records {
             "deleting volume directory: its PersistentVolume is Released with reclaim policy Delete"
         );
         remove_tree(path).map_err(describe(path))?;
+        if record.moved_to.is_some() {
+            let mut tombstone = record.clone();
+            tombstone.uid.clear();
+            let _ = write(&copy, &tombstone);
+            return self.disown(tombstone).map(|()| true);
+        }
         let _ = std::fs::remove_file(copy);
         std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(describe(path))
     }
@@ -148,7 +166,12 @@ pub async fn prepare(
     let has_existed = was_linked || volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATED));
     let (records, limits, path) = (Records(settings.root_dir.clone()), Limits::of(settings), record.path.clone());
     let _lock = interruptible(LOCKS.take(record.name())).await?;
-    let prepared = apart(&LOCKS, &path, move || records.prepare(&record, has_existed, fs_group, &limits)).await;
+    let volume = Box::new(volume.clone());
+    let prepare = move || match records.renewed(record, &volume)? {
+        stale if stale.moved_to.is_some() => records.save(&stale),
+        record => records.prepare(&record, has_existed, fs_group, &limits),
+    };
+    let prepared = apart(&LOCKS, &path, prepare).await;
     RECORDS_CHANGED.notify_one();
     prepared
 }

@@ -86,3 +86,24 @@ fn a_limited_pv_never_gets_a_directory() {
     record.is_limited = true;
     assert!(records.prepare(&record, true, None, &limits()).expect_err("refused").contains("image file"));
 }
+
+#[test]
+fn a_moved_volume_is_refused_also_after_its_deletion_and_a_reset() {
+    let (dir, records, current) = node();
+    let annotations = serde_json::json!({api::volumes::PROVISIONED_BY: api::volumes::LOCAL});
+    let restored = serde_json::json!({"metadata": {"name": "pvc-1", "uid": "u", "annotations": annotations},
+        "spec": {"local": {"path": current.path}}});
+    let (restored, mut stale) = (serde_json::from_value(restored).expect("a PV"), current.clone());
+    assert_eq!(records.renewed(current.clone(), &restored).as_ref(), Ok(&current));
+    stale.moved_to = Some(local_volumes::Successor { volume: "pvc-2".into(), node: "b".into() });
+    records.save(&stale).expect("saved");
+    let check = || {
+        for records in [&records, &Records(dir.path().join("reset"))] {
+            assert!(records.renewed(current.clone(), &restored).expect_err("refused").contains("adopt pvc-2"));
+        }
+    };
+    check();
+    assert_eq!(records.delete(&stale), Ok(true));
+    assert!(!stale.path.exists() && records.all().iter().all(Record::is_tombstone));
+    check();
+}

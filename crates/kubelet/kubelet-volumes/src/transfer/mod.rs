@@ -87,7 +87,7 @@ impl<'a> Volume<'a> {
     fn as_source(&self, run: &str) -> Result<Phase> {
         let state = Move::of(&self.object).and_then(std::result::Result::ok);
         let state = state.filter(|it| it.run == run && matches!(it.phase, Phase::Copying | Phase::Paused));
-        let phase = state.ok_or("another command has taken over the move")?.phase;
+        let phase = state.ok_or(moves::TAKEN_OVER)?.phase;
         if phase == Phase::Paused && layout::paths_in_use(&self.settings.pods_dir()).contains(&self.record.path) {
             return Err("a pod still uses the volume".to_owned());
         }
@@ -103,7 +103,7 @@ impl<'a> Volume<'a> {
         blocking(move || work(View::new(&root, &record, is_writable)?)).await
     }
 
-    /// Creates the volume if it is new, and records its PV and PVC.
+    /// Creates the volume if it is new, and records its PV and PVC, and whether its data has been moved.
     pub async fn record(&self) -> Result<()> {
         records::prepare(self.settings, &self.object, false, None).await
     }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use local_volumes::VOLUME_TYPE;
-use local_volumes::moves::{INCOMING, Move, placeholder_uid};
+use local_volumes::moves::{INCOMING, Move, REPLACES, placeholder_uid};
 use serde_json::{Value, json};
 
 /// Annotations with these prefixes describe the old binding.
@@ -16,6 +16,9 @@ const BINDING_PREFIXES: [&str; 4] =
 
 /// The StatefulSet controller expands a PVC to the size of its template, unless this annotation has that size.
 const APPLIED_SIZE: &str = "coxswain.io/template-storage";
+
+/// A target names at most this many of the PVs that had its data before.
+const MAX_REPLACED: usize = 32;
 
 fn is_carried(annotation: &str) -> bool {
     !BINDING_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
@@ -46,8 +49,11 @@ pub fn target(
     let mut volume = local_volumes::new_volume(&state.target, &class, node, spec);
     let carried = source.metadata.annotations.clone().into_iter().flatten();
     let carried = carried.filter(|(key, _)| is_carried(key) && !key.starts_with("kubectl.kubernetes.io/"));
-    let incoming = (INCOMING.to_owned(), source.metadata.name.clone().unwrap_or_default());
-    volume.metadata.annotations.get_or_insert_default().extend(carried.chain([incoming]));
+    let name = source.metadata.name.clone().unwrap_or_default();
+    let earlier = local_volumes::Record::of(source, "").into_iter().flat_map(|record| record.replaces);
+    let replaces = Vec::from_iter([name.clone()].into_iter().chain(earlier).take(MAX_REPLACED)).join(",");
+    let own = [(INCOMING.to_owned(), name), (REPLACES.to_owned(), replaces)];
+    volume.metadata.annotations.get_or_insert_default().extend(carried.chain(own));
     volume.metadata.labels.clone_from(&source.metadata.labels);
     volume
 }

@@ -1,7 +1,7 @@
 //! `volumes move`: selects the PVCs, and takes those that share pods through the phases of a move together.
 //!
-//! All state is in the PVs, so that any later run can finish a move. `docs/design/node.md` gives the reasons for the
-//! order of the steps.
+//! All state is in the PVs, so that any later run or the PV controller can finish a move. `docs/design/node.md` gives the
+//! reasons for the order of the steps.
 
 mod copy;
 mod groups;
@@ -20,13 +20,16 @@ use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
-use local_volumes::moves::{Move, Phase};
+use local_volumes::moves::{Move, Phase, TAKEN_OVER};
 use serde_json::{Value, json};
 
 use self::kubelets::Kubelets;
 use self::objects::say;
 use self::state::Job;
 use crate::rest::Api;
+
+const UNFINISHED: &str =
+    "the copy is verified, and pods wait until the cluster or another run of the command finishes the move";
 
 /// The arguments of `volumes move`.
 #[derive(Debug, Args)]
@@ -58,7 +61,7 @@ pub struct Options {
     /// Run the checks and print the moves, without changing anything. The data is not measured
     #[arg(long)]
     dry_run: bool,
-    /// Cancel unfinished moves, and delete their partial copies
+    /// Cancel unfinished moves, and delete their partial copies, unless the source is gone or unreachable
     #[arg(long, conflicts_with_all = ["to_node", "to_class", "size", "delete_source", "dry_run"])]
     abort: bool,
 }
@@ -106,6 +109,28 @@ pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
     Ok((mover.results.into_iter().map(|(object, _)| object).collect(), text))
 }
 
+/// Lets pods start again after a failure before the switch, and returns the error with what the user can do.
+fn recover(jobs: &mut [Job<'_>], error: &anyhow::Error) -> anyhow::Error {
+    if jobs.iter().any(|job| job.state.is_committed()) {
+        return anyhow!("{UNFINISHED}: {error:#}");
+    }
+    // If the first job cannot be resumed, its commit may have succeeded, and the others must follow it.
+    let resumed = jobs.iter_mut().filter(|job| job.state.phase == Phase::Paused).try_for_each(Job::resume);
+    if let Some(job) = jobs.iter().find(|job| job.has_claim().is_ok_and(|has_claim| !has_claim)) {
+        return anyhow!(
+            "{error:#}\nPVC {} was deleted or replaced during the move, so its source may be gone. The copy {} on node \
+             {} is kept, and may be incomplete. To adopt or remove it, first run the command with --abort",
+            job.key,
+            job.state.target,
+            job.state.node
+        );
+    }
+    if let Some(cause) = resumed.err().filter(|cause| !cause.to_string().contains(TAKEN_OVER)) {
+        say(&format!("warning: pods stay paused until the cluster takes over in a minute: {cause:#}"));
+    }
+    anyhow!("{error:#}\nRun the command again to continue, or with --abort to cancel")
+}
+
 struct Mover<'a> {
     api: &'a Api,
     options: &'a Options,
@@ -120,8 +145,7 @@ impl<'a> Mover<'a> {
     fn group(&mut self, group: &BTreeSet<String>) -> anyhow::Result<()> {
         let settled = self.settle(group)?;
         if self.options.abort {
-            for name in state::discard_abandoned(self.api, group)? {
-                let line = format!("Deleted the partial copy {name}, whose source is gone");
+            for (name, line) in state::orphan_abandoned(self.api, group)? {
                 self.results.push((json!({"result": "cancelled", "volume": name}), line));
             }
             return Ok(());
@@ -135,41 +159,38 @@ impl<'a> Mover<'a> {
             return Ok(());
         }
         let is_new = jobs.iter().all(|job| Move::of(&job.source).is_none());
-        let sizes = jobs.iter_mut().map(|job| job.begin().and_then(|()| copy::prepare(self.kubelets, job)));
+        let run = uuid::Uuid::new_v4().to_string();
+        let sizes = jobs.iter_mut().map(|job| job.begin(&run).and_then(|()| copy::prepare(self.kubelets, job)));
         if let Err(error) = sizes.collect::<anyhow::Result<()>>() {
             // Nothing is copied yet, so nothing is lost by starting again.
-            jobs.iter_mut().filter(|_| is_new).for_each(|job| drop(job.abort()));
+            jobs.iter_mut().filter(|_| is_new).for_each(|job| drop(job.abort(false)));
             return Err(error);
         }
-        let paused = self.copy_and_commit(&mut jobs).map_err(|error| {
-            jobs.iter_mut().filter(|job| job.state.phase == Phase::Paused).for_each(|job| drop(job.resume()));
-            if error.to_string().contains("has taken over") {
-                return error;
-            }
-            anyhow!("{error:#}\nNo data was lost. Run the command again to continue, or with --abort to cancel")
+        let sources = Vec::from_iter(jobs.iter().map(|job| job.source_name().to_owned()));
+        let paused = state::with_heartbeat(self.api, &sources, || {
+            let paused = self.copy_and_commit(&mut jobs).map_err(|error| recover(&mut jobs, &error))?;
+            jobs.iter_mut().try_for_each(|job| self.finish(job)).map(|()| paused)
         })?;
-        jobs.iter_mut().try_for_each(|job| self.finish(job))?;
         say(&format!("Pods can start again after a pause of {:.1} s", paused.elapsed().as_secs_f64()));
         Ok(())
     }
 
     /// Completes what earlier runs decided, or aborts on request. Returns whether a move was completed.
     fn settle(&mut self, group: &BTreeSet<String>) -> anyhow::Result<bool> {
-        let mut settled = false;
-        for mut job in state::unfinished(self.api, group)? {
+        let (mut settled, jobs) = (false, state::unfinished(self.api, group)?);
+        ensure!(
+            !self.options.abort || jobs.iter().all(|job| job.state.phase != Phase::Switching),
+            "its copy is verified and its PVC is being replaced; run the command without --abort to finish"
+        );
+        for mut job in jobs {
             match job.state.phase {
-                Phase::Switching if self.options.abort => {
-                    bail!(
-                        "its copy is verified and its PVC is being replaced; run the command without --abort to finish"
-                    )
-                }
                 Phase::Switching | Phase::Aborting if self.options.dry_run => {
                     bail!("an earlier move was interrupted; run the command without --dry-run to finish it")
                 }
                 Phase::Switching => settled = self.finish(&mut job).map(|()| true)?,
                 phase if phase == Phase::Aborting || self.options.abort => {
-                    job.abort()?;
-                    self.report(&job, "Cancelled the move of", String::new());
+                    let note = job.abort(true)?.map(|kept| format!("\n{kept}")).unwrap_or_default();
+                    self.report(&job, "Cancelled the move of", note);
                 }
                 _ => {}
             }
@@ -188,13 +209,16 @@ impl<'a> Mover<'a> {
         pods::stop(self.api, self.options, &keys, || self.kubelets.check_interrupt())?;
         jobs.iter().zip(verified).try_for_each(|(job, verified)| copy::last(self.kubelets, job, verified))?;
         self.kubelets.check_interrupt()?;
+        if let [leader, others @ ..] = jobs {
+            others.iter_mut().try_for_each(|job| job.follow(leader.source_name()))?;
+        }
         jobs.iter_mut().try_for_each(Job::commit)?;
         Ok(paused)
     }
 
     fn finish(&mut self, job: &mut Job<'a>) -> anyhow::Result<()> {
-        let finished = switch::run(self.kubelets, job).and_then(|()| job.retire(self.options.delete_source));
-        finished.context("the copy is verified, but pods cannot start until you run the command again")?;
+        let finished = switch::run(job).and_then(|()| job.retire(self.options.delete_source));
+        finished.context(UNFINISHED)?;
         let policy = r#"'{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'"#;
         let mut note = match self.options.delete_source {
             true => String::new(),

@@ -45,6 +45,12 @@ pub fn bound(api: &Api, key: &str) -> anyhow::Result<Option<(PersistentVolumeCla
     Ok(volume.filter(|volume| api::volumes::is_promised(volume, &claim)).map(|volume| (claim, volume)))
 }
 
+/// Has a node update its record of a PV. Fails for a source that is missing or stale, unless its move is committed.
+pub fn record(api: &Api, node: &str, volume: &str) -> anyhow::Result<()> {
+    let path = format!("/api/v1/nodes/{node}/proxy/{}/{volume}/record", local_volumes::moves::ROUTE);
+    api.post(&path, &Value::Null).map(drop)
+}
+
 /// Visits the objects of a list, one page at a time.
 pub fn for_each(api: &Api, path: &str, mut visit: impl FnMut(&Value) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let mut token = String::new();

@@ -1,13 +1,13 @@
-//! Replaces the PVC with one that is bound to the target. Each step follows from the objects, so it can be repeated.
+//! Replaces the PVC with one that is bound to the target, in the steps of `local_volumes::switch`.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use api::meta;
-use local_volumes::moves::{INCOMING, Move};
-use serde_json::{Value, json};
+use local_volumes::moves::INCOMING;
+use local_volumes::switch::{ACCEPTED, Step, next};
+use serde_json::json;
 
-use super::kubelets::Kubelets;
 use super::objects::{self, checkpoint, claim_path, say, volume_path};
 use super::pods;
 use super::state::{self, Job};
@@ -17,50 +17,14 @@ const PATIENCE: Duration = Duration::from_secs(90);
 /// If a controller keeps recreating the PVC first, its PVC is accepted: it has the data, although it names the old class.
 const MAX_DELETIONS: usize = 5;
 
-#[derive(Debug, PartialEq)]
-enum Step {
-    /// Reserve the target for any PVC of that name. A StatefulSet that recreates the PVC first then gets the data too.
-    Reserve,
-    Delete,
-    Create,
-    /// Let pods use the target.
-    Release,
-    Wait,
-    Done,
-    /// The PVC is bound to a PV that is no part of the move.
-    Foreign,
-}
-
-fn next(state: &Move, source: &str, target: &Value, claim: Option<&Value>, insists: bool) -> Step {
-    let (reserved_for, phase) = (target["spec"]["claimRef"]["uid"].as_str(), &target["status"]["phase"]);
-    if meta::annotation(target, INCOMING).is_none() {
-        return Step::Done;
-    }
-    if reserved_for.is_some() && reserved_for != claim.map(meta::uid) {
-        return Step::Reserve;
-    }
-    let Some(claim) = claim else { return Step::Create };
-    let volume = claim["spec"]["volumeName"].as_str().unwrap_or_default();
-    let has_other_class = insists && claim["spec"]["storageClassName"] != state.class;
-    if ![source, &state.target, ""].contains(&volume) {
-        Step::Foreign
-    } else if volume == source || meta::is_deleting(claim) || has_other_class {
-        // The phase shows that the controller knows of the reservation, and so will not provision an empty volume.
-        if phase == "Released" { Step::Wait } else { Step::Delete }
-    } else if reserved_for.is_some() && phase == "Bound" && claim["status"]["phase"] == "Bound" {
-        Step::Release
-    } else {
-        Step::Wait
-    }
-}
-
 /// Takes a job from `Switching` to the point where pods can use the target.
-pub fn run(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
+pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
     say(&format!("{}: replacing the PVC", job.key));
+    supersede(job)?;
     let (mut last_error, mut deletions) = (None, 0);
     let switched = objects::wait(PATIENCE, "the new PVC to be bound", || {
         loop {
-            let step = advance(kubelets, job, deletions < MAX_DELETIONS).map_err(|error| {
+            let step = advance(job, deletions < MAX_DELETIONS).map_err(|error| {
                 if last_error.is_none() && !state::is_conflict(&error) {
                     say(&format!("warning: {error:#}; retrying"));
                 }
@@ -82,8 +46,20 @@ pub fn run(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
     })
 }
 
+/// Has the source's node record that its copy is stale, so that no restore can start pods on it.
+fn supersede(job: &Job<'_>) -> anyhow::Result<()> {
+    let (node, volume, mut last_error) = (job.source_node(), job.source_name(), None);
+    let is_gone = |path: &str| job.api.find(path).is_ok_and(|found| found.is_none());
+    let recorded = objects::wait(PATIENCE, &format!("node {node} to record that its copy is stale"), || {
+        last_error = objects::record(job.api, node, volume).err();
+        Ok((last_error.is_none() || is_gone(&format!("/api/v1/nodes/{node}")) || is_gone(&volume_path(volume)))
+            .then_some(()))
+    });
+    recorded.map_err(|error| anyhow!("{error}: {:#}", last_error.unwrap_or_else(|| anyhow!("no response"))))
+}
+
 /// Takes one step. Unless `insists`, a PVC of any class is accepted.
-fn advance(kubelets: &Kubelets, job: &Job<'_>, insists: bool) -> anyhow::Result<Step> {
+fn advance(job: &Job<'_>, insists: bool) -> anyhow::Result<Step> {
     let (api, state) = (job.api, &job.state);
     let (claim_path, target_path) = (claim_path(&job.key), volume_path(&state.target));
     let (target, claim) = (api.get(&target_path)?, api.find(&claim_path)?);
@@ -97,7 +73,7 @@ fn advance(kubelets: &Kubelets, job: &Job<'_>, insists: bool) -> anyhow::Result<
             api.merge(&target_path, &patch)?;
         }
         Step::Delete => {
-            api.delete_uid(&claim_path, uid.unwrap_or_default())?;
+            api.delete_unchanged(&claim_path, claim.as_ref().context("the PVC is gone")?)?;
             checkpoint("terminate");
             // Pods that wait for the move would keep the finalizer. None of them can have the volume mounted.
             let released = api.merge(&claim_path, &json!({"metadata": {"uid": uid, "finalizers": null}}));
@@ -116,10 +92,12 @@ fn advance(kubelets: &Kubelets, job: &Job<'_>, insists: bool) -> anyhow::Result<
                 ));
             }
             // Otherwise this command would own all fields, and a later server-side apply would conflict.
-            api.merge(&claim_path, &json!({"metadata": {"managedFields": wanted["metadata"]["managedFields"]}}))?;
-            // Without this, a PVC that is deleted before its next pod starts leaves an orphaned volume.
-            if let Err(error) = kubelets.call::<()>(&state.node, &state.target, "record") {
-                say(&format!("warning: node {} records the new PVC only when a pod starts: {error:#}", state.node));
+            let metadata = json!({"uid": uid, "managedFields": wanted["metadata"]["managedFields"],
+                "annotations": {ACCEPTED: state.target}});
+            api.merge(&claim_path, &json!({"metadata": metadata}))?;
+            // Without this, a PVC that is deleted at once leaves an orphaned volume.
+            if let Err(error) = objects::record(api, &state.node, &state.target) {
+                say(&format!("warning: node {} records the new PVC later: {error:#}", state.node));
             }
             pods::delete_misplaced(api, &job.key, &state.node)?;
             let metadata = json!({"resourceVersion": version, "annotations": {INCOMING: null}});
@@ -130,40 +108,4 @@ fn advance(kubelets: &Kubelets, job: &Job<'_>, insists: bool) -> anyhow::Result<
     }
     checkpoint(&format!("{step:?}"));
     Ok(step)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_target_is_reserved_before_the_pvc_goes_and_released_only_to_a_bound_one() {
-        let state = serde_json::from_value(json!({"target": "new", "class": "c"})).expect("a move");
-        let claim = |uid: &str, volume: &str, class: &str, phase: &str| {
-            Some(json!({"metadata": {"uid": uid}, "spec": {"volumeName": volume, "storageClassName": class},
-                "status": {"phase": phase}}))
-        };
-        let old = || claim("1", "old", "c", "Bound");
-        for (reserved_for, phase, claim, expected) in [
-            (Some("none"), "Released", old(), Step::Reserve),
-            (Some("none"), "Released", None, Step::Reserve),
-            (None, "Released", old(), Step::Wait),
-            (None, "Available", old(), Step::Delete),
-            (None, "Available", None, Step::Create),
-            (None, "Available", claim("2", "new", "c", "Pending"), Step::Wait),
-            (Some("2"), "Bound", claim("2", "new", "c", "Pending"), Step::Wait),
-            (Some("2"), "Bound", claim("2", "new", "c", "Bound"), Step::Release),
-            // A StatefulSet was faster.
-            (None, "Available", claim("3", "", "c", "Pending"), Step::Wait),
-            (Some("3"), "Bound", claim("3", "new", "former", "Bound"), Step::Delete),
-            (Some("3"), "Bound", claim("4", "new", "c", "Pending"), Step::Reserve),
-            (None, "Available", claim("3", "other", "former", "Bound"), Step::Foreign),
-        ] {
-            let mut target = json!({"metadata": {"annotations": {INCOMING: "old"}}, "status": {"phase": phase},
-                "spec": {"claimRef": {"uid": reserved_for}}});
-            assert_eq!(next(&state, "old", &target, claim.as_ref(), true), expected, "{target} {claim:?}");
-            target["metadata"] = json!({});
-            assert_eq!(next(&state, "old", &target, claim.as_ref(), true), Step::Done, "pods may be using it");
-        }
-    }
 }
