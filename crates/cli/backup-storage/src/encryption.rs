@@ -4,7 +4,8 @@
 
 use std::io::{Read, Write};
 
-use age::x25519::Recipient;
+use age::secrecy::ExposeSecret as _;
+use age::x25519::{Identity, Recipient};
 use anyhow::{Context as _, anyhow, ensure};
 
 /// Parses the public keys of `s3.recipients`.
@@ -16,28 +17,46 @@ pub fn recipients(keys: &[String]) -> anyhow::Result<Vec<Recipient>> {
     keys.iter().enumerate().map(parse).collect()
 }
 
+/// Returns a new identity and its public key.
+pub(crate) fn generate() -> (String, String) {
+    let identity = Identity::generate();
+    (identity.to_string().expose_secret().to_owned(), identity.to_public().to_string())
+}
+
 /// Encrypts so that each recipient can decrypt.
 pub fn encrypt(recipients: &[Recipient], from: &mut dyn Read, to: &mut dyn Write) -> anyhow::Result<()> {
+    encrypt_with(recipients, to, |plain| Ok(std::io::copy(from, plain).map(drop)?))
+}
+
+pub(crate) fn encrypt_with(
+    recipients: &[Recipient],
+    to: &mut dyn Write,
+    write: impl FnOnce(&mut dyn Write) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let recipients = recipients.iter().map(|one| one as &dyn age::Recipient);
     let mut writer = age::Encryptor::with_recipients(recipients)?.wrap_output(to)?;
-    std::io::copy(from, &mut writer)?;
+    write(&mut writer)?;
     writer.finish()?;
     Ok(())
 }
 
 /// Decrypts with the text of an identity file. Fails on a truncated or modified copy, possibly after writing a part.
 pub fn decrypt(identities: &str, from: &mut dyn Read, to: &mut dyn Write) -> anyhow::Result<()> {
+    decrypt_with(identities, from, |plain| Ok(std::io::copy(plain, to).map(drop)?))
+}
+
+pub(crate) fn decrypt_with(
+    identities: &str,
+    from: &mut dyn Read,
+    read: impl FnOnce(&mut dyn Read) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let identities = age::IdentityFile::from_buffer(identities.as_bytes())?.into_identities()?;
     let reader = age::Decryptor::new(from)?.decrypt(identities.iter().map(|one| &**one as &dyn age::Identity));
-    std::io::copy(&mut reader.context("cannot decrypt the backup with this identity")?, to)?;
-    Ok(())
+    read(&mut reader.context("cannot decrypt the backup with this identity")?)
 }
 
 #[cfg(test)]
 mod tests {
-    use age::secrecy::ExposeSecret as _;
-    use age::x25519::Identity;
-
     use super::*;
 
     #[test]

@@ -1,10 +1,11 @@
-//! Where kubeadm's backups are kept: their names and retention ([`series`]), the host's [`settings`], and copies in
-//! [`s3`] with their [`encryption`]. Nothing here reads the contents of a backup.
+//! Where kubeadm's backups are kept: their names and retention ([`series`]), the host's [`settings`], copies in
+//! [`s3`] with their [`encryption`], and their [`handover`] to another host. Nothing here reads the contents of a backup.
 
 #![deny(missing_docs)]
 
 mod checksum;
 pub mod encryption;
+pub mod handover;
 mod listing;
 pub mod s3;
 #[cfg(test)]

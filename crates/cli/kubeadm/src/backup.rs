@@ -1,8 +1,10 @@
 //! A whole cluster as one tar file: a snapshot of the store, the keys without which it is of no use, the administrator's own
 //! files, and the record of the host that it was taken on.
 
+pub mod handover;
 pub mod job;
 pub mod schedule;
+pub mod stopped;
 mod verify;
 
 use std::fs::File;
@@ -55,15 +57,26 @@ pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
 }
 
 fn save_via(host: &Host, to: &Path, scratch: &Path) -> anyhow::Result<()> {
+    check_keys(host)?;
+    Members::of(host)?.snapshot(scratch)?;
+    let saved = pack_with_leases(host, to, scratch);
+    files::remove(scratch).and(saved)
+}
+
+fn check_keys(host: &Host) -> anyhow::Result<()> {
     let damaged = key_check::damaged_keys(host);
     anyhow::ensure!(
         damaged.is_empty(),
         "cannot create a restorable backup: {}; run `kubeadm doctor` for the fix",
         damaged.join("; ")
     );
-    let (separate, leases) = (lease_store::separate(host)?, scratch.with_extension(LEASES));
-    Members::of(host)?.snapshot(scratch)?;
-    let mut snapshots = vec![(SNAPSHOT, scratch)];
+    Ok(())
+}
+
+/// Writes the archive with this snapshot of the main store, and a new one of any separate Lease store.
+fn pack_with_leases(host: &Host, to: &Path, main: &Path) -> anyhow::Result<()> {
+    let (separate, leases) = (lease_store::separate(host)?, main.with_extension(LEASES));
+    let mut snapshots = vec![(SNAPSHOT, main)];
     match separate.map(|store| Members::of_external(&store)?.snapshot(&leases)) {
         Some(Ok(())) => snapshots.push((LEASES, &leases)),
         // The rest is still worth saving. Verification fails, so no older backup is pruned.
@@ -71,7 +84,7 @@ fn save_via(host: &Host, to: &Path, scratch: &Path) -> anyhow::Result<()> {
         None => {}
     }
     let saved = pack(host, to, &snapshots);
-    files::remove(scratch).and(files::remove(&leases)).and(saved)
+    files::remove(&leases).and(saved)
 }
 
 /// Writes the archive with these named snapshots. Without any, it holds all that is needed beside an external store.
@@ -248,6 +261,13 @@ fn clear_partial_store() -> anyhow::Result<()> {
 /// Returns where the Leases were when the backup was taken.
 pub fn lease_marker(backup: &Path, prefix: &str) -> anyhow::Result<Option<Marker>> {
     Ok(verify::marker(&verify::revisions(backup, SNAPSHOT)?, prefix))
+}
+
+/// Returns the `kubeadm-config` of a backup, unless its ConfigMaps are encrypted.
+pub fn cluster(host: &Host, backup: &Path) -> anyhow::Result<Option<Shared>> {
+    let key = format!("{}/configmaps/kube-system/kubeadm-config", lease_store::prefix(host));
+    let value = verify::value(&verify::revisions(backup, SNAPSHOT)?, key.as_bytes());
+    Ok(value.and_then(|value| Shared::of(&serde_json::from_slice(&value).ok()?).ok()))
 }
 
 /// Requires the Lease store that the backup refers to. One that survived is kept, since its Leases are newer.

@@ -5,10 +5,14 @@ use host_setup::firewall::Port::{self, Tcp, Udp};
 
 use crate::config::Host;
 
+pub fn kubelet_port(host: &Host) -> u16 {
+    host.kubelet["port"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or(10250)
+}
+
 pub fn needs(host: &Host) -> Needs {
     let (cluster, is_control_plane, is_monitored) =
         (&host.cluster, host.is_control_plane, host.cluster.has_monitoring());
-    let kubelet = host.kubelet["port"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or(10250);
+    let kubelet = kubelet_port(host);
     let used =
         |all: &[(bool, &[Port])]| all.iter().filter(|(is, _)| *is).flat_map(|(_, ports)| ports.to_vec()).collect();
     let mut needs = Needs::default();

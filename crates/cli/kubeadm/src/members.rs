@@ -130,6 +130,11 @@ pub fn others(name: &str) -> anyhow::Result<Members> {
     Members::among(Shared::known()?.servers.into_iter().filter(|(other, _)| other != name).map(|(_, at)| at.ip()))
 }
 
+/// Whether the other members have a quorum, and this host is not one of them.
+pub fn has_left(host: &Host) -> bool {
+    others(host.name()).and_then(|mut store| store.list()).is_ok_and(|all| all.iter().all(|one| !is_at(one, host)))
+}
+
 /// Tells the store of this host with whom it begins.
 pub fn begin(members: &str, state: &str) -> anyhow::Result<()> {
     let text = format!("MEMBERS='--initial-cluster={members} --initial-cluster-state={state}'\n");

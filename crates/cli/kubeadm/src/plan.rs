@@ -179,9 +179,11 @@ impl Plan {
     pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path) -> Self {
         self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])
             .then("certs", [Step::TakeSecrets(secrets), Step::Certificates(None)])
+            .store("etcd", host, [Step::CheckOldCluster(backup.to_owned())])
             .install(release)
             .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
             .api("control-plane", host)
+            .store("upload-config/fence", host, [Step::FenceOldCluster])
             .upload("upload-config", host, Step::FoundCluster(true))
             .then("upload-config", [Step::Try(Box::new(Step::DeleteLeaderLeases))])
             .then("addon", [Step::Addons(false)])
@@ -253,7 +255,7 @@ impl Plan {
     }
 
     /// A member that the others have not let go keeps its data: they may need its vote.
-    pub fn reset(host: &Host, is_last: bool, keys: Option<PathBuf>) -> Self {
+    pub fn reset(host: &Host, is_last: bool, store: Option<PathBuf>, keys: Option<PathBuf>) -> Self {
         let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Not the backups: a restore begins with a reset.
@@ -264,11 +266,15 @@ impl Plan {
             .then("stop", [attempt(Step::Stop(fleet::UNITS.into()))])
             .then("stop", [Step::Pause(daemons::all().into_iter().filter(|unit| *unit != "kube-store").collect())])
             .then("remove-etcd-member", leave)
-            .then("cleanup-node", [attempt(Step::StopBackups), attempt(Step::CloseFirewall)])
-            .then("cleanup-node", [Step::Stop(daemons::all()), attempt(Step::RemovePods), attempt(Step::RemoveRules)])
+            .then("cleanup-node", [attempt(Step::StopBackups), Step::Stop(daemons::all())])
+            // Verifying the backup may need a KMS plugin that runs as a pod.
+            .then("cleanup-node/save-store", store.map(Step::SaveStore))
+            .then("cleanup-node", [attempt(Step::RemovePods)].into_iter().chain(keys.map(Step::SaveKeys)))
+            .then("cleanup-node/move-backups", host.is_control_plane.then(|| attempt(Step::MoveBackups)))
+            .then("cleanup-node", [attempt(Step::CloseFirewall), attempt(Step::RemoveRules)])
             .then("cleanup-node", Self::withdraw_pool(host).into_iter().chain([attempt(Step::UndoCniSetup)]))
             .then("cleanup-node", [attempt(Step::RemoveRegistries)])
-            .then("cleanup-node", keys.map(Step::SaveKeys).into_iter().chain(remove))
+            .then("cleanup-node", remove)
     }
 }
 
@@ -324,8 +330,19 @@ mod tests {
 
     #[test]
     fn only_one_of_several_control_planes_leaves_the_store() {
-        assert_eq!(phases(&Plan::reset(&host(true), false, None)), "stop remove-etcd-member cleanup-node");
-        assert_eq!(phases(&Plan::reset(&host(true), true, None)), "stop cleanup-node");
-        assert_eq!(phases(&Plan::reset(&host(false), false, None)), "stop cleanup-node");
+        let reset = |is_control_plane, is_last| phases(&Plan::reset(&host(is_control_plane), is_last, None, None));
+        let cleanup = "cleanup-node cleanup-node/move-backups cleanup-node";
+        assert_eq!(reset(true, false), format!("stop remove-etcd-member {cleanup}"));
+        assert_eq!(reset(true, true), format!("stop {cleanup}"));
+        assert_eq!(reset(false, false), "stop cleanup-node");
+    }
+
+    #[test]
+    fn the_store_is_saved_and_backups_are_moved_before_anything_is_deleted() {
+        let plan = Plan::reset(&host(true), true, Some("saved.tar".into()), None).only("cleanup-node/all");
+        let steps = Vec::from_iter(plan.expect("a phase").0.into_iter().flat_map(|(_, steps)| steps));
+        let order = ["back up the store", "move the cluster's backups", "--open-firewall", paths::STORE]
+            .map(|words| steps.iter().position(|step| step.to_string().contains(words)).expect(words));
+        assert!(order.is_sorted(), "{order:?}");
     }
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use host_setup::rest::Api;
-use host_setup::system::until;
+use host_setup::system::{in_parallel, until};
 use serde_json::Value;
+use store_recovery::quorum;
 
 use crate::config::Host;
 use crate::members::others;
 use crate::shared::{self, Shared};
-use crate::{addons, node_addresses, revocation};
+use crate::{addons, fence, node_addresses, revocation};
 
 /// For the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -20,19 +21,21 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const CHECK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A control plane that stays.
-struct Heir {
-    api: Api,
-    at: SocketAddr,
+pub struct Heir {
+    pub api: Api,
+    pub at: SocketAddr,
 }
 
 impl Heir {
-    fn of(host: &Host, name: &str) -> anyhow::Result<Self> {
+    pub fn of(host: &Host, name: &str) -> anyhow::Result<Self> {
         let stays = |(other, at): (String, SocketAddr)| {
             host.api_at(at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| Self { api, at })
         };
-        Shared::known()?
-            .servers
+        // A fenced node may not know the host on which its cluster was restored.
+        let successor = fence::successor().map(|ip| (String::new(), (ip, host.address().port()).into()));
+        successor
             .into_iter()
+            .chain(Shared::known()?.servers)
             .find_map(stays)
             .context("no API server is ready on the remaining control-plane nodes")
     }
@@ -70,19 +73,31 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that [`leave`] can succeed, before `reset` stops anything.
-pub fn check_leave(host: &Host) -> anyhow::Result<()> {
+/// Checks that [`leave`] can succeed, before `reset` stops anything. Returns false if the cluster is down because the
+/// other control-plane nodes are off, so that there is nothing to leave.
+pub fn can_leave(host: &Host) -> anyhow::Result<bool> {
+    let others = || {
+        let others = Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name());
+        anyhow::Ok(others.map(|(_, server)| server))
+    };
     let check = || {
         if host.has_store() {
-            let others = Shared::known()?.servers.into_iter().filter(|(name, _)| name != host.name());
-            store_recovery::quorum::check_leave(host.address().ip(), others.map(|(_, server)| server.ip()))?;
+            quorum::check_leave(host.address().ip(), others()?.map(|server| server.ip()))?;
         }
         Heir::of(host, host.name()).map(drop)
     };
-    until(CHECK_PATIENCE, check).context(
-        "cannot remove this node from the cluster, so nothing was changed. If the other control-plane nodes are lost, \
-         keep the cluster with `kubeadm recover quorum`; to reset this node anyway, add --skip-phases remove-etcd-member",
-    )
+    let Err(error) = until(CHECK_PATIENCE, check) else { return Ok(true) };
+    let is_down = others().is_ok_and(|others| match host.has_store() {
+        true => quorum::is_out_of_reach(others.chain([host.address()]).map(|server| server.ip())),
+        false => !in_parallel(others, quorum::accepts).contains(&true),
+    });
+    if is_down {
+        return Ok(false);
+    }
+    Err(error.context(
+        "cannot remove this node from the cluster, so nothing was changed; to reset it anyway, add --skip-phases \
+         remove-etcd-member",
+    ))
 }
 
 /// This host, by its address. It may have been taken for gone, and its name given to another, which stays.

@@ -21,7 +21,7 @@ use crate::paths;
 use crate::release::{self, Release};
 use crate::shared::{self, Shared};
 use crate::token::{self, Grant};
-use crate::{addons, address_change, backup, cleanup, daemons, images, removal, sealed, virtual_ip};
+use crate::{addons, address_change, backup, cleanup, daemons, fence, images, removal, sealed, virtual_ip};
 
 /// For a daemon to restart, and for the store to change its members.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -29,6 +29,8 @@ const CSR_RETRY: Duration = Duration::from_secs(3);
 
 const STAYS: &str = "cannot remove this node from the cluster, so its data was kept and its components start again \
     at the next boot; to reset it anyway, add --skip-phases remove-etcd-member";
+const UNSAVED: &str = "cannot save the store, so it was not deleted; to delete it anyway, run `kubeadm reset \
+    --skip-phases cleanup-node/save-store`";
 
 pub enum Step {
     Check(When, Vec<String>),
@@ -46,6 +48,8 @@ pub enum Step {
     BeginRestore(PathBuf),
     RestoreFiles(PathBuf),
     RestoreStore(PathBuf),
+    CheckOldCluster(PathBuf),
+    FenceOldCluster,
     AddMember,
     PromoteMember,
     Start(Vec<&'static str>),
@@ -74,6 +78,8 @@ pub enum Step {
     StopBackups,
     RemoveConfiguration,
     SaveKeys(PathBuf),
+    SaveStore(PathBuf),
+    MoveBackups,
     RemoveNode(String),
     RemovePods,
     RemoveRules,
@@ -123,6 +129,8 @@ impl std::fmt::Display for Step {
             Self::BeginRestore(_) => write!(f, "record the backup's checksum in {}", paths::RESTORING),
             Self::RestoreFiles(_) => write!(f, "restore missing user-provided files from the backup"),
             Self::RestoreStore(backup) => write!(f, "restore {} from {}", paths::STORE, backup.display()),
+            Self::CheckOldCluster(_) => write!(f, "check that this host is not a member of a running cluster"),
+            Self::FenceOldCluster => write!(f, "fence the other control-plane nodes, unless they have a quorum"),
             Self::AddMember => write!(f, "add this node to the store as a learner"),
             Self::PromoteMember => write!(f, "promote the learner to a voting member once it is in sync"),
             Self::Start(units) => write!(f, "enable and start {}", units.join(", ")),
@@ -156,6 +164,10 @@ impl std::fmt::Display for Step {
             Self::SaveKeys(path) => {
                 write!(f, "back up the keys for the data left in external etcd to {}", path.display())
             }
+            Self::SaveStore(path) => {
+                write!(f, "back up the store to {}, unless the cluster goes on with its data", path.display())
+            }
+            Self::MoveBackups => write!(f, "move the cluster's backups to a remaining control-plane node, if any"),
             Self::Backup(path) => write!(f, "back up the cluster to {}", path.display()),
             Self::RemoveNode(name) => {
                 write!(f, "remove {name} from the store members and the API server list, and delete its Node")
@@ -223,6 +235,14 @@ impl Step {
             Self::BeginRestore(from) => backup::begin_restore(from),
             Self::RestoreFiles(from) => backup::restore_files(from),
             Self::RestoreStore(from) => backup::restore_store(host, from),
+            Self::CheckOldCluster(from) => {
+                fence::before_restore(host, &backup::cluster(host, from)?.unwrap_or_default())
+            }
+            Self::FenceOldCluster => {
+                let map = until(patience, || host.api()?.find(shared::PATH))?;
+                // A backup whose `kubeadm-config` is missing or damaged can be restored too.
+                fence::after_restore(host, &map.and_then(|map| Shared::of(&map).ok()).unwrap_or_default())
+            }
             Self::AddMember => add_member(host),
             Self::PromoteMember => {
                 until(timeouts.store_call.unsigned_abs(), || members::others(host.name())?.promote(host))
@@ -266,6 +286,8 @@ impl Step {
             Self::StopBackups => backup::schedule::disable(),
             Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
             Self::SaveKeys(to) => backup::pack(host, to, &[]),
+            Self::SaveStore(to) => backup::stopped::save(host, to).context(UNSAVED),
+            Self::MoveBackups => backup::handover::send(host),
             Self::Backup(to) => backup::save(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
             Self::RemoveNode(name) => removal::remove(host, name),

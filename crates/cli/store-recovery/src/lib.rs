@@ -1,7 +1,7 @@
 //! The store operations of `kubeadm recover`, for the members that kubeadm runs.
 //!
 //! - [`quorum`] decides whether a quorum may be forced, [`rebuild`] forces it, and [`fence`] tells the members that
-//!   were left out.
+//!   were left out, by it or by a restore.
 //! - [`health`] tells whether the store has a quorum.
 //! - [`quota`] makes room in a full store.
 //! - [`leases`] replaces a lost Lease store.

@@ -1,7 +1,7 @@
 //! Decides whether a member may force a quorum, and whether it can leave without costing the others theirs.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, TcpStream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -10,6 +10,9 @@ use host_setup::store_client::{self, within};
 use crate::member::{self, CLIENT_PORT, PEER_PORT};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than the period in which each host asks its peers whether it is fenced.
+const LISTEN_TIME: Duration = Duration::from_secs(5);
+const MAX_CALLS: usize = 128;
 
 /// The names of members by their addresses. A member that has never started has an empty name.
 pub type Members = BTreeMap<IpAddr, String>;
@@ -25,8 +28,7 @@ enum State {
 
 impl State {
     fn of(ip: IpAddr) -> Self {
-        let accepts = |port| TcpStream::connect_timeout(&(ip, port).into(), CONNECT_TIMEOUT).is_ok();
-        if !accepts(PEER_PORT) && !accepts(CLIENT_PORT) {
+        if !is_running(ip) {
             return Self::Unreachable;
         }
         let ask = || {
@@ -43,6 +45,46 @@ impl State {
             _ => "Raft index unknown".to_owned(),
         }
     }
+}
+
+/// Whether something accepts connections at this address.
+pub fn accepts(at: SocketAddr) -> bool {
+    TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok()
+}
+
+fn is_running(ip: IpAddr) -> bool {
+    member::in_parallel([PEER_PORT, CLIENT_PORT], |port| accepts((ip, port).into())).contains(&true)
+}
+
+/// Whether too few of these members run to form a quorum. This needs no certificates, which may be damaged.
+pub fn is_out_of_reach(members: impl IntoIterator<Item = IpAddr>) -> bool {
+    is_minority(&member::in_parallel(members, is_running))
+}
+
+fn is_minority(are_running: &[bool]) -> bool {
+    are_running.iter().filter(|is_running| **is_running).count() * 2 <= are_running.len()
+}
+
+/// Listens on the ports of the stopped member at `own`, and returns the hosts that connect. If a running store has a
+/// member at this address, they include its other members.
+pub fn callers(own: IpAddr) -> BTreeSet<IpAddr> {
+    let listen = |port| TcpListener::bind((own, port)).and_then(|it| it.set_nonblocking(true).map(|()| it)).ok();
+    let listeners = Vec::from_iter([PEER_PORT, CLIENT_PORT].into_iter().filter_map(listen));
+    if !listeners.is_empty() {
+        std::thread::sleep(LISTEN_TIME);
+    }
+    let waiting = listeners.iter().flat_map(|it| std::iter::from_fn(|| it.accept().ok()).take(MAX_CALLS));
+    waiting.map(|(_, from)| from.ip()).collect()
+}
+
+/// Returns the current members of the store at `others`, if one of them has a quorum.
+pub fn live_members(others: &[IpAddr]) -> Option<Vec<IpAddr>> {
+    let list = |ip: &IpAddr| {
+        let mut client = is_running(*ip).then(|| member::connect(*ip).ok())??;
+        store_client::check_quorum(&mut client).and_then(|()| member::list(&mut client)).ok()
+    };
+    let members = member::in_parallel(others, list).into_iter().flatten().next()?;
+    Some(members.iter().filter_map(member::address).collect())
 }
 
 /// Formats members as `NAME (ADDRESS), ...`.
@@ -139,6 +181,12 @@ mod tests {
             let error = may_force(own, &named(others)).expect_err(expected).to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn half_of_the_members_are_too_few() {
+        assert!(is_minority(&[true, false]) && is_minority(&[true, false, false]) && is_minority(&[false]));
+        assert!(!is_minority(&[true]) && !is_minority(&[false, true, true]));
     }
 
     #[test]

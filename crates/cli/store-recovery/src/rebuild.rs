@@ -54,8 +54,8 @@ impl Rebuild {
 
     /// Passes a snapshot of the stopped member to `keep`. It has every entry of the member's log, committed or not.
     pub fn export(&self, keep: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        self.with_copy(|client| self.snapshot(client).and_then(|snapshot| keep(&snapshot)))?;
-        self.clean_up()
+        let exported = self.with_copy(|client| self.snapshot(client).and_then(|snapshot| keep(&snapshot)));
+        if is_unfinished(&self.data_dir) { exported } else { exported.and(self.clean_up()) }
     }
 
     /// Like [`Rebuild::export`], but leaves a snapshot for [`Rebuild::prepare`] that fences the members of `epoch`.

@@ -4,6 +4,7 @@ pub mod backup;
 pub mod leases;
 pub mod quorum;
 pub mod quota;
+pub mod reset;
 pub mod restore;
 
 use anyhow::ensure;

@@ -61,7 +61,7 @@ pub fn the_leader_loses_power_and_joins_again_empty(h: &Hosts) -> anyhow::Result
     )?;
     walk::through(h, other)?;
     // Without its vote there would never be a quorum again.
-    contains(&h.refused(other, "kubeadm reset --force")?, &["its data was kept"])?;
+    contains(&h.refused(other, "kubeadm reset --force")?, &["nothing was changed", "would have no quorum"])?;
     h.power_off(other)?;
     h.boot(other)?;
     h.awaits(other, "kubectl get --raw /readyz")?;

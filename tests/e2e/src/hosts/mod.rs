@@ -45,7 +45,7 @@ mod wireguard;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use disaster::{backup, leases, quorum, quota, restore};
+use disaster::{backup, leases, quorum, quota, reset, restore};
 pub use machines::Hosts;
 
 pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
@@ -113,6 +113,10 @@ pub const ALL: &[Case] = cases![
     backup::disaster_right_after_init_finds_a_backup,
     leases::disaster_leases_get_an_empty_store,
     restore::disaster_restore_moves_to_another_name_and_subnet,
+    reset::disaster_reset_and_restore_spare_a_running_cluster,
+    reset::disaster_reset_and_restore_fence_the_nodes_that_were_off,
+    reset::disaster_reset_of_each_node_in_turn_keeps_all_backups,
+    reset::disaster_reset_keeps_a_store_that_it_cannot_back_up,
     doctor::doctor_skips_what_a_policy_forbids,
     doctor::doctor_finds_a_webhook_that_hangs,
     doctor::doctor_finds_a_firewall_between_pods_and_their_host,

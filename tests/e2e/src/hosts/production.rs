@@ -61,8 +61,9 @@ pub fn two_hosts_enable_monitoring_behind_a_webhook(h: &Hosts) -> anyhow::Result
 
 pub fn two_hosts_are_restored_behind_a_webhook(h: &Hosts) -> anyhow::Result<()> {
     let epoch = h.sh("cp-1", &format!("{STORED}={{.data.epoch}}"))?;
-    h.sh("cp-1", &format!("{WEBHOOK}\nkubeadm backup /root/behind-webhook.tar; kubeadm reset --force"))?;
-    let output = h.sh("cp-1", "kubeadm restore /root/behind-webhook.tar 2>&1")?;
+    h.sh("cp-1", &format!("{WEBHOOK}\nkubeadm reset --force"))?;
+    // Only the backup that `reset` has made holds the webhook.
+    let output = h.sh("cp-1", "kubeadm restore /var/lib/kubeadm/snapshots/reset-*.tar 2>&1")?;
     contains(&output, &["could not update ConfigMap", "could not update the control-plane labels"])?;
     h.sh("cp-1", "systemctl is-active kubelet; systemctl is-active kube-controller-manager")?;
     contains(&h.refused("cp-1", "kubectl create configmap probe")?, &["policy.coxswain.test"])?;

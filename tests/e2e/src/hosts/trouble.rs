@@ -142,12 +142,12 @@ pub fn three_hosts_tell_a_control_plane_from_before_a_restore(h: &Hosts) -> anyh
     join(h, "cp-2", "cp-1")?;
     h.sh("cp-1", "kubeadm backup /mnt/shared/backup.tar")?;
     h.power_off("cp-2")?;
-    h.sh("cp-1", "kubeadm reset --force --skip-phases remove-etcd-member; kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
+    h.sh("cp-1", "kubeadm reset --force; kubeadm restore /mnt/shared/backup.tar; kubeadm remove-node cp-2")?;
     h.boot("cp-2")?;
-    contains(&h.refused("cp-2", "kubeadm doctor")?, &["cp-1: belongs to a different cluster"])?;
+    contains(&h.refused("cp-2", "kubeadm doctor")?, &["FAIL  Recovery", "cp-1: belongs to a different cluster"])?;
     let refused = join(h, "cp-2", "cp-1").err().context("it has joined")?;
     contains(&format!("{refused:#}"), &["from before the cluster was restored"])?;
-    h.sh("cp-2", "kubeadm reset --force --skip-phases remove-etcd-member")?;
+    h.sh("cp-2", "kubeadm reset --force")?;
     join(h, "cp-2", "cp-1")?;
     well(h)
 }

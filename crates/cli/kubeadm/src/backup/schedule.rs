@@ -98,6 +98,10 @@ impl Status {
         files::write(&Self::path(series), &json!(self).to_string(), PRIVATE)
     }
 
+    pub fn forget(series: &Series) -> anyhow::Result<()> {
+        files::remove(Self::path(series))
+    }
+
     fn judge(&self, enabled: Timestamp, max_age: Duration, now: Timestamp) -> anyhow::Result<String> {
         if let Some(error) = &self.error {
             bail!("the last scheduled backup failed: {error}");

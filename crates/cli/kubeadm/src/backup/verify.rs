@@ -43,11 +43,15 @@ pub(super) fn revisions(backup: &Path, name: &str) -> anyhow::Result<Vec<(Bytes,
     Ok(bolt::Database::open(snapshot.into())?.bucket("key")?)
 }
 
-/// Returns a snapshot's current Lease location marker. The record of a deletion has no value.
-pub(super) fn marker(revisions: &[(Bytes, Bytes)], prefix: &str) -> Option<Marker> {
-    let key = lease_location::key(prefix);
+/// Returns the current value of a key. The record of a deletion has an empty one.
+pub(super) fn value(revisions: &[(Bytes, Bytes)], key: &[u8]) -> Option<Bytes> {
     let mut records = revisions.iter().filter_map(|(_, record)| KeyValue::decode(record.clone()).ok());
-    Marker::parse(&records.rfind(|record| record.key == key)?.value)
+    Some(records.rfind(|record| record.key == key)?.value)
+}
+
+/// Returns a snapshot's current Lease location marker.
+pub(super) fn marker(revisions: &[(Bytes, Bytes)], prefix: &str) -> Option<Marker> {
+    Marker::parse(&value(revisions, lease_location::key(prefix).as_bytes())?)
 }
 
 /// Checks that the archive holds the Leases where the restored API server will look for them.

@@ -40,6 +40,9 @@ pub enum ScheduledBackups {
         /// Backup archive, scheduled or not
         file: PathBuf,
     },
+    /// Fetch the backups of a control-plane node that is being reset; kube-certs runs this
+    #[command(hide = true)]
+    Receive,
 }
 
 #[derive(Debug, Args)]
@@ -71,6 +74,7 @@ impl ScheduledBackups {
                 println!("Scheduled backups are disabled on this node. Repeat this on the other control-plane nodes.");
             }
             Self::Run => job::run(&Host::control_plane()?)?,
+            Self::Receive => backup::handover::receive(&Host::control_plane()?)?,
             Self::List(source) => {
                 ensure!(nix::unistd::geteuid().is_root(), "only root can list backups");
                 for name in backup::list(BACKUPS).iter().filter(|name| name.starts_with("scheduled-")) {

@@ -298,7 +298,7 @@ impl Restore {
         ensure!(
             is_new || backup::is_half_restored(&self.file)?,
             "this host already belongs to a cluster or has a partial restore of another backup: run `kubeadm reset` \
-             on every control-plane node first"
+             on every control-plane node that is running"
         );
         if host.has_store() {
             backup::check_snapshot(&self.file)?;

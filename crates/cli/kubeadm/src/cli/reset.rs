@@ -2,16 +2,19 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use clap::Args;
 use host_setup::files;
 
-use super::{Steps, carry_out, output, phase, recover, set};
+use super::{Steps, carry_out, output, phase, set};
 use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
 use crate::shared::Shared;
 use crate::{backup, cleanup, fence, paths, removal};
+
+const OTHERS_ARE_OFF: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
+    Reset it only for a restore; `kubeadm recover quorum` continues a cluster whose other control-plane nodes are lost.";
 
 #[derive(Debug, Args)]
 pub struct Reset {
@@ -52,7 +55,7 @@ impl Reset {
         let (is_last, is_cleanup) =
             (is_last(&host), phase.as_deref().is_some_and(|phase| phase.starts_with("cleanup-node")));
         ensure!(
-            !is_cleanup || !host.has_store() || has_left(&host),
+            !is_cleanup || !host.has_store() || members::has_left(&host),
             "the cleanup-node phase would delete the data of a store member: run the remove-etcd-member phase first, \
              or run `kubeadm reset` without a phase"
         );
@@ -60,10 +63,12 @@ impl Reset {
         if (phase.is_none() || is_cleanup || phase.as_deref() == Some("preflight")) && !skips("preflight") {
             preflight()?;
         }
-        // The recovery that fenced a node has also removed it.
-        let has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_set();
-        if phase.is_none() && !has_nothing_to_leave && !skips("preflight") && !skips("remove-etcd-member") {
-            removal::check_leave(&host)?;
+        // A fenced node is no member of the cluster that goes on.
+        let mut has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_set();
+        let is_checked = phase.is_none() && !skips("preflight") && !skips("remove-etcd-member");
+        if is_checked && !has_nothing_to_leave && !removal::can_leave(&host)? {
+            eprintln!("warning: {OTHERS_ARE_OFF}");
+            has_nothing_to_leave = true;
         }
         if (phase.is_none() || is_cleanup) && !(self.force || run.resetting.force || run.dry_run) {
             confirm(if host.has_store() && is_last {
@@ -72,24 +77,20 @@ impl Reset {
                 "All pods, cluster configuration and cluster data on this host"
             })?;
         }
-        let has_superseded_store = fence::is_set() && !files::is_empty(paths::STORE);
-        if (phase.is_none() || is_cleanup) && has_superseded_store && !run.dry_run && !skips("preflight") {
-            recover::quorum::save_superseded(&host)
-                .context("cannot back up this node's store: to delete it anyway, add --skip-phases preflight")?;
-        }
-        let has_last_keys = is_last && !host.has_store() && std::path::Path::new(paths::ENCRYPTION).exists();
+        let occasion = if fence::is_set() { "superseded" } else { "reset" };
+        let store = (!backup::stopped::data().is_empty()).then(|| backup::place(occasion));
+        let may_have_last_keys = (has_nothing_to_leave || skips("remove-etcd-member"))
+            && host.is_control_plane
+            && !host.has_store()
+            && std::path::Path::new(paths::ENCRYPTION).exists();
         let linked_dir = std::fs::read_link(paths::PKI).ok();
         carry_out(
-            Plan::reset(
-                &host,
-                has_nothing_to_leave,
-                (host.is_control_plane && has_last_keys).then(|| backup::place("keys")),
-            ),
-            phase.as_deref(),
+            Plan::reset(&host, has_nothing_to_leave, store, may_have_last_keys.then(|| backup::place("keys"))),
+            phase.as_deref().map(|phase| if phase == "cleanup-node" { "cleanup-node/all" } else { phase }),
             &run,
             &host,
         )?;
-        for directory in [paths::SNAPSHOTS, paths::BACKUPS].into_iter().filter(|path| !files::is_empty(path)) {
+        for directory in [paths::SNAPSHOTS, paths::BACKUPS].into_iter().filter(|path| has_backups(path)) {
             println!("Backups were kept in {directory}. They contain the cluster's private keys.");
         }
         if let Some(dir) = linked_dir.filter(|dir| phase.is_none() && !run.dry_run && dir.join("ca.key").exists()) {
@@ -113,7 +114,7 @@ fn preflight() -> anyhow::Result<()> {
     if let Err(error) = Host::installed() {
         ensure!(
             files::is_empty(paths::STORE) && !std::path::Path::new(paths::ENCRYPTION).exists(),
-            "{error:#}; the cluster may still need this node's store and keys: to delete them anyway, add --skip-phases preflight"
+            "{error:#}; the cluster may still need this node's store and keys: to reset it anyway, add --skip-phases preflight"
         );
     }
     cleanup::check()
@@ -126,10 +127,9 @@ fn is_last(host: &Host) -> bool {
     voters <= 1 && Shared::known().unwrap_or_default().servers.keys().all(|name| name == host.name())
 }
 
-fn has_left(host: &Host) -> bool {
-    members::others(host.name())
-        .and_then(|mut store| store.list())
-        .is_ok_and(|all| all.iter().all(|member| !members::is_at(member, host)))
+fn has_backups(directory: &str) -> bool {
+    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
 }
 
 fn confirm(loss: &str) -> anyhow::Result<()> {

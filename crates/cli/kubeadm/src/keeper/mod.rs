@@ -1,7 +1,7 @@
 //! `kubeadm certs keep`, the unit `kube-certs`: renews the certificates of its host before two thirds of their life are over,
 //! and follows the cluster's authorities and API servers. The daemons only read files, and read them again when they change.
 //! On a control plane it also keeps the endpoints of DNS and metrics, and probes its host's kube-dns (`readiness`).
-//! It repeats the writes that admission refused during a command (`deferred`).
+//! It repeats the writes that admission refused during a command (`deferred`), and takes over the backups of a node that is reset.
 //!
 //! It looks when a watch brings something, when its files change, when a certificate is due, and every few minutes, since clocks are set.
 
@@ -47,6 +47,8 @@ struct Keeper {
     serving: serving::ServingAddresses,
     /// `None` until it is known.
     dns: Arc<addons::Probed>,
+    /// The UID of the last offer of backups.
+    handover: serde_json::Value,
 }
 
 /// Ends with the process only; a file is replaced whole or not at all.
@@ -59,6 +61,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         complaint: String::new(),
         serving: serving::ServingAddresses::default(),
         dns: Arc::default(),
+        handover: serde_json::Value::Null,
     };
     let health = Health::new();
     let help = "Expiration time of each certificate on this host, in seconds since the Unix epoch";
@@ -136,6 +139,7 @@ impl Keeper {
             paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
             paths.push(named(SECRETS, sa_rotation::SECRET));
+            paths.push(named(SECRETS, backup::handover::SECRET));
             paths.extend(built_ins::all_watches());
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
@@ -173,6 +177,7 @@ impl Keeper {
         self.restart(&known, shared)?;
         shared.remember()?;
         let api = host.api()?;
+        let received = if host.is_control_plane { backup::handover::follow(&api, &mut self.handover) } else { Ok(()) };
         let serve = || addons::follow_servers(&api, host, &self.dns).and(approve::run(&api, host, &shared.servers));
         let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
         let rotated = if host.is_control_plane && heard.is_ok() { sa_rotation::follow(&api, host) } else { Ok(()) };
@@ -182,6 +187,7 @@ impl Keeper {
             .and(served)
             .and(rotated)
             .and(followed)
+            .and(received)
     }
 
     fn hear(&self, known: &Shared) -> anyhow::Result<Shared> {

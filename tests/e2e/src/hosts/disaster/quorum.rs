@@ -8,7 +8,7 @@ use crate::hosts::machines::{Hosts, address};
 
 const RECOVER: &str = "kubeadm recover quorum";
 const OTHERS: [&str; 2] = ["cp-2", "cp-3"];
-const NONE_RUNS: &str = "test $(systemctl show -P MainPID kube-{store,apiserver,controller-manager,virtual-ip} kubelet \
+pub const NONE_RUNS: &str = "test $(systemctl show -P MainPID kube-{store,apiserver,controller-manager,virtual-ip} kubelet \
     | grep -c '^0$') = 5";
 
 pub fn disaster_quorum_is_forced_and_fences_the_others(h: &Hosts) -> anyhow::Result<()> {
@@ -32,7 +32,7 @@ pub fn disaster_quorum_is_forced_and_fences_the_others(h: &Hosts) -> anyhow::Res
     let report = h.refused("cp-1", "kubeadm doctor")?;
     contains(&report, &["no quorum: it needs 2 of 3 members", RECOVER])?;
     ensure!(!report.contains("remove-node"), "{report}");
-    contains(&h.refused("cp-1", "kubeadm reset --force")?, &["nothing was changed", RECOVER])?;
+    contains(&h.refused("cp-1", "kubeadm reset")?, &["too few control-plane nodes answer", RECOVER, "aborted"])?;
     contains(&h.refused("cp-1", RECOVER)?, &["cp-2 (", "cp-3 (", "will be discarded", "aborted"])?;
     h.sh("cp-1", "systemctl is-active kubelet kube-store; test ! -e /var/lib/kubeadm/snapshots")?;
 
@@ -96,8 +96,8 @@ pub fn disaster_quorum_is_regained_by_joining_again(h: &Hosts) -> anyhow::Result
     h.power_off("cp-3")?;
 
     contains(&h.sh("cp-2", "kubeadm reset --force")?, &["saved /var/lib/kubeadm/snapshots/superseded-"])?;
-    h.sh("cp-2", "cd /var/lib/kubeadm/snapshots; grep -q unreplicated superseded-*.tar")?;
-    h.refused("cp-2", "grep superseded <<<$(tar -tf /var/lib/kubeadm/snapshots/superseded-*.tar)")?;
+    h.sh("cp-1", "cd /var/lib/kubeadm/backups; grep -q unreplicated superseded-*.tar")?;
+    h.refused("cp-1", "grep superseded <<<$(tar -tf /var/lib/kubeadm/backups/superseded-*.tar)")?;
     join(h, "cp-2", "cp-1")?;
 
     // As if the recovery had been interrupted at its very end. A rerun must not remove the new member.

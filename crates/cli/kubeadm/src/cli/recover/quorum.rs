@@ -35,7 +35,7 @@ pub struct Quorum {
 impl Quorum {
     pub fn run(self, host: &Host) -> anyhow::Result<()> {
         ensure!(!fence::is_set(), "the cluster was already recovered without this node: see {SUPERSEDED}");
-        let (rebuild, known) = (open()?, Shared::known()?);
+        let (rebuild, known) = (Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))?, Shared::known()?);
         let (stopped, running): (Vec<_>, Vec<_>) =
             daemons::names(host).into_iter().partition(|unit| API.contains(unit) || WRITERS.contains(unit));
         let is_resumed = rebuild::is_unfinished(STORE.as_ref());
@@ -82,19 +82,15 @@ impl Quorum {
     }
 }
 
-fn open() -> anyhow::Result<Rebuild> {
-    Rebuild::open(STORE.as_ref(), &format!("{CURRENT}/kube-store"))
-}
-
-fn save(host: &Host, occasion: &str, snapshot: &Path) -> anyhow::Result<()> {
-    let path = backup::place(occasion);
+fn save(host: &Host, snapshot: &Path) -> anyhow::Result<()> {
+    let path = backup::place("quorum");
     backup::pack(host, &path, &[(backup::SNAPSHOT, snapshot)])?;
     println!("[backup] saved {}", path.display());
     Ok(())
 }
 
 fn prepare(host: &Host, rebuild: &Rebuild, epoch: &str, lost: &quorum::Members) -> anyhow::Result<()> {
-    rebuild.export_superseding(epoch, |snapshot| save(host, "quorum", snapshot))?;
+    rebuild.export_superseding(epoch, |snapshot| save(host, snapshot))?;
     println!("[recover] rebuild the store with this node as its only member");
     rebuild.prepare(host.name(), host.address().ip(), backup::revision_bump(), lost)
 }
@@ -110,10 +106,4 @@ fn restart(stopped: Vec<&'static str>, running: Vec<&'static str>, lost: Vec<Str
         .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(attempt))
         .then("restart", [Step::AwaitNode])
         .then("scheduled-backups", [attempt(Step::FirstBackup)])
-}
-
-/// Backs up a fenced member before `reset` deletes it, because it may have writes that the recovered cluster lacks.
-pub fn save_superseded(host: &Host) -> anyhow::Result<()> {
-    systemctl("stop", &["kube-store"])?;
-    open()?.export(|snapshot| save(host, "superseded", snapshot))
 }

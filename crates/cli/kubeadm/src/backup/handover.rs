@@ -1,0 +1,159 @@
+//! Moves the backups that hold a running cluster's keys off a control-plane node that is reset.
+//!
+//! `reset` publishes the ticket of [`backup_storage::handover`] in a Secret that only control-plane nodes can decrypt.
+//! Their `kube-certs` then starts a transient unit that fetches the files, and the first to connect gets them.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use backup_storage::handover::{self, Offer, Ticket};
+use host_setup::rest::{Api, SECRETS};
+use host_setup::{files, system};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use super::schedule;
+use crate::config::Host;
+use crate::paths::{self, BACKUPS, CURRENT, SNAPSHOTS};
+use crate::removal::Heir;
+use crate::sealed::{self, Files};
+
+pub const SECRET: &str = "kubeadm-backup-handover";
+const TICKET: &str = "ticket";
+const UNIT: &str = "kube-backup-receive";
+/// How long `reset` waits for a node to connect.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// An older Secret was left by a `reset` that was killed.
+const MAX_AGE: SignedDuration = SignedDuration::from_mins(10);
+/// The keys are at the start of an archive.
+const SEARCHED_BYTES: u64 = 1 << 20;
+/// A shorter key file is damaged, and could match anything.
+const MIN_KEY_BYTES: usize = 100;
+
+/// All control-plane nodes have this key, and no rotation replaces it.
+fn encryption_key() -> anyhow::Result<String> {
+    files::text(paths::etc("pki/front-proxy-ca.key"))
+}
+
+/// Lists the entries of `directories` that contain one of the `keys`. Backups of other clusters do not.
+fn holding(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
+    let has_key = |file: &PathBuf| {
+        let mut start = Vec::new();
+        // The part of a damaged file that could be read counts.
+        let _ = File::open(file).and_then(|file| file.take(SEARCHED_BYTES).read_to_end(&mut start));
+        let start = String::from_utf8_lossy(&start);
+        keys.iter().any(|key| key.len() >= MIN_KEY_BYTES && start.contains(key))
+    };
+    let is_file = |path: &&PathBuf| path.symlink_metadata().is_ok_and(|found| found.is_file());
+    let entries = directories.iter().flat_map(|directory| fs::read_dir(directory).into_iter().flatten().flatten());
+    entries.map(|entry| entry.path()).filter(|path| handover::walk(path).iter().filter(is_file).any(has_key)).collect()
+}
+
+/// Moves this cluster's backups to a remaining control-plane node, if one is running. The kubelet must be stopped.
+pub fn send(host: &Host) -> anyhow::Result<()> {
+    let names = host.secrets().into_iter().filter(|name| name.starts_with("pki/") && name.ends_with(".key"));
+    let keys = Vec::from_iter(names.filter_map(|name| files::text(paths::etc(&name)).ok()));
+    let backups = holding(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new));
+    let Some(heir) = (!backups.is_empty()).then(|| Heir::of(host, host.name()).ok()).flatten() else { return Ok(()) };
+    let receiver = offer(host, &heir, &backups).with_context(|| {
+        format!(
+            "this host keeps the keys of a running cluster, because its backups could not be moved (check \
+             `journalctl -u {UNIT}` on the other control-plane nodes). Move {SNAPSHOTS} and {BACKUPS} there yourself"
+        )
+    })?;
+    for path in &backups {
+        files::remove(path)?;
+        println!("[backup] moved {} to {BACKUPS} on {receiver}", path.display());
+    }
+    schedule::Status::forget(&schedule::series(host)?)
+}
+
+fn offer(host: &Host, heir: &Heir, backups: &[PathBuf]) -> anyhow::Result<String> {
+    let offer = Offer::new(host.name(), listen(host, heir.at)?, backups)?;
+    let ticket = Files::from([(TICKET.to_owned(), json!(offer.ticket).to_string())]);
+    let path = format!("{SECRETS}/{SECRET}");
+    heir.api.delete(&path)?;
+    heir.api.post(SECRETS, &sealed::secret(SECRET, &ticket, &encryption_key()?))?;
+    let receiver = offer.serve(PATIENCE);
+    // If this fails, kube-certs deletes it later.
+    let _ = heir.api.delete(&path);
+    receiver
+}
+
+/// Uses the kubelet's port, which firewalls open to control-plane nodes. The host may have lost its node address.
+fn listen(host: &Host, heir: SocketAddr) -> anyhow::Result<TcpListener> {
+    let port = crate::firewall::kubelet_port(host);
+    TcpListener::bind((host.address().ip(), port)).or_else(|_| {
+        let own = daemon::flags::own_address(heir.is_ipv6(), Some(&heir.to_string()))?;
+        TcpListener::bind((own, port)).with_context(|| format!("cannot listen on port {port}"))
+    })
+}
+
+/// Starts [`receive`] once for each offer, in a unit that may write to the backups. `seen` is the UID of the last.
+pub fn follow(api: &Api, seen: &mut Value) -> anyhow::Result<()> {
+    let path = format!("{SECRETS}/{SECRET}");
+    let Some(mut secret) = api.find(&path)? else { return Ok(()) };
+    let created: Timestamp = secret["metadata"]["creationTimestamp"].as_str().unwrap_or_default().parse()?;
+    if Timestamp::now().duration_since(created) > MAX_AGE {
+        return api.delete(&path).map(drop);
+    }
+    if secret["metadata"]["uid"] != *seen {
+        let properties = [
+            "StateDirectory=kubeadm/backups",
+            "StateDirectoryMode=0700",
+            "ProtectSystem=strict",
+            "ProtectHome=yes",
+            "CapabilityBoundingSet=",
+            "NoNewPrivileges=yes",
+            "LimitCORE=0",
+            "RuntimeMaxSec=4h",
+        ];
+        let mut args = Vec::from_iter(properties.map(|property| format!("--property={property}")));
+        args.extend([format!("--unit={UNIT}"), "--collect".to_owned(), format!("{CURRENT}/kubeadm")]);
+        args.extend(["scheduled-backups", "receive"].map(str::to_owned));
+        system::run("systemd-run", &args)?;
+        *seen = secret["metadata"]["uid"].take();
+    }
+    Ok(())
+}
+
+/// Fetches the backups that are on offer.
+pub fn receive(host: &Host) -> anyhow::Result<()> {
+    let Some(secret) = host.api()?.find(&format!("{SECRETS}/{SECRET}"))? else { return Ok(()) };
+    let text = sealed::open(&secret, &encryption_key()?)?.remove(TICKET).unwrap_or_default();
+    let ticket: Ticket = serde_json::from_str(&text)?;
+    let disk = nix::sys::statvfs::statvfs(BACKUPS).context(BACKUPS)?;
+    // The store may be on the same disk.
+    ensure!(
+        ticket.bytes <= disk.blocks_available() * disk.fragment_size() / 2,
+        "the backups of {} have {} bytes, which is more than half of the free space in {BACKUPS}",
+        ticket.node,
+        ticket.bytes
+    );
+    handover::receive(&ticket, BACKUPS.as_ref(), host.name())
+        .with_context(|| format!("did not receive the backups of {}; another node may have", ticket.node))?;
+    println!("Received the backups of {} in {BACKUPS}.", ticket.node);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_holds_a_key_of_this_cluster_is_moved() -> anyhow::Result<()> {
+        let (dir, [key, foreign]) = (tempfile::tempdir()?, ["k", "f"].map(|letter| letter.repeat(MIN_KEY_BYTES)));
+        for (name, text) in [("own.tar", &key), ("set/pki/ca.key", &key), ("other-cluster.tar", &foreign)] {
+            files::write(&dir.path().join(name), &format!("header\0{text}\0"), files::PRIVATE)?;
+        }
+        std::os::unix::fs::symlink("own.tar", dir.path().join("latest"))?;
+        let mut found = holding(&[String::new(), key], &[dir.path(), &dir.path().join("missing")]);
+        found.sort();
+        assert_eq!(found, ["own.tar", "set"].map(|name| dir.path().join(name)));
+        Ok(())
+    }
+}
