@@ -69,7 +69,7 @@ impl Member {
         self.id.store(id, Ordering::Relaxed);
     }
 
-    fn data(&self) -> PathBuf {
+    pub fn data(&self) -> PathBuf {
         self.disk.point.join("data")
     }
 

@@ -23,6 +23,7 @@ macro_rules! failpoint {
 mod frame;
 mod reader;
 mod record;
+pub mod reserve;
 mod sector;
 mod segment;
 mod spares;

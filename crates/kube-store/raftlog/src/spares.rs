@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
@@ -13,7 +14,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 
 use crate::tail::BLOCK;
-use crate::{Error, io_error};
+use crate::{Error, io_error, reserve};
 
 const SUFFIX: &str = "spare";
 /// Of files of zeros: never of the same name as a segment that is no longer needed.
@@ -107,8 +108,14 @@ fn fits(path: &Path, room: u64) -> Result<bool, Error> {
 fn fill(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
     let path = dir.join(format!("{number:016x}.{ZEROS_SUFFIX}"));
     let aside = path.with_extension(TEMPORARY_SUFFIX);
-    let filled =
-        write_zeros(&aside, bytes).and_then(|()| fs::rename(&aside, &path).map_err(io_error("rename", &aside)));
+    let created = File::create(&aside).map_err(io_error("create", &aside));
+    let allocated = match created.and_then(|file| allocate(&file, &aside, bytes)) {
+        Err(Error::Io { source, .. }) if reserve::is_disk_full(&source) && reserve::take(dir, &aside) => Ok(()),
+        allocated => allocated,
+    };
+    let filled = allocated
+        .and_then(|()| write_zeros(&aside, bytes))
+        .and_then(|()| fs::rename(&aside, &path).map_err(io_error("rename", &aside)));
     if filled.is_err() {
         // On a full disk half a file is in the way of everybody.
         let _ = fs::remove_file(&aside);
@@ -117,8 +124,7 @@ fn fill(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
 }
 
 fn write_zeros(path: &Path, bytes: u64) -> Result<(), Error> {
-    let mut file = File::create(path).map_err(io_error("create", path))?;
-    allocate(&file, path, bytes)?;
+    let mut file = File::options().write(true).open(path).map_err(io_error("open", path))?;
     let mut left = usize::try_from(bytes).expect("a segment fits memory");
     while left > 0 {
         let zeros = &ZEROS[..left.min(ZEROS.len())];
@@ -133,6 +139,10 @@ fn write_zeros(path: &Path, bytes: u64) -> Result<(), Error> {
 
 /// Reserves room in one piece.
 pub(crate) fn allocate(file: &File, path: &Path, bytes: u64) -> Result<(), Error> {
+    // On a full disk, XFS refuses to allocate even blocks that the file has.
+    if file.metadata().is_ok_and(|found| found.len().min(found.blocks() * 512) >= bytes) {
+        return Ok(());
+    }
     let length = i64::try_from(bytes).expect("segments are far smaller");
     match fallocate(file, FallocateFlags::empty(), 0, length) {
         // A file system that cannot: the log works, only slower.

@@ -30,6 +30,7 @@ pub mod config;
 mod convert;
 mod corrupt_check;
 mod data_dir;
+mod disk_reserve;
 mod disk_watch;
 mod error;
 mod fileutil;

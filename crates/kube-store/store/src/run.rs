@@ -26,7 +26,7 @@ use crate::raft_node::{self, Handle, Outbound as _, RaftThread};
 use crate::server::{self, Listener, Names, PEER_CONNECTIONS, Tuning};
 use crate::service::{self, Context};
 use crate::shared::Shared;
-use crate::{compactor, corrupt_check, data_dir, disk_watch, incarnations, leader_watch, lessor, side};
+use crate::{compactor, corrupt_check, data_dir, disk_reserve, disk_watch, incarnations, leader_watch, lessor, side};
 
 /// At the end nothing that peers ask takes long, but to one of them who does not answer.
 const PEERS_PATIENCE: Duration = Duration::from_millis(500);
@@ -61,6 +61,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let gauges = shared.gauges.clone();
     let mut watching = JoinSet::new();
     watching.spawn(async move { match disk_watch::run(&gauges).await {} });
+    let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
+    watching.spawn(async move { match disk_reserve::run(reserves).await {} });
     let peers = Peers::new(hello.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.gauges.clone());
     say_if_known_elsewhere(&config, &shared);
     let known = shared.state.read().member_list();

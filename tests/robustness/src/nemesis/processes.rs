@@ -119,11 +119,18 @@ impl Lane<'_> {
         Ok(())
     }
 
-    /// The log's next segment has no room. The member must end with an error, and come back once there is room.
+    /// The disk is full. A member that runs out of reserved space must end with an error, and come back once there is room.
     async fn full_disk(&mut self, n: usize) -> Result<()> {
         let (cluster, member) = (self.cluster, &self.cluster.members[n]);
         cluster.journal.count("full disk", &name(n));
         member.disk.fill()?;
+        // Half of the time, the member has already used up the WAL's reserve.
+        if self.ms(0, 1).is_zero() {
+            for number in 0..4 {
+                let _ = std::fs::remove_file(member.data().join(format!("member/wal/{number}.reserve")));
+            }
+            member.disk.fill()?;
+        }
         self.load(n).await;
         let ended = member.await_end(ENDING).await?;
         if let Some(status) = ended {

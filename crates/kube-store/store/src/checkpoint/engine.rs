@@ -6,7 +6,7 @@
 use std::cell::OnceCell;
 use std::fs::File;
 use std::mem;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
@@ -28,8 +28,8 @@ pub static COMMIT_SECONDS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new
 pub struct Engine {
     /// Empty after [`Engine::suspend`], until the next use.
     open: OnceCell<Open>,
-    /// Absent with the simulated disks of tests.
-    file: Option<File>,
+    /// The file and its directory. Absent with the simulated disks of tests.
+    file: Option<(File, PathBuf)>,
     /// Steps were taken since the last that was durable.
     halfway: bool,
     /// This process made the last commit, so redb can open the file again without walking it.
@@ -42,8 +42,8 @@ struct Open {
 }
 
 impl Open {
-    fn new(file: &File, verified: bool) -> Result<Open> {
-        let storage = Storage::new(file.try_clone()?);
+    fn new((file, dir): &(File, PathBuf), verified: bool) -> Result<Open> {
+        let storage = Storage::new(file.try_clone()?, dir.clone());
         Ok(Open { is_frozen: storage.freeze_flag(), db: builder(verified).create_with_backend(storage)? })
     }
 }
@@ -56,6 +56,7 @@ impl Engine {
     /// Skips redb's integrity check if the caller has `verified` every page.
     pub fn open_with(path: &Path, verified: bool) -> Result<Engine> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
+        let file = file.map(|file| (file, path.parent().unwrap_or(path).to_owned()));
         let engine =
             file.map_err(anyhow::Error::from).and_then(|file| Ok(Engine::of(Open::new(&file, verified)?, Some(file))));
         engine.with_context(|| {
@@ -72,7 +73,7 @@ impl Engine {
         Ok(Engine::of(Open { db: builder(verified).create_with_backend(backend)?, is_frozen: Arc::default() }, None))
     }
 
-    fn of(open: Open, file: Option<File>) -> Engine {
+    fn of(open: Open, file: Option<(File, PathBuf)>) -> Engine {
         Engine { open: open.into(), file, halfway: false, has_committed: false }
     }
 

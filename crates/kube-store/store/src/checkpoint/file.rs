@@ -6,10 +6,12 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use raftlog::reserve;
 use redb::{BackendError, StorageBackend};
 
 /// Read at once. More would cost those who need only the next page more than it saves the others.
@@ -20,6 +22,8 @@ const MAX_UNSYNCED_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub struct Storage {
     file: File,
+    /// The directory whose reserve is used when the disk is full.
+    dir: PathBuf,
     unsynced_bytes: AtomicUsize,
     ahead: Mutex<Ahead>,
     is_frozen: Arc<AtomicBool>,
@@ -50,8 +54,8 @@ impl Ahead {
 }
 
 impl Storage {
-    pub fn new(file: File) -> Storage {
-        Storage { file, unsynced_bytes: AtomicUsize::new(0), ahead: Mutex::default(), is_frozen: Arc::default() }
+    pub fn new(file: File, dir: PathBuf) -> Storage {
+        Storage { file, dir, unsynced_bytes: AtomicUsize::new(0), ahead: Mutex::default(), is_frozen: Arc::default() }
     }
 
     /// Returns a flag that makes all later writes fail.
@@ -90,7 +94,7 @@ impl StorageBackend for Storage {
     }
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        self.change(|file| file.set_len(length))
+        self.change(|file| reserve::set_len(&self.dir, file, length))
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
@@ -103,7 +107,14 @@ impl StorageBackend for Storage {
             self.sync_data()?;
         }
         self.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed);
-        self.change(|file| file.write_all_at(data, offset))
+        self.change(|file| {
+            loop {
+                match file.write_all_at(data, offset) {
+                    Err(error) if reserve::is_disk_full(&error) && reserve::transfer(&self.dir, file, offset) => {}
+                    written => return written,
+                }
+            }
+        })
     }
 }
 
@@ -113,9 +124,13 @@ mod tests {
 
     use super::*;
 
+    fn storage() -> Storage {
+        Storage::new(tempfile::tempfile().expect("a temporary file"), PathBuf::new())
+    }
+
     #[test]
     fn a_long_write_is_synced_in_parts() {
-        let (storage, data) = (Storage::new(tempfile::tempfile().expect("a temporary file")), vec![1; 1 << 20]);
+        let (storage, data) = (storage(), vec![1; 1 << 20]);
         (0..20).for_each(|_| storage.write(0, &data).expect("writable"));
         assert_eq!(storage.unsynced_bytes.into_inner(), 4 << 20);
     }
@@ -124,7 +139,7 @@ mod tests {
         #[test]
         fn what_was_written_last_is_read(steps in prop::collection::vec((any::<bool>(), 0_usize..90, 1_usize..12), 1..60)) {
             const PAGE: usize = 4096;
-            let storage = Storage::new(tempfile::tempfile().expect("a temporary file"));
+            let storage = storage();
             let mut expected = vec![0; 102 * PAGE];
             storage.set_len(expected.len() as u64).expect("room");
             for (number, (writes, page, pages)) in steps.into_iter().enumerate() {

@@ -9,7 +9,7 @@
 //! - `save` and `replace` return after the engine has synced its file.
 //! - A damaged file is refused when it is opened, not believed.
 //! - After each `tidy`, the file is at most [`redb::MAX_SPACE_PERCENT`] of its peak content, plus a
-//!   constant. The peak counts as at most twice the current content.
+//!   constant. The peak counts as at most twice the current content. A disk without room for a copy is the exception.
 
 mod engine;
 mod file;

@@ -23,6 +23,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use mvcc::{Record, Revision, Unsaved};
 use prost::Message;
+use raftlog::reserve;
 use redb::{Database, Range, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use super::Checkpoint;
@@ -92,14 +93,21 @@ impl Redb {
         Ok(Redb { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
     }
 
-    /// Writes what is kept into a new file and lets it take the old one's place.
-    fn rewrite(&mut self) -> Result<()> {
+    /// Writes what is kept into a new file and lets it take the old one's place. Returns false if the disk has no room.
+    fn rewrite(&mut self) -> Result<bool> {
+        if !reserve::has_room(&self.path, self.entry_bytes * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES) {
+            return Ok(false);
+        }
         let aside = aside(&self.path);
         remove_if_there(&aside)?;
-        let mut fresh = Engine::open(&aside)?;
-        copy(self.engine.db()?, &mut fresh).context("cannot defragment the checkpoint")?;
-        self.engine = take_place(fresh, &aside, &self.path)?;
-        Ok(())
+        let copied = Engine::open(&aside).and_then(|mut fresh| copy(self.engine.db()?, &mut fresh).map(|()| fresh));
+        if copied.is_err() && !reserve::has_room(&self.path, KEPT_SPACE_BYTES) {
+            // A failed engine keeps its file open, so only truncation frees the space.
+            let _ = File::create(&aside);
+            return remove_if_there(&aside).map(|()| false);
+        }
+        self.engine = take_place(copied.context("cannot defragment the checkpoint")?, &aside, &self.path)?;
+        Ok(true)
     }
 }
 
@@ -151,7 +159,10 @@ impl Checkpoint for Redb {
             return Ok(());
         }
         let start = Instant::now();
-        self.rewrite()?;
+        if !self.rewrite()? {
+            tracing::warn!(bytes = before, "not enough free disk space to defragment the checkpoint");
+            return Ok(());
+        }
         self.peak_bytes = self.entry_bytes;
         let (bytes, took_ms) = (self.size_on_disk(), start.elapsed().as_millis());
         tracing::info!(before, bytes, took_ms, "defragmented the checkpoint to release disk space");
