@@ -100,7 +100,9 @@ pub(crate) fn walk(dir: &Path) -> Used {
         }
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| !mounted.contains(&entry.path())) {
-            let Some(found) = entry.metadata().ok().filter(|found| found.dev() == top.dev()) else { continue };
+            // On overlayfs, only directories have the device number of the mount.
+            let is_here = |found: &std::fs::Metadata| !found.is_dir() || found.dev() == top.dev();
+            let Some(found) = entry.metadata().ok().filter(is_here) else { continue };
             if found.is_file() && found.nlink() > 1 && !linked.insert(found.ino()) {
                 continue;
             }
