@@ -9,25 +9,26 @@ use std::time::{Duration, SystemTime};
 use client::recorder::Type;
 use cri::v1::{ContainerStats, ListContainerStatsRequest};
 use daemon::CancellationToken;
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
-use kubelet_common::deps::HasMetrics;
+use kubelet_common::deps::{HasApi, HasMetrics};
 use kubelet_common::events::node_reference;
 use kubelet_pods::housekeeping;
 use kubelet_pods::manager::Pods;
 use kubelet_runtime::{disk_reserve, sandbox};
-use kubelet_volumes::disk;
+use kubelet_volumes::{Evictor, Monitor, disk};
 use podsync::disk_limits::{self, DiskUsage};
 use podsync::eviction::{Crossed, Signal};
 use podsync::victim::{self, ContainerUsage, Usage};
-use podsync::{labels, pod as spec};
+use podsync::{Reason, labels, pod as spec};
 
 use crate::image_gc::{self, ImageGcDeps};
 use crate::pressure::{self, Consumers, PressureDeps};
 
 dependencies! {
     /// Dependencies of the eviction manager.
-    pub trait EvictionDeps: ImageGcDeps + PressureDeps + HasMetrics {}
+    pub trait EvictionDeps: ImageGcDeps + PressureDeps + HasApi + HasMetrics {}
 }
 
 /// Upstream's.
@@ -43,18 +44,22 @@ const HARD_GRACE_SECONDS: i64 = 1;
 
 pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>, token: CancellationToken) {
     let work = async {
-        let mut short: Option<(Signal, SystemTime)> = None;
+        let mut short = BTreeMap::<Signal, SystemTime>::new();
         loop {
             disk_reserve::hold(&deps.settings().root_dir);
             tokio::time::sleep(INTERVAL).await;
             if !pods.sources_are_ready() {
                 continue;
             }
-            let (_, crossed) = pressure::look(&*deps).await;
-            short = short.filter(|(signal, _)| crossed.as_ref().is_some_and(|crossed| crossed.signal == *signal));
-            if let Some(crossed) = crossed {
-                let (_, since) = *short.get_or_insert((crossed.signal, SystemTime::now()));
-                relieve(&*deps, &pods, crossed, since).await;
+            let (_, mut all) = pressure::look(&*deps).await;
+            all.dedup_by_key(|crossed| crossed.signal);
+            short.retain(|signal, _| all.iter().any(|crossed| crossed.signal == *signal));
+            // A shortage that no eviction can relieve may last, and must not hide the others.
+            for crossed in all {
+                let since = *short.entry(crossed.signal).or_insert_with(SystemTime::now);
+                if relieve(&*deps, &pods, crossed, since).await {
+                    break;
+                }
             }
         }
     };
@@ -67,7 +72,24 @@ pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>, token: Cancellati
             }
         }
     };
-    tokio::select! { () = token.cancelled() => {}, () = work => {}, () = limits => {} }
+    let volumes = async {
+        let Some(client) = deps.api() else { return std::future::pending().await };
+        Box::pin(Monitor::new(deps.settings(), client, deps.events()).run(&VolumeEvictor(&*deps, &pods))).await;
+    };
+    tokio::select! { () = token.cancelled() => {}, () = work => {}, () = limits => {}, () = volumes => {} }
+}
+
+struct VolumeEvictor<'a>(&'a dyn EvictionDeps, &'a Pods);
+
+impl Evictor for VolumeEvictor<'_> {
+    fn pods(&self) -> Vec<Arc<Pod>> {
+        self.1.active_except("")
+    }
+
+    async fn evict(&self, pods: &[Arc<Pod>], reason: &Reason) {
+        let signal = Signal::NodefsAvailable;
+        join_all(pods.iter().map(|pod| evict(self.0, self.1, pod, signal, reason.clone(), HARD_GRACE_SECONDS))).await;
+    }
 }
 
 /// Pods that wrote more to the node's disk than they may, whether it is full or not.
@@ -109,7 +131,9 @@ async fn hold_to_limits(deps: &dyn EvictionDeps, pods: &Pods) {
     }
 }
 
-async fn relieve(deps: &dyn EvictionDeps, pods: &Pods, crossed: Crossed, since: SystemTime) {
+/// Returns whether a pod was evicted.
+async fn relieve(deps: &dyn EvictionDeps, pods: &Pods, mut crossed: Crossed, since: SystemTime) -> bool {
+    let mut goal = crossed.threshold;
     let resource = crossed.signal.resource();
     let text = format!("Attempting to reclaim {resource}");
     tracing::warn!(resource, crossed.available, crossed.threshold, "eviction threshold met");
@@ -121,18 +145,27 @@ async fn relieve(deps: &dyn EvictionDeps, pods: &Pods, crossed: Crossed, since: 
         if (consumers.images && image_gc::collect(deps, pods, u64::MAX).await > 0) || has_cleared {
             tokio::time::sleep(SETTLE).await;
         }
-        if pressure::look(deps).await.1.is_none_or(|still| still.signal != crossed.signal) {
-            return;
+        let (_, all) = pressure::look(deps).await;
+        let Some(still) = all.iter().find(|still| still.signal == crossed.signal) else { return false };
+        crossed = *still;
+        if consumers.volumes && consumers.images {
+            // The disk has both nodefs and imagefs thresholds, and the pressure lasts until neither is crossed.
+            let same = all.iter().filter(|other| other.signal.resource() == resource && other.soft == crossed.soft);
+            goal = same.map(|other| other.threshold).fold(goal, u64::max);
         }
         if consumers.layers && !crossed.soft && layers_are_yet_to_be_measured(deps.cri(), since).await {
-            return;
+            return false;
         }
     }
     let used = usage(deps, pods, crossed.signal, consumers).await;
-    match victim::choose(crossed.signal, &used) {
-        Some((pod, usage)) => evict(deps, pods, &crossed, pod, usage).await,
-        None => tracing::warn!(resource, "eviction threshold met, but no pod can be evicted"),
-    }
+    let Some((pod, usage)) = victim::choose(&Crossed { threshold: goal, ..crossed }, &used) else {
+        tracing::warn!(resource, "eviction threshold met, but no pod's eviction would help");
+        return false;
+    };
+    let most = deps.settings().config.eviction_max_pod_grace_period;
+    let grace = if crossed.soft { spec::grace_period(pod).min(most).max(0) } else { HARD_GRACE_SECONDS };
+    evict(deps, pods, pod, crossed.signal, victim::reason(&crossed, pod, usage), grace).await;
+    true
 }
 
 async fn layers_are_yet_to_be_measured(cri: &cri::Client, since: SystemTime) -> bool {
@@ -157,13 +190,10 @@ async fn clear_ended(deps: &dyn EvictionDeps, pods: &Pods) -> bool {
     has_cleared
 }
 
-async fn evict(deps: &dyn EvictionDeps, pods: &Pods, crossed: &Crossed, pod: &Pod, usage: &Usage) {
+async fn evict(deps: &dyn EvictionDeps, pods: &Pods, pod: &Pod, signal: Signal, reason: Reason, grace: i64) {
     let Some(entry) = pods.get(spec::uid(pod)) else { return };
-    let reason = victim::reason(crossed, pod, usage);
-    let most = deps.settings().config.eviction_max_pod_grace_period;
-    let grace = if crossed.soft { spec::grace_period(pod).min(most).max(0) } else { HARD_GRACE_SECONDS };
     deps.events().pod(pod, Type::Warning, &reason.reason, &reason.message);
-    deps.metrics().evicted(crossed.signal.name());
+    deps.metrics().evicted(signal.name());
     entry.evict(reason, grace);
     let ended = async {
         while pods.get(&entry.uid).is_some_and(|entry| entry.view().runtime.any_running()) {

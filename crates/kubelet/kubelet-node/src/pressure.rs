@@ -18,7 +18,7 @@ dependencies! {
 }
 
 /// The pressures that the node is under, and what pods have to end for.
-pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Option<Crossed>) {
+pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
     let levels = levels(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
     deps.pressure().lock().look(&deps.settings().eviction, &levels, transition, Timestamp::now())

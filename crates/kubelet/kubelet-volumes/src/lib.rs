@@ -27,6 +27,8 @@ pub mod volume;
 pub mod volume_manager;
 mod wiped;
 
+pub use provisioned::usage::{Evictor, Monitor};
+
 #[cfg(test)]
 mod certificates_tests;
 #[cfg(test)]

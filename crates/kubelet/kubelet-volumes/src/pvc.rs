@@ -34,7 +34,7 @@ use crate::provisioned::receivers::Receiver;
 use crate::provisioned::reclaim::Reclaimer;
 use crate::provisioned::records::{self, LOCKS, Records};
 use crate::provisioned::room::Limits;
-use crate::provisioned::usage::Monitor;
+use crate::provisioned::{disk_guard, usage};
 use crate::volume::{Result, VolumePath, place};
 use crate::{nfs, selinux};
 
@@ -202,6 +202,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         acquire()?;
         return csi::setup(deps, pod, volume, &source).await;
     }
+    Box::pin(disk_guard::check_mount(deps.settings(), deps.locks(), pod, &volume.name, &found)).await?;
     acquire()?;
     assign_place(pod, volume, pod_dir, &found)?;
     if let Some(source) = &said.nfs {
@@ -216,6 +217,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
             deps.events().node(&reference(&claim), Type::Warning, "FailedMount", &message);
         }
     })?;
+    usage::MOUNTED.notify_one();
     if must_expand {
         Box::pin(expand_local(deps, pod, volume, pod_dir)).await;
     }
@@ -375,12 +377,11 @@ fn prepare(volume: &PersistentVolume) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the built-in volumes whose PVs order it, and reports orphans, usage and room. Runs until it is dropped.
+/// Deletes the built-in volumes whose PVs order it, and reports orphans and room. Runs until it is dropped.
 pub async fn reclaim(deps: &dyn CsiDeps) {
     let Some(client) = deps.api() else { return std::future::pending().await };
     let (settings, events) = (deps.settings(), deps.events());
-    let (reclaimer, monitor) = (Reclaimer { settings, client, events }, Monitor { settings, client, events });
-    futures::future::join(Box::pin(reclaimer.run(deps.node())), Box::pin(monitor.run())).await;
+    Box::pin(Reclaimer { settings, client, events }.run(deps.node())).await;
 }
 
 /// Does one round of [`reclaim`], without recording Events.

@@ -154,7 +154,7 @@ fn threshold(
 }
 
 impl Watch {
-    /// The pressures the node is under, or was within `transition`, and the threshold that pods have to end for. A signal
+    /// The pressures the node is under, or was within `transition`, and the thresholds that pods have to end for. A signal
     /// that could not be read says nothing.
     pub fn look(
         &mut self,
@@ -162,8 +162,8 @@ impl Watch {
         levels: &BTreeMap<Signal, Level>,
         transition: Duration,
         now: Timestamp,
-    ) -> (Vec<Pressure>, Option<Crossed>) {
-        let mut due = None;
+    ) -> (Vec<Pressure>, Vec<Crossed>) {
+        let mut due = Vec::new();
         for threshold in &thresholds.0 {
             let Some(level) = levels.get(&threshold.signal) else { continue };
             let key = (threshold.signal, threshold.grace.is_some());
@@ -179,7 +179,7 @@ impl Watch {
             if threshold.grace.is_none_or(|grace| now.duration_since(since) >= grace) {
                 self.met.insert(key);
                 let (signal, available) = (threshold.signal, level.available);
-                due = due.or(Some(Crossed { signal, threshold: wanted, available, soft: key.1 }));
+                due.push(Crossed { signal, threshold: wanted, available, soft: key.1 });
             }
         }
         let transition = SignedDuration::try_from(transition).unwrap_or(SignedDuration::MAX);
@@ -255,7 +255,7 @@ mod tests {
             let levels = [(signal, Level { available, capacity: 1000 })].into();
             let (pressures, due) = Watch::default().look(&thresholds, &levels, Duration::ZERO, at(0));
             assert_eq!(pressures, expected, "{config:?} {signal:?} {available}");
-            assert_eq!(due.is_some(), !expected.is_empty());
+            assert_eq!(due.is_empty(), expected.is_empty());
         };
         check(&DEFAULTS, Signal::NodefsAvailable, 100, &[]);
         check(&DEFAULTS, Signal::NodefsAvailable, 99, &[Pressure::Disk]);
@@ -283,7 +283,7 @@ mod tests {
         let mut check = |second: i64, available: u64, pressed: bool, due: Option<u64>| {
             let levels = [(Signal::MemoryAvailable, Level { available, capacity: 1000 })].into();
             let (pressures, crossed) = watch.look(&thresholds, &levels, Duration::from_secs(300), at(second));
-            assert_eq!((!pressures.is_empty(), crossed.map(|c| c.threshold)), (pressed, due), "{second}");
+            assert_eq!((!pressures.is_empty(), crossed.first().map(|c| c.threshold)), (pressed, due), "{second}");
         };
         check(0, 100, false, None);
         check(10, 99, true, None);
@@ -299,6 +299,14 @@ mod tests {
         assert!(
             Thresholds::parse(&Config { soft: Some(&soft), ..Config::default() }).is_err_and(|e| e.contains("Grace"))
         );
+    }
+
+    #[test]
+    fn a_lasting_shortage_does_not_hide_another() {
+        let signals = [Signal::NodefsAvailable, Signal::NodefsInodesFree];
+        let levels = signals.map(|signal| (signal, Level { available: 0, capacity: 1000 })).into();
+        let (_, due) = Watch::default().look(&hard(&defaults()).expect("valid"), &levels, Duration::ZERO, at(0));
+        assert_eq!(Vec::from_iter(due.iter().map(|crossed| crossed.signal)), signals);
     }
 
     #[test]

@@ -36,6 +36,7 @@ pub mod sysctl;
 pub mod transitions;
 mod vanished;
 pub mod victim;
+pub mod volume_pressure;
 
 pub use backoff::Backoff;
 pub use memory::Memory;

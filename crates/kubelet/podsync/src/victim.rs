@@ -61,8 +61,28 @@ fn used(usage: &Usage, signal: Signal) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)
 }
 
+/// Returns how much of a disk a pod must use for its eviction to help, given what each evictable pod uses.
+///
+/// Evictions do not free what volumes or the host use. If they cannot end the shortage, a pod is evicted only if that
+/// at least doubles what is available, which stops it before it fills the disk.
+fn least_helpful(crossed: &Crossed, usages: impl Iterator<Item = u64>) -> u64 {
+    let (trivial, substantial) = match crossed.signal.resource() {
+        "ephemeral-storage" => (1 << 20, 64 << 20),
+        "inodes" => (100, 10_000),
+        _ => return 0,
+    };
+    let shortage = crossed.threshold.saturating_sub(crossed.available);
+    let share = (shortage / 100).max(trivial);
+    if usages.filter(|used| *used >= share).fold(0, u64::saturating_add) >= shortage {
+        return share;
+    }
+    (crossed.threshold / 10).clamp(trivial, substantial).max(crossed.available)
+}
+
 /// Who uses more than asked for ends first; then the least important; then who is furthest above what it asked for.
-pub fn choose<P: AsRef<Pod>>(signal: Signal, pods: &[(P, Usage)]) -> Option<&(P, Usage)> {
+/// Pods whose eviction cannot help are left out.
+pub fn choose<'a, P: AsRef<Pod>>(crossed: &Crossed, pods: &'a [(P, Usage)]) -> Option<&'a (P, Usage)> {
+    let signal = crossed.signal;
     let rank = |(pod, usage): &(P, Usage)| {
         let pod = pod.as_ref();
         let used = used(usage, signal);
@@ -74,10 +94,13 @@ pub fn choose<P: AsRef<Pod>>(signal: Signal, pods: &[(P, Usage)]) -> Option<&(P,
         let exceeds = used > asked && !matches!(signal, Signal::PidAvailable);
         (!exceeds, pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0), Reverse(used.saturating_sub(asked)))
     };
-    pods.iter().filter(|(pod, _)| may_end(pod.as_ref())).min_by_key(|one| rank(one))
+    let evictable = pods.iter().filter(|(pod, _)| may_end(pod.as_ref()));
+    let frees = |(_, usage): &(P, Usage)| used(usage, signal).unsigned_abs();
+    let least = least_helpful(crossed, evictable.clone().map(frees));
+    evictable.filter(|one| frees(one) >= least).min_by_key(|one| rank(one))
 }
 
-fn bytes(amount: u64) -> String {
+pub(crate) fn bytes(amount: u64) -> String {
     quantity::binary(i64::try_from(amount).unwrap_or(i64::MAX))
 }
 
@@ -132,10 +155,14 @@ mod tests {
         Usage { memory, containers, ..Usage::default() }
     }
 
+    fn crossed(signal: Signal, threshold: u64, available: u64) -> Crossed {
+        Crossed { signal, threshold, available, soft: false }
+    }
+
     #[test]
     fn who_ends_first() {
         let check = |pods: &[(Box<Pod>, Usage)], expected: Option<&str>| {
-            let found = choose(Signal::MemoryAvailable, pods);
+            let found = choose(&crossed(Signal::MemoryAvailable, 100, 50), pods);
             assert_eq!(found.map(|(pod, _)| pod::name(pod)), expected);
         };
         let modest = || (pod("modest", "100", 0), uses(90));
@@ -165,6 +192,27 @@ mod tests {
     fn files_count_when_inodes_run_out() {
         let with = |name: &str, disk, inodes| (pod(name, "0", 0), Usage { disk, inodes, ..Usage::default() });
         let pods = [with("large", 9000, 1), with("many", 1, 9000)];
-        assert_eq!(choose(Signal::NodefsInodesFree, &pods).map(|(pod, _)| pod::name(pod)), Some("many"));
+        assert_eq!(
+            choose(&crossed(Signal::NodefsInodesFree, 5000, 0), &pods).map(|(pod, _)| pod::name(pod)),
+            Some("many")
+        );
+    }
+
+    #[test]
+    fn no_pod_is_evicted_for_disk_space_unless_that_helps() {
+        // Priorities rise with the index. The threshold is 1000Mi.
+        let check = |available: u64, mebibytes: &[u64], expected: Option<&str>| {
+            let with =
+                |(n, used): (i32, &u64)| (pod(&n.to_string(), "0", n), Usage { disk: used << 20, ..Usage::default() });
+            let pods = Vec::from_iter((0..).zip(mebibytes).map(with));
+            let found = choose(&crossed(Signal::NodefsAvailable, 1000 << 20, available << 20), &pods);
+            assert_eq!(found.map(|(pod, _)| pod::name(pod)), expected, "{available} {mebibytes:?}");
+        };
+        check(0, &[0, 5, 40], None);
+        check(500, &[200, 200], None);
+        check(500, &[200, 200, 200], Some("0"));
+        check(500, &[0, 4, 600], Some("2"));
+        check(100, &[40, 100], Some("1"));
+        check(999, &[0], None);
     }
 }

@@ -1,5 +1,6 @@
 //! Volumes of the built-in StorageClasses: creation, usage, deletion and orphans. See `local_volumes` for the protocol.
 
+pub(crate) mod disk_guard;
 pub(crate) mod image_file;
 pub(crate) mod receivers;
 pub(crate) mod reclaim;

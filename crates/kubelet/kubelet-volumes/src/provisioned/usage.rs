@@ -1,45 +1,63 @@
-//! Reports directory volumes that outgrow their request, which nothing enforces.
+//! Reports directory volumes that outgrow their request, and stops their pods if the disk runs short.
 //!
 //! Measuring means walking a directory. That is done rarely, unless its file system has lost enough free space for the
-//! volume to have crossed its request.
+//! volume to have crossed its request. [`podsync::volume_pressure`] decides what to stop.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::recorder::Type;
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, Pod};
 use kube::api::Api;
 use kubelet_common::events::Events;
+use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::metrics;
 use kubelet_config::settings::Settings;
 use local_volumes::{Record, format_bytes};
-use tokio::time::{Instant, sleep, timeout};
+use podsync::volume_pressure::{Amounts, Filesystem, Measurement, is_stoppable_writer};
+use podsync::{Reason, pod as spec};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
+use super::disk_guard::{self, Reserve};
 use super::records::Records;
 use crate::directory::apart;
-use crate::disk::{self, Disk};
-use crate::{layout, usage_cache};
+use crate::{layout, volume};
 
 const TICK: Duration = Duration::from_secs(5);
+/// The free space of a disk that has less than [`NEAR_BYTES`] to spare is also read this often.
+const FAST_TICK: Duration = Duration::from_secs(1);
+const NEAR_BYTES: u64 = 2 << 30;
 /// A volume is measured at least this often, unless that is slow.
 const PERIOD: Duration = Duration::from_secs(5 * 60);
 /// The same for one above its request, so that an expansion or a clean-up is noticed soon.
 const PERIOD_ABOVE: Duration = Duration::from_secs(30);
-/// Walks take at most this fraction of the time.
+/// Walks take at most this fraction of the time, unless the disk is short.
 const DUTY: u32 = 20;
 /// The Event is repeated before `why` would take it for outdated.
 const REMINDER: Duration = Duration::from_secs(10 * 60);
-const PATIENCE: Duration = Duration::from_secs(15);
+const API_PATIENCE: Duration = Duration::from_secs(3);
 const WALK_PATIENCE: Duration = Duration::from_secs(10 * 60);
 
-/// The last measurement of a volume.
+/// Notified when a pod has set up a volume, so that space is reserved before its containers start.
+pub(crate) static MOUNTED: Notify = Notify::const_new();
+
+/// Stops pods for the [`Monitor`].
+pub trait Evictor {
+    /// Returns the node's pods that have not terminated.
+    fn pods(&self) -> Vec<Arc<Pod>>;
+    /// Evicts the pods, and waits for a limited time until their containers have stopped.
+    fn evict(&self, pods: &[Arc<Pod>], reason: &Reason) -> impl Future<Output = ()> + Send;
+}
+
+/// What is known about a volume.
 #[derive(Debug)]
 struct Usage {
     claim: String,
-    used: u64,
-    requested: u64,
-    /// The most free space that its file system has had since.
-    peak_free: u64,
+    last: Measurement,
     at: Instant,
     took: Duration,
     warned: Option<Instant>,
@@ -47,61 +65,217 @@ struct Usage {
 
 impl Usage {
     fn is_due(&self, free: u64, now: Instant) -> bool {
-        let (age, is_above) = (now - self.at, self.used > self.requested);
-        let may_have_crossed = self.peak_free.saturating_sub(free) > self.requested.saturating_sub(self.used);
+        let Measurement { requested, used: [used, _], peak_free: [peak_free, _], .. } = self.last;
+        let (age, is_above) = (now - self.at, used > requested);
+        let may_have_crossed = peak_free.saturating_sub(free) > requested.saturating_sub(used);
         age >= self.took * DUTY && if is_above { age >= PERIOD_ABOVE } else { age >= PERIOD || may_have_crossed }
     }
 }
 
-pub struct Monitor<'a> {
-    pub settings: &'a Settings,
-    pub client: &'a kube::Client,
-    pub events: &'a Events,
+/// A file system with volumes that are in use.
+struct Watched {
+    /// Those volumes. There is at least one.
+    paths: Vec<PathBuf>,
+    state: Filesystem,
+    reserve: Option<Reserve>,
+    /// Set while resizing the reserve fails, so that this is logged once.
+    has_failed: bool,
 }
 
-impl Monitor<'_> {
+pub struct Monitor<'a> {
+    settings: &'a Settings,
+    client: &'a kube::Client,
+    events: &'a Events,
+    locks: KeyedMutex,
+    /// By PV name.
+    known: BTreeMap<String, Usage>,
+}
+
+impl<'a> Monitor<'a> {
+    pub fn new(settings: &'a Settings, client: &'a kube::Client, events: &'a Events) -> Self {
+        Self { settings, client, events, locks: KeyedMutex::default(), known: BTreeMap::new() }
+    }
+
     /// Runs until it is dropped.
-    pub async fn run(&self) {
-        let (mut known, locks) = (BTreeMap::<String, Usage>::new(), Default::default());
+    pub async fn run(mut self, evictor: &impl Evictor) {
+        let mut disks = BTreeMap::<u64, Watched>::new();
+        if self.volumes_in_use().is_empty() {
+            let _ = Reserve::in_dir(&self.settings.root_dir, &self.settings.node_name).remove();
+        }
         loop {
-            sleep(TICK).await;
-            let mut records = Records(self.settings.root_dir.clone()).all();
-            records.retain(|record| !record.is_limited);
-            if !records.is_empty() {
-                let used = layout::paths_in_use(&self.settings.pods_dir());
-                records.retain(|record| used.contains(&record.path));
-            }
-            for (_, gone) in known.extract_if(.., |name, _| records.iter().all(|record| record.name() != name)) {
+            self.wait(&disks).await;
+            let records = self.volumes_in_use();
+            for (_, gone) in self.known.extract_if(.., |name, _| records.iter().all(|record| record.name() != name)) {
                 metrics::local_volume_usage(&gone.claim, None);
             }
+            let unused =
+                Vec::from_iter(disks.extract_if(.., |_, disk| !records.iter().any(|it| disk.paths.contains(&it.path))));
+            for reserve in unused.into_iter().filter_map(|(_, disk)| disk.reserve) {
+                let _ = apart(&self.locks, &reserve.0.clone(), move || Ok(reserve.remove().is_ok())).await;
+            }
+            let mut found = BTreeMap::<u64, (Filesystem, Vec<Record>)>::new();
             for record in records {
-                let path = record.path.clone();
-                let Ok(Some(disk)) = apart(&locks, &record.path, move || Ok(Disk::at(&path))).await else { continue };
-                let (free, last) = (disk.available_bytes, known.get_mut(record.name()));
-                let warned = match last {
-                    Some(last) if !last.is_due(free, Instant::now()) => {
-                        last.peak_free = last.peak_free.max(free);
-                        continue;
-                    }
-                    last => last.and_then(|last| last.warned),
-                };
-                if let Some(usage) = Box::pin(self.measure(&record, free, warned)).await {
-                    metrics::local_volume_usage(&usage.claim, Some([usage.used, usage.requested]));
-                    known.insert(record.name().to_owned(), usage);
+                if let Some((device, state)) = disk_guard::filesystem(self.settings, &self.locks, &record.path).await {
+                    found.entry(device).or_insert((state, Vec::new())).1.push(record);
+                }
+            }
+            for (device, (state, records)) in found {
+                let new = Watched { paths: Vec::new(), state, reserve: None, has_failed: false };
+                let disk = disks.entry(device).or_insert(new);
+                let free_before = higher(disk.state.free(), state.free());
+                (disk.paths, disk.state) = (records.iter().map(|it| it.path.clone()).collect(), state);
+                if disk.reserve.is_none() {
+                    disk.reserve = self.find_reserve(&disk.paths[0], device).await;
+                }
+                Box::pin(self.guard(disk, &records, free_before, evictor)).await;
+            }
+        }
+    }
+
+    fn volumes_in_use(&self) -> Vec<Record> {
+        let mut records = Records(self.settings.root_dir.clone()).all();
+        records.retain(|record| !record.is_limited);
+        if !records.is_empty() {
+            let used = layout::paths_in_use(&self.settings.pods_dir());
+            records.retain(|record| used.contains(&record.path));
+        }
+        records
+    }
+
+    /// Returns after [`TICK`], or sooner if a volume was set up or a short disk is losing space.
+    async fn wait(&self, disks: &BTreeMap<u64, Watched>) {
+        let near = Vec::from_iter(disks.values().filter(|disk| disk.state.is_short_after(NEAR_BYTES)));
+        let (end, pause) = (Instant::now() + TICK, if near.is_empty() { TICK } else { FAST_TICK });
+        while timeout(pause, MOUNTED.notified()).await.is_err() && Instant::now() < end {
+            for disk in &near {
+                if self.look(&disk.paths[0]).await.is_some_and(|now| now.is_draining(disk.state.free())) {
+                    return;
                 }
             }
         }
     }
 
-    /// Measures a volume, and records an Event on its PVC if it is above its request or has returned below it.
-    async fn measure(&self, record: &Record, free: u64, mut warned: Option<Instant>) -> Option<Usage> {
-        // The record has the capacity from before any expansion.
+    async fn look(&self, path: &Path) -> Option<Filesystem> {
+        Some(disk_guard::filesystem(self.settings, &self.locks, path).await?.1)
+    }
+
+    async fn find_reserve(&self, volume: &Path, device: u64) -> Option<Reserve> {
+        let (root, node, path) = (self.settings.root_dir.clone(), self.settings.node_name.clone(), volume.to_owned());
+        apart(&self.locks, volume, move || Ok(Reserve::of_volume(&root, &node, &path, device))).await.ok()?
+    }
+
+    /// Measures the volumes of one disk that are due, and stops at most one.
+    async fn guard(&mut self, disk: &mut Watched, records: &[Record], free_before: Amounts, evictor: &impl Evictor) {
+        let state = disk.state;
+        if !state.is_short() {
+            self.resize_reserve(disk, state, false).await;
+        }
+        for record in records {
+            if let Some(known) = self.known.get_mut(record.name()) {
+                known.last.peak_free = higher(known.last.peak_free, state.free());
+                if !known.is_due(state.free()[0], Instant::now()) && !state.suspects(&known.last) {
+                    continue;
+                }
+            }
+            self.measure(record, free_before).await;
+        }
+        if !state.is_short() {
+            return;
+        }
+        let stopped = self.stop_one(&state, records, evictor).await;
+        let has_stopped = stopped.is_some();
+        // Space that was lost meanwhile may have gone to a writer that has yet to be stopped.
+        let now = self.look(&disk.paths[0]).await.filter(|now| has_stopped || !now.is_draining(state.free()));
+        let Some(now) = now else { return };
+        let released = self.resize_reserve(disk, now, has_stopped).await;
+        if let Some(Err(error)) = stopped.map(|record| self.mark_stopped(record)) {
+            tracing::warn!(%error, "failed to record that a volume's pods were evicted");
+        }
+        if released > 0 {
+            tracing::warn!(bytes = released, "disk with volumes is nearly full; released part of its reserve");
+            // A writer can take it all before the disk is read again.
+            let free = [now.free()[0] + released, now.free()[1]];
+            for (_, known) in self.known.iter_mut().filter(|(name, _)| records.iter().any(|it| it.name() == *name)) {
+                known.last.peak_free = higher(known.last.peak_free, free);
+            }
+        }
+    }
+
+    /// Returns the bytes that were released.
+    async fn resize_reserve(&self, disk: &mut Watched, state: Filesystem, has_stopped: bool) -> u64 {
+        let Some(reserve) = disk.reserve.clone() else { return 0 };
+        let path = reserve.0.clone();
+        let resize = move || reserve.resize(|held| state.reserve(held, has_stopped)).map_err(|error| error.to_string());
+        let resized = apart(&self.locks, &path, resize).await;
+        if !std::mem::replace(&mut disk.has_failed, resized.is_err())
+            && let Err(error) = &resized
+        {
+            tracing::warn!(error, path = %path.display(), "failed to reserve disk space");
+        }
+        resized.unwrap_or(0)
+    }
+
+    /// Evicts the writers of the growing volume that is furthest over its request. Returns that volume.
+    async fn stop_one<'r>(
+        &mut self,
+        state: &Filesystem,
+        records: &'r [Record],
+        evictor: &impl Evictor,
+    ) -> Option<&'r Record> {
+        let mut growing = Vec::from_iter(records.iter().filter_map(|record| {
+            let last = self.known.get(record.name())?.last;
+            Some((state.overrun(&last)?, record, last))
+        }));
+        growing.sort_by_key(|(excess, ..)| Reverse(*excess));
+        let (record, last, writers) = growing.into_iter().find_map(|(_, record, last)| {
+            let writers = Vec::from_iter(evictor.pods().into_iter().filter(|pod| self.writes(pod, &record.path)));
+            (!writers.is_empty()).then_some((record, last, writers))
+        })?;
+        // This can fail on a full disk, so the caller repeats it after releasing the reserve.
+        let _ = self.mark_stopped(record);
+        tracing::warn!(pv = record.name(), pvc = record.claim, "volume is filling its disk; evicting its pods");
+        evictor.evict(&writers, &state.reason(&record.claim, &last)).await;
+        // The others are stopped only if they go on growing.
+        for (_, known) in self.known.iter_mut().filter(|(name, _)| records.iter().any(|it| it.name() == *name)) {
+            known.last.baseline = known.last.used;
+        }
+        Some(record)
+    }
+
+    fn mark_stopped(&self, record: &Record) -> std::io::Result<()> {
+        let root = &self.settings.root_dir;
+        disk_guard::mark_stopped(root, record.name(), |name| Records(root.clone()).knows(name.as_ref()))
+    }
+
+    fn writes(&self, pod: &Pod, path: &Path) -> bool {
+        let pod_dir = self.settings.pod_dir(spec::uid(pod));
+        let mut mounted = volume::list(pod).iter().filter(|it| layout::linked(&pod_dir, it).as_deref() == Some(path));
+        mounted.any(|it| is_stoppable_writer(pod, &it.name))
+    }
+
+    async fn measure(&mut self, record: &Record, free_before: Amounts) -> Option<()> {
         let volumes = Api::<PersistentVolume>::all(self.client.clone());
-        let volume = timeout(PATIENCE, volumes.get(record.name())).await.ok()?.ok()?;
-        let (requested, claim) = (local_volumes::capacity(&volume)?, api::volumes::claim_ref(&volume)?);
-        let (began, path) = (Instant::now(), record.path.clone());
-        let walk = usage_cache::apart(move || Some(Disk::default().with(disk::walk(&path))));
-        let used = timeout(WALK_PATIENCE, walk).await.ok().flatten().map_or(0, |disk| disk.used_bytes);
+        let volume = timeout(API_PATIENCE, Box::pin(volumes.get(record.name()))).await.ok().and_then(Result::ok);
+        let known = self.known.get(record.name());
+        let (before, mut warned) = (known.map(|it| &it.last), known.and_then(|it| it.warned));
+        // A full disk may have stopped the API server. The record has the capacity from before any expansion.
+        let requested = volume.as_ref().and_then(local_volumes::capacity).or(before.map(|it| it.requested));
+        let (requested, began) = (requested.or_else(|| local_volumes::bytes(&record.capacity))?, Instant::now());
+        let used = timeout(WALK_PATIENCE, disk_guard::walk(&record.path)).await.ok().flatten();
+        let used = used.or(before.map(|it| it.used)).unwrap_or_default();
+        let last = self.look(&record.path).await?.measured(requested, used, before, free_before);
+        if let Some(claim) = volume.as_ref().and_then(api::volumes::claim_ref) {
+            self.report(record, claim, &last, &mut warned);
+        }
+        metrics::local_volume_usage(&record.claim, Some([used[0], requested]));
+        let (claim, at) = (record.claim.clone(), Instant::now());
+        self.known.insert(record.name().to_owned(), Usage { claim, last, at, took: at - began, warned });
+        Some(())
+    }
+
+    /// Records an Event on the PVC if the volume is above its request or has returned below it.
+    fn report(&self, record: &Record, claim: &ObjectReference, last: &Measurement, warned: &mut Option<Instant>) {
+        let Measurement { requested, used: [used, _], peak_free: [free, _], .. } = *last;
         let [shown_used, shown_request, shown_free] = [used, requested, free].map(format_bytes);
         if used > requested && warned.is_none_or(|last| last.elapsed() >= REMINDER) {
             let message = format!(
@@ -110,14 +284,16 @@ impl Monitor<'_> {
                 record.node
             );
             self.events.node(claim, Type::Warning, "VolumeOverRequest", &message);
-            warned = Some(Instant::now());
+            *warned = Some(Instant::now());
         } else if used <= requested && warned.take().is_some() {
             let message = format!("The volume uses {shown_used} of its request of {shown_request}.");
             self.events.node(claim, Type::Normal, "VolumeWithinRequest", &message);
         }
-        let (claim, at) = (record.claim.clone(), Instant::now());
-        Some(Usage { claim, used, requested, peak_free: free, at, took: at - began, warned })
     }
+}
+
+fn higher(one: Amounts, other: Amounts) -> Amounts {
+    [one[0].max(other[0]), one[1].max(other[1])]
 }
 
 #[cfg(test)]
@@ -136,9 +312,9 @@ mod tests {
             (101, 0, 0, 29, false),
             (101, 0, 1000, 30, true),
         ] {
-            let claim = String::new();
-            let last = Usage { claim, used, requested: 100, peak_free: 1000, at, took: seconds(took), warned: None };
-            assert_eq!(last.is_due(free, at + seconds(age)), expected, "{last:?} {free} {age}");
+            let last = Measurement { requested: 100, used: [used, 0], peak_free: [1000, 0], ..Measurement::default() };
+            let known = Usage { claim: String::new(), last, at, took: seconds(took), warned: None };
+            assert_eq!(known.is_due(free, at + seconds(age)), expected, "{known:?} {free} {age}");
         }
     }
 }

@@ -77,7 +77,7 @@ pub mod pressure {
 
     pub use kubelet_node::pressure::{Contents, memory, pids};
 
-    pub async fn look(ctx: &Context) -> (Vec<Pressure>, Option<Crossed>) {
+    pub async fn look(ctx: &Context) -> (Vec<Pressure>, Vec<Crossed>) {
         kubelet_node::pressure::look(ctx).await
     }
 

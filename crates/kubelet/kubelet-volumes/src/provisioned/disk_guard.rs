@@ -1,0 +1,143 @@
+//! The files behind [`podsync::volume_pressure`]: a reserve on each disk with directory volumes, and a marker for each
+//! volume whose pods were stopped. Both outlive the kubelet.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use kubelet_common::interrupt::interruptible;
+use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_config::settings::Settings;
+use local_volumes::RECORD_COPIES;
+use local_volumes::limited::is_limited;
+use nix::fcntl::{FallocateFlags, fallocate};
+use podsync::eviction::Level;
+use podsync::volume_pressure::{Amounts, Filesystem, is_stoppable_writer};
+
+use crate::directory::apart;
+use crate::disk::{self, Disk};
+use crate::usage_cache;
+use crate::volume::Result;
+
+/// Folder in the kubelet's root directory with an empty file per stopped volume, named after the PV.
+const STOPPED: &str = "stopped-volumes";
+/// Folder with one file per node, because the nodes of a local cluster share their volumes' directory.
+const RESERVES: &str = "volume-reserve";
+/// The block count of a file is not exact, so smaller differences are ignored.
+const RESERVE_SLACK: u64 = 64 << 10;
+
+/// Measures the file system of a directory, and returns it with its device number.
+pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> Option<(u64, Filesystem)> {
+    let path = dir.to_owned();
+    let look = move || Ok(path.metadata().ok().map(|found| found.dev()).zip(Disk::at(&path)));
+    let (device, disk) = apart(locks, dir, look).await.ok()??;
+    let bytes = Level { available: disk.available_bytes, capacity: disk.capacity_bytes };
+    let inodes = Level { available: disk.inodes_free, capacity: disk.inodes };
+    Some((device, Filesystem::new([bytes, inodes], &settings.eviction)))
+}
+
+/// Measures a volume, which can take minutes.
+pub async fn walk(dir: &Path) -> Option<Amounts> {
+    let dir = dir.to_owned();
+    let disk = usage_cache::apart(move || Some(Disk::default().with(disk::walk(&dir)))).await?;
+    Some([disk.used_bytes, disk.inodes_used])
+}
+
+/// Records that a volume's pods were stopped, and forgets the volumes for which `exists` is false.
+pub fn mark_stopped(root: &Path, name: &str, exists: impl Fn(&str) -> bool) -> io::Result<()> {
+    let folder = root.join(STOPPED);
+    fs::create_dir_all(&folder)?;
+    for marker in folder.read_dir()?.flatten().filter(|marker| !exists(&marker.file_name().to_string_lossy())) {
+        fs::remove_file(marker.path())?;
+    }
+    File::create(folder.join(name)).map(drop)
+}
+
+/// Fails if the pod would go on filling the disk for which the volume's earlier pods were stopped.
+pub async fn check_mount(
+    settings: &Settings,
+    locks: &KeyedMutex,
+    pod: &Pod,
+    name: &str,
+    volume: &PersistentVolume,
+) -> Result<()> {
+    let (Some(dir), Some(requested)) = (local_volumes::directory(volume), local_volumes::capacity(volume)) else {
+        return Ok(());
+    };
+    if is_limited(volume) || !is_stoppable_writer(pod, name) {
+        return Ok(());
+    }
+    let Some((_, disk)) = filesystem(settings, locks, dir).await else { return Ok(()) };
+    let marker = settings.root_dir.join(STOPPED).join(dir.file_name().unwrap_or_default());
+    // A full disk may have had no room for the marker yet.
+    if !disk.has_recovered()
+        && (marker.exists() || disk.is_nearly_full())
+        && let Some(why) = interruptible(walk(dir)).await?.and_then(|used| disk.refusal(requested, used))
+    {
+        return Err(why);
+    }
+    let _ = fs::remove_file(marker);
+    Ok(())
+}
+
+/// A file that keeps space from the volumes on its file system. All of its methods block.
+#[derive(Clone)]
+pub struct Reserve(pub PathBuf);
+
+impl Reserve {
+    pub fn in_dir(dir: &Path, node: &str) -> Self {
+        Self(dir.join(RESERVES).join(node))
+    }
+
+    /// Prefers the kubelet's directory, which a reset removes. Returns `None` for a volume that is a mount point.
+    pub fn of_volume(root: &Path, node: &str, volume: &Path, device: u64) -> Option<Self> {
+        let dirs = [root.to_owned(), volume.with_file_name(RECORD_COPIES)];
+        let dir = dirs.iter().find(|dir| dir.metadata().is_ok_and(|found| found.dev() == device))?;
+        Some(Self::in_dir(dir, node))
+    }
+
+    /// Gives the file the size that `wanted` returns for its current one, and returns the bytes that were released.
+    pub fn resize(&self, wanted: impl FnOnce(u64) -> u64) -> io::Result<u64> {
+        let held = self.0.metadata().map_or(0, |file| file.blocks() * 512);
+        let size = wanted(held);
+        if size.abs_diff(held) < RESERVE_SLACK {
+            return Ok(0);
+        }
+        // Not recursive: the disk may have been unmounted.
+        let _ = self.0.parent().map(fs::create_dir);
+        let file = File::options().append(true).create(true).open(&self.0)?;
+        if size < held {
+            // Only a file that gets shorter loses the blocks beyond its end.
+            return file.set_len(held).and_then(|()| file.set_len(size)).map(|()| held - size);
+        }
+        // The file stays empty, so that copies and archives of it take no space.
+        fallocate(&file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, i64::try_from(size).map_err(io::Error::other)?)?;
+        Ok(0)
+    }
+
+    /// Also removes its folder, which fails if another node has a reserve there.
+    pub fn remove(&self) -> io::Result<()> {
+        fs::remove_file(&self.0).and_then(|()| self.0.parent().map_or(Ok(()), fs::remove_dir))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserve_grows_and_shrinks_and_leaves_nothing_behind() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let device = root.path().metadata().expect("present").dev();
+        assert!(Reserve::of_volume(root.path(), "n", &root.path().join("pvc-1"), device + 1).is_none());
+        let reserve = Reserve::of_volume(root.path(), "n", "/absent/pvc-1".as_ref(), device).expect("on this disk");
+        for (mebibytes, released) in [(8, 0), (3, 5), (6, 0), (6, 0)] {
+            assert_eq!(reserve.resize(|_| mebibytes << 20).expect("a healthy disk") >> 20, released);
+            assert_eq!(reserve.0.metadata().expect("present").blocks() >> 11, mebibytes);
+        }
+        reserve.remove().expect("removable");
+        assert_eq!(root.path().read_dir().expect("readable").count(), 0);
+    }
+}

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# The store and the other volumes can still be written after a disk has filled up.
+# shellcheck source=tests/local/lib.sh
+. "$(dirname "$0")/../lib.sh"
+
+mkdir store && mount -t tmpfs -o size=250m store store
+start_store() {
+    "$shared/lib/coxswain/kube-store" --data-dir store --snapshot-count 10 2>>store.log &
+    store=$!
+    eventually etcdctl get ready
+}
+fill_store() { refuses 'No space left' dd if=/dev/zero of=store/filler bs=1M count=250 oflag=append conv=notrunc; }
+start_store
+eventually test -e store/member/checkpoint/3.reserve
+head -c 1000000 /dev/urandom >value
+fill_store
+for key in {1..35}; do
+    etcdctl put "$key" <value >/dev/null
+done
+kill -KILL "$store" && { wait "$store" 2>/dev/null || true; }
+fill_store && start_store
+etcdctl get 35 --print-value-only | cmp -n 1000000 - value
+kill "$store" && wait "$store" && umount store
+
+# The volumes have a disk of their own, for which the kubelet reports no DiskPressure.
+export KUBECONFIG="$work/c/default/admin.conf"
+mkdir volumes && mount -t tmpfs -o size=320m volumes volumes
+field() { kubectl get "$1" -o "jsonpath={$2}"; }
+write() { kubectl exec "$1" -- dd if=/dev/zero "of=/v/$2" bs=1M "${@:3}"; }
+coxswain up --nodes 1 --mount "$work/volumes:/small"
+coxswain image load "$shared/docker.tar"
+kubectl create -f - <<END
+{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: coxswain.io/local, parameters: {path: /small},
+ metadata: {name: small}, volumeBindingMode: WaitForFirstConsumer}
+END
+for name in db logs; do
+    kubectl create -f - <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $name},
+        spec: {storageClassName: small, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}"
+    pod "$name" node-1 "persistentVolumeClaim: {claimName: $name}"
+done
+kubectl wait pod/db pod/logs --for=condition=Ready --timeout=90s
+data="$work/volumes/$(field pvc/logs .spec.volumeName)"
+[[ -d $data ]]
+
+# Both are over their requests, and only the one that is further over is stopped.
+write db rows count=10
+refuses '' write logs log count=320
+eventually prints 'PVC default/logs uses' field pod/logs .status.message
+eventually write db more count=2
+pod again node-1 'persistentVolumeClaim: {claimName: logs}'
+eventually prints "raise the PVC's request" kubectl events --for pod/again
+(($(stat -c %s "$data/log") > 250 << 20))
+rm "$data/log"
+kubectl wait pod/again --for=condition=Ready --timeout=90s
+[[ $(field pod/db .status.phase) == Running ]]
