@@ -403,3 +403,24 @@ fn batches_of_every_size_come_back() {
     drop(wal);
     drop(check(dir.path(), 2, NO_ROLL, 3..=9));
 }
+
+#[test]
+fn committed_entries_are_applied_while_a_long_log_is_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut wal = written(dir.path(), 100, SMALL);
+    for index in 101..=200 {
+        wal.append(&[entry(index, 1)]).expect("a healthy disk");
+    }
+    drop(wal);
+    // Entry 99 is the last committed one.
+    for (accepted, last_applied) in [(u64::MAX, 99), (50, 50)] {
+        let mut applied = Vec::new();
+        let mut apply = |entry: &Entry| {
+            applied.extend(Some(entry.index).filter(|index| *index <= accepted));
+            entry.index <= accepted
+        };
+        let (_, recovered) = Wal::open_applying(dir.path(), 10, SMALL, &mut apply).expect("an intact log");
+        assert!(applied.into_iter().eq(11..=last_applied));
+        assert!(recovered.entries.iter().map(|entry| entry.index).eq(last_applied + 1..=200));
+    }
+}

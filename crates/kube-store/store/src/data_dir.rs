@@ -29,6 +29,7 @@ use crate::incarnations;
 use crate::members;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{Bootstrap, MembersResponse};
+use crate::raft_node;
 use crate::state::{FOUNDED, State};
 
 const RESTORING: &str = "restoring";
@@ -59,7 +60,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
         member.display()
     );
     let mut checkpoint = Redb::open(&member.join("checkpoint"))?;
-    let saved = checkpoint.load()?;
+    let mut saved = checkpoint.load()?;
     let founding = Unfinished(member.join("founding"));
     if !Wal::exists(&wal_dir)? {
         ensure!(
@@ -89,7 +90,8 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     founding.end()?;
     // A founder's log that was never cut has everything, also without its checkpoint.
     let applied = saved.as_ref().map_or(FOUNDED, |state| state.applied);
-    let (mut wal, mut recovered) = Wal::open(&wal_dir, applied.index, Options::default())?;
+    let mut apply = |entry: &raftlog::Entry| saved.as_mut().is_some_and(|state| raft_node::replay(state, entry));
+    let (mut wal, mut recovered) = Wal::open_applying(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
         // Else a snapshot's checkpoint was written, and the log not begun anew behind it yet.
         ensure!(

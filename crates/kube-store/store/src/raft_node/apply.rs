@@ -203,6 +203,21 @@ impl<'a> Applier<'a> {
     }
 }
 
+/// Applies a committed entry while the WAL is read at startup. Returns false for an entry that must wait for Raft:
+/// a membership change, or one whose error [`Applier`] reports.
+pub fn replay(state: &mut State, entry: &raftlog::Entry) -> bool {
+    if entry.index != state.applied.index + 1 || i32::from(entry.kind) != EntryType::EntryNormal as i32 {
+        return false;
+    }
+    if !entry.data.is_empty() {
+        let Ok(op) = entry::decode(entry.data.to_vec()) else { return false };
+        // No client waits for the response.
+        let _ = state.apply(op);
+    }
+    state.applied = Applied { index: entry.index, term: entry.term };
+    true
+}
+
 /// Decodes the membership change inside a Raft configuration change, and checks that its caller is authorized.
 fn authorized(change: &ConfChange, state: &State) -> Result<MemberChange, Refusal> {
     let op = Command::decode(change.context.clone()).ok().and_then(|command| command.op);

@@ -80,6 +80,7 @@ mod snapshot_installer;
 mod tests;
 mod threads;
 
+pub use apply::replay;
 pub use config::{Config, MAX_APPLIED_BYTES, MAX_UNSAVED_BYTES, MAX_WAITING_BYTES};
 pub use effects::Outgoing;
 pub use entry::{leave_joint_entry, member_change_entry};

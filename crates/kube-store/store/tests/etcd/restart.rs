@@ -1,7 +1,5 @@
 //! A large store after `kill -9`: everything is there again, from checkpoint and log.
 
-use std::time::Instant;
-
 use etcd_client::{Client, GetOptions, Txn, TxnOp};
 use tokio::task::JoinSet;
 
@@ -41,18 +39,27 @@ async fn assert_complete(client: &mut Client) {
     }
 }
 
+fn peak_kib(server: &Server) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it runs");
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
+    peak.trim_end_matches("kB").trim().parse().expect("a number")
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hundred_thousand_keys_survive_a_kill() {
-    // A thousand transactions: some checkpoints, and a rest that only the log has.
-    let mut server = Server::start(&["--snapshot-count", "300"]);
-    let client = server.client().await;
-    let mut writers: JoinSet<()> = (0..WRITERS).map(|writer| write(client.clone(), writer)).collect();
-    while let Some(written) = writers.join_next().await {
-        written.expect("not cancelled");
+async fn a_hundred_thousand_keys_survive_a_kill_within_the_same_memory() {
+    // A thousand transactions: first with some checkpoints and a rest that only the log has, then with the log alone.
+    for snapshot_count in ["300", "100000"] {
+        let mut server = Server::start(&["--snapshot-count", snapshot_count]);
+        let client = server.client().await;
+        let mut writers: JoinSet<()> = (0..WRITERS).map(|writer| write(client.clone(), writer)).collect();
+        while let Some(written) = writers.join_next().await {
+            written.expect("not cancelled");
+        }
+        let running = peak_kib(&server);
+        server.kill();
+        server.restart();
+        assert_complete(&mut server.client().await).await;
+        let restarted = peak_kib(&server);
+        assert!(restarted * 10 < running * 14, "{running} KiB before the kill, {restarted} KiB after it");
     }
-    server.kill();
-    let start = Instant::now();
-    server.restart();
-    println!("{KEYS} keys of {VALUE_BYTES} bytes: serving after {:?}", start.elapsed());
-    assert_complete(&mut server.client().await).await;
 }
