@@ -1,4 +1,4 @@
-//! The clients that may query: private networks, those of `--allow-from`, and the listed Nodes with their pods.
+//! The clients that may query: this host, the networks of `--allow-from`, and the cluster's nodes and pods.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -6,30 +6,36 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use client::informer::Change;
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
-const UNROUTED: &str = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 198.18.0.0/15
-    240.0.0.0/4 fc00::/7 fe80::/9 ::1/128";
-/// A host may send from temporary addresses beside the one that its Node tells.
-const IPV6_LINK_BITS: u8 = 64;
+/// The kubelet lists there the host's addresses that the Node's status lacks.
+pub const OTHER_ADDRESSES: &str = "coxswain.io/other-addresses";
+const PRIVATE: &str = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 169.254.0.0/16 198.18.0.0/15 240.0.0.0/4
+    fc00::/7 fe80::/9";
 
 pub struct Clients {
-    fixed: Vec<IpNet>,
-    /// By length of prefix, of which there are few: how often the Nodes name each network.
-    of_nodes: RwLock<BTreeMap<u8, HashMap<IpNet, usize>>>,
+    allowed: Vec<IpNet>,
+    /// Admitted until the Nodes are listed, so that external names resolve while the API is down. No Service is known
+    /// before that.
+    private: Vec<IpNet>,
+    /// By prefix length, of which there are few: how many Nodes and Pods have each network.
+    in_cluster: RwLock<BTreeMap<u8, HashMap<IpNet, usize>>>,
     knows_nodes: AtomicBool,
     refusals: AtomicU64,
+    first_refusal: Notify,
 }
 
 impl Clients {
     pub fn new(allowed: &[IpNet]) -> Self {
-        let unrouted = UNROUTED.split_whitespace().map(|text| text.parse::<IpNet>().expect("our own list"));
         Self {
-            fixed: unrouted.chain(allowed.iter().copied()).collect(),
-            of_nodes: RwLock::default(),
+            allowed: allowed.to_vec(),
+            private: PRIVATE.split_whitespace().map(|text| text.parse().expect("our own list")).collect(),
+            in_cluster: RwLock::default(),
             knows_nodes: AtomicBool::new(false),
             refusals: AtomicU64::new(0),
+            first_refusal: Notify::new(),
         }
     }
 
@@ -37,17 +43,22 @@ impl Clients {
         self.knows_nodes.store(true, Ordering::Release);
     }
 
-    pub fn apply(&self, change: &Change<Node>) {
-        let (gone, come) = match change {
-            Change::Added(node) => (Vec::new(), networks(node)),
+    /// Waits until a client is refused.
+    pub async fn refused(&self) {
+        self.first_refusal.notified().await;
+    }
+
+    pub fn apply<K>(&self, change: &Change<K>, networks: fn(&K) -> Vec<IpNet>) {
+        let (removed, added) = match change {
+            Change::Added(object) => (Vec::new(), networks(object)),
             Change::Updated { old, new } => (networks(old), networks(new)),
-            Change::Deleted(node) => (networks(node), Vec::new()),
+            Change::Deleted(object) => (networks(object), Vec::new()),
         };
-        let mut all = self.of_nodes.write();
-        for network in come {
+        let mut all = self.in_cluster.write();
+        for network in added {
             *all.entry(network.prefix_len()).or_default().entry(network).or_default() += 1;
         }
-        for network in gone {
+        for network in removed {
             let counts = all.entry(network.prefix_len()).or_default();
             if let Some(count @ 2..) = counts.remove(&network) {
                 counts.insert(network, count - 1);
@@ -60,43 +71,64 @@ impl Clients {
         if self.contains(ip.to_canonical()) {
             return true;
         }
+        self.first_refusal.notify_one();
         let refusals = self.refusals.fetch_add(1, Ordering::Relaxed) + 1;
         if refusals.is_power_of_two() {
             tracing::warn!(
                 %ip, refusals, nodes_synced = self.knows_nodes.load(Ordering::Acquire),
-                "refused DNS query from outside the cluster; add the client's CIDR to --allow-from to allow it"
+                "ignored DNS query from an address of no known node or pod; add its CIDR to --allow-from to allow it"
             );
         }
         false
     }
 
     fn contains(&self, ip: IpAddr) -> bool {
-        if self.fixed.iter().any(|network| network.contains(&ip)) {
+        let is_in = |networks: &[IpNet]| networks.iter().any(|network| network.contains(&ip));
+        if ip.is_loopback()
+            || is_in(&self.allowed)
+            || (!self.knows_nodes.load(Ordering::Acquire) && is_in(&self.private))
+        {
             return true;
         }
-        let all = self.of_nodes.read();
+        let all = self.in_cluster.read();
         all.iter().any(|(bits, counts)| IpNet::new(ip, *bits).is_ok_and(|around| counts.contains_key(&around.trunc())))
     }
 }
 
-fn networks(node: &Node) -> Vec<IpNet> {
-    let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    let ips = addresses.filter_map(|one| one.address.parse::<IpAddr>().ok());
-    let own = ips.filter_map(|ip| IpNet::new(ip, if ip.is_ipv4() { 32 } else { IPV6_LINK_BITS }).ok());
+fn hosts<'a>(addresses: impl Iterator<Item = &'a str>) -> impl Iterator<Item = IpNet> {
+    addresses.filter_map(|text| text.parse::<IpAddr>().ok()).map(IpNet::from)
+}
+
+/// A Node's addresses and pod CIDRs.
+pub fn node_networks(node: &Node) -> Vec<IpNet> {
+    let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten()).map(|one| &*one.address);
+    let others = node.metadata.annotations.iter().filter_map(|all| all.get(OTHER_ADDRESSES));
     let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
-    own.chain(pods.filter_map(|text| text.parse::<IpNet>().ok())).map(|network| network.trunc()).collect()
+    let pods = pods.filter_map(|text| text.parse::<IpNet>().ok()).map(|network| network.trunc());
+    hosts(listed.chain(others.flat_map(|text| text.split(',')))).chain(pods).collect()
+}
+
+/// A Pod's addresses. Those of a finished Pod may belong to anybody.
+pub fn pod_networks(pod: &Pod) -> Vec<IpNet> {
+    let active = pod.status.iter().filter(|status| !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")));
+    hosts(active.flat_map(|status| status.pod_ips.iter().flatten()).map(|one| &*one.ip)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use futures::FutureExt as _;
+    use serde_json::json;
+
     use super::*;
 
     fn node(address: &str, pods: &str) -> Arc<Node> {
-        let addresses = serde_json::json!([{"type": "ExternalIP", "address": address}]);
-        let node =
-            serde_json::json!({"metadata": {}, "spec": {"podCIDRs": [pods]}, "status": {"addresses": addresses}});
+        let node = json!({
+            "metadata": {"annotations": {OTHER_ADDRESSES: "10.9.0.1,fd09::1"}},
+            "spec": {"podCIDRs": [pods]},
+            "status": {"addresses": [{"type": "ExternalIP", "address": address}]},
+        });
         Arc::new(serde_json::from_value(node).expect("a Node"))
     }
 
@@ -107,27 +139,44 @@ mod tests {
     }
 
     #[test]
-    fn outside_clients_are_refused_from_the_start() {
+    fn neighbors_are_refused_once_the_nodes_are_known() {
         let clients = Clients::new(&["198.51.100.0/24".parse().expect("a network")]);
         check(&clients, "192.0.2.2", false);
-        check(&clients, "10.244.0.5 198.51.100.7", true);
-        clients.apply(&Change::Added(node("192.0.2.1", "203.0.113.0/25")));
-        clients.apply(&Change::Added(node("2001:db8::1", "2001:db8:1::/80")));
+        check(&clients, "10.0.0.2 198.51.100.7", true);
+        clients.apply(&Change::Added(node("10.0.0.1", "203.0.113.0/25")), node_networks);
+        clients.apply(&Change::Added(node("2001:db8::1", "2001:db8:1::/80")), node_networks);
         clients.set_synced();
-        check(&clients, "10.244.0.5 100.64.0.1 fd00::1 ::1 198.51.100.7", true);
-        check(&clients, "192.0.2.1 ::ffff:192.0.2.1 203.0.113.9 2001:db8::2 2001:db8:1::9", true);
-        check(&clients, "192.0.2.2 ::ffff:192.0.2.2 203.0.113.200 2001:db8:2::1", false);
+        check(&clients, "::1 127.0.0.1 198.51.100.7 10.9.0.1 fd09::1", true);
+        check(&clients, "10.0.0.1 ::ffff:10.0.0.1 203.0.113.9 2001:db8::1 2001:db8:1::9", true);
+        check(&clients, "10.0.0.2 ::ffff:10.0.0.2 169.254.0.2 fe80::2 203.0.113.200 2001:db8::2", false);
+    }
+
+    #[test]
+    fn a_pod_outside_the_pod_cidrs_is_admitted_while_it_runs() {
+        let pod = |phase| {
+            let pod = json!({"metadata": {}, "status": {"phase": phase, "podIPs": [{"ip": "10.0.0.7"}]}});
+            Arc::new(serde_json::from_value(pod).expect("a Pod"))
+        };
+        let clients = Clients::new(&[]);
+        clients.set_synced();
+        assert_eq!(clients.refused().now_or_never(), None);
+        check(&clients, "10.0.0.7", false);
+        assert_eq!(clients.refused().now_or_never(), Some(()));
+        clients.apply(&Change::Added(pod("Pending")), pod_networks);
+        check(&clients, "10.0.0.7", true);
+        clients.apply(&Change::Updated { old: pod("Pending"), new: pod("Succeeded") }, pod_networks);
+        check(&clients, "10.0.0.7", false);
     }
 
     #[test]
     fn an_address_goes_with_the_last_node_that_has_it() {
         let (clients, old) = (Clients::new(&[]), node("192.0.2.1", "10.244.0.0/24"));
         clients.set_synced();
-        clients.apply(&Change::Added(old.clone()));
-        clients.apply(&Change::Added(old.clone()));
-        clients.apply(&Change::Updated { old: old.clone(), new: node("192.0.2.2", "10.244.0.0/24") });
+        clients.apply(&Change::Added(old.clone()), node_networks);
+        clients.apply(&Change::Added(old.clone()), node_networks);
+        clients.apply(&Change::Updated { old: old.clone(), new: node("192.0.2.2", "10.244.0.0/24") }, node_networks);
         check(&clients, "192.0.2.1 192.0.2.2", true);
-        clients.apply(&Change::Deleted(old));
+        clients.apply(&Change::Deleted(old), node_networks);
         check(&clients, "192.0.2.1", false);
     }
 }

@@ -24,7 +24,7 @@ pub struct Flags {
     /// Comma-separated IP addresses, each with an optional port, on which to serve DNS over UDP and TCP
     #[arg(long, value_delimiter = ',', default_value = "0.0.0.0:53")]
     pub bind_address: Vec<String>,
-    /// Comma-separated client CIDRs allowed to query, in addition to private ranges, node IPs and pod CIDRs. Use
+    /// Comma-separated client CIDRs allowed to query, in addition to the cluster's nodes and pods. Use
     /// 0.0.0.0/0,::/0 to allow all clients
     #[arg(long, value_delimiter = ',')]
     pub allow_from: Vec<IpNet>,

@@ -95,6 +95,10 @@ impl Handler {
 
     /// From wire to wire. What is no question gets no answer, or two servers could be made to answer each other for ever.
     pub async fn answer(&self, question: Vec<u8>, from: SocketAddr, protocol: Protocol) -> Option<Vec<u8>> {
+        // A new pod can query before its status has its address. Resolvers retry after silence, but not after a refusal.
+        if !self.clients.admit(from.ip()) {
+            return None;
+        }
         let started = Instant::now();
         let header = Header::from_bytes(&question).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let request_bytes = question.len();
@@ -110,9 +114,6 @@ impl Handler {
 
     async fn reply(&self, request: &Request) -> (Reply, RecordType) {
         let refused = |code| (Reply::error(code, Source::Server), RecordType::ANY);
-        if !self.clients.admit(request.src().ip()) {
-            return refused(ResponseCode::Refused);
-        }
         if request.metadata.op_code != OpCode::Query {
             return refused(ResponseCode::NotImp);
         }
@@ -338,10 +339,9 @@ mod tests {
         let metrics = Metrics::register(&mut Default::default(), &forwarder.hits, &forwarder.misses);
         let handler = Handler::new(index, forwarder, Arc::new(Clients::new(&[])), Arc::default(), metrics);
         handler.clients.set_synced();
-        for (from, code) in [("10.0.0.1:9", ResponseCode::NoError), ("192.0.2.1:9", ResponseCode::Refused)] {
+        for (from, is_answered) in [("127.0.0.1:9", true), ("10.0.0.1:9", false)] {
             let (bytes, from) = (question.to_vec().expect("encodes"), from.parse().expect("an address"));
-            let request = Request::from_bytes(bytes, from, Protocol::Udp).expect("decodes");
-            assert_eq!(handler.reply(&request).await.0.code, code);
+            assert_eq!(handler.answer(bytes, from, Protocol::Udp).await.is_some(), is_answered);
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use client::informer::{Change, Informer, Key};
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeStatus, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -14,7 +15,7 @@ use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::autopath::{self, Autopath};
-use crate::clients::Clients;
+use crate::clients::{self, Clients};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::forward::Forwarder;
@@ -35,15 +36,20 @@ pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<(
     let synced = Arc::new(AtomicBool::new(false));
     let metrics = serve_side_port(&config, &forwarder, &synced, leaving, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
-    let clients = Arc::new(Clients::new(&config.allow_from));
-    tokio::spawn(watch_nodes(client.clone(), clients.clone(), token.clone()));
-    let handler = Handler::new(index.clone(), forwarder, clients, synced.clone(), metrics)
-        .with_autopath(watch_pods(&client, &config, &token)?);
+    let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
+    let clients = Arc::new(Clients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
+    let paths = config.autopath.clone().map(|searches| Autopath::new(&config.cluster_domain, searches));
+    let paths = paths.transpose().context("--cluster-domain")?.map(Arc::new);
+    tokio::spawn(watch_pods(client.clone(), clients.clone(), paths.clone(), token.clone()));
+    let handler = Handler::new(index.clone(), forwarder, clients.clone(), synced.clone(), metrics).with_autopath(paths);
     let cluster = Arc::new(Cluster::new(config.cluster_domain, index.clone()));
-    let services = watch_services(&client, &cluster, &token);
-    let slices = watch_slices(&client, &cluster, &token);
-    let namespaces = watch_namespaces(&client, &cluster, &token);
+    let watching = token.clone();
     let known = tokio::spawn(async move {
+        // Until the Nodes are listed, any private address may query.
+        watch_nodes(client.clone(), clients, watching.clone()).await;
+        let services = watch_services(&client, &cluster, &watching);
+        let slices = watch_slices(&client, &cluster, &watching);
+        let namespaces = watch_namespaces(&client, &cluster, &watching);
         services.synced().await;
         slices.synced().await;
         namespaces.synced().await;
@@ -94,32 +100,38 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
     let nodes = Informer::builder(Api::<Node>::all(client), watcher::Config::default())
         .trim(|node| {
             node.metadata.managed_fields = None;
-            node.metadata.annotations = None;
+            node.metadata.annotations.iter_mut().for_each(|all| all.retain(|key, _| key == clients::OTHER_ADDRESSES));
             node.metadata.labels = None;
             let addresses = node.status.take().and_then(|status| status.addresses);
             node.status = Some(NodeStatus { addresses, ..NodeStatus::default() });
         })
-        .on_change(move |change| changed.apply(change))
+        .on_change(move |change| changed.apply(change, clients::node_networks))
         .start(token);
     nodes.synced().await;
     clients.set_synced();
     tracing::info!(nodes = nodes.len(), "synced Nodes; accepting DNS queries from their addresses and pod CIDRs");
 }
 
-/// Nothing waits for them: a pod that is not known walks its path by itself.
-fn watch_pods(
-    client: &kube::Client,
-    config: &Config,
-    token: &CancellationToken,
-) -> anyhow::Result<Option<Arc<Autopath>>> {
-    let Some(searches) = config.autopath.clone() else { return Ok(None) };
-    let paths = Arc::new(Autopath::new(&config.cluster_domain, searches).context("--cluster-domain")?);
-    let changed = paths.clone();
-    Informer::builder(Api::<Pod>::all(client.clone()), watcher::Config::default())
+/// Without autopath, Pods are needed only if the CNI plugin assigns addresses outside the known networks. So the watch
+/// starts with the first unknown client. Nothing waits for it: a pod that is not known walks its search path itself.
+async fn watch_pods(
+    client: kube::Client,
+    clients: Arc<Clients>,
+    paths: Option<Arc<Autopath>>,
+    token: CancellationToken,
+) {
+    if paths.is_none() {
+        clients.refused().await;
+    }
+    Informer::builder(Api::<Pod>::all(client), watcher::Config::default())
         .trim(autopath::trim)
-        .on_change(move |change| changed.apply(change))
-        .start(token.clone());
-    Ok(Some(paths))
+        .on_change(move |change| {
+            clients.apply(change, clients::pod_networks);
+            if let Some(paths) = &paths {
+                paths.apply(change);
+            }
+        })
+        .start(token);
 }
 
 fn watch_services(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<Service> {

@@ -8,6 +8,7 @@ mod cni_plugins;
 pub mod csi_limits;
 mod csi_node;
 pub mod eviction;
+mod host_addresses;
 pub mod image_gc;
 pub mod kernel;
 pub mod lease;

@@ -24,7 +24,7 @@ use serde_json::json;
 use crate::csi_node::{self, Drivers};
 use crate::pressure::{self, PressureDeps};
 use crate::status::{self, Observed};
-use crate::{capacity, cni_plugins};
+use crate::{capacity, cni_plugins, host_addresses};
 
 dependencies! {
     /// Dependencies of node registration and status updates.
@@ -137,7 +137,11 @@ impl Registrar {
         }
         self.tell_schedulable(&name, &current);
         self.was_ready = ready;
-        self.publish_drivers(&current).await
+        self.publish_drivers(&current).await?;
+        if let Some(patch) = host_addresses::assigned().ok().and_then(|all| host_addresses::patch(&current, &all)) {
+            self.deps.node().learn(self.api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?.into());
+        }
+        Ok(())
     }
 
     async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
