@@ -293,7 +293,7 @@ ask(
 ask("ns list sel", "GET", "/api/v1/namespaces?labelSelector=kubernetes.io/metadata.name%3Dv")
 ask("deletecollection", "DELETE", ns + "/configmaps?labelSelector=a%3Db")
 ask("watch bad", "GET", ns + "/configmaps?watch=1&resourceVersion=x")
-ask("watch timeout", "GET", ns + "/configmaps?watch=1&timeoutSeconds=1&resourceVersion=9999999")
+ask("watch timeout", "GET", ns + "/configmaps?watch=1&timeoutSeconds=1&labelSelector=none")
 ask("sendInitial", "GET", ns + "/configmaps?watch=1&sendInitialEvents=true")
 ask("cs", "GET", "/api/v1/componentstatuses")
 ask("version", "GET", "/version")

@@ -302,9 +302,11 @@ impl ResourceStore {
 
     /// Prepares the cache for a watch that resumes after `revision`. The inner error makes the client relist.
     pub async fn prepare_watch(&self, revision: u64) -> Result<Result<(), WatchLost>, ApiError> {
-        // The revision may be from the store that held the resource before. Such a watch would stay silent.
-        if self.class != Class::Core && revision > self.feed.revision() {
-            let latest = self.feed.latest().await?;
+        // The revision may be from before a restore, or from the store that held the resource before. Such a watch would
+        // miss changes. Only the store can tell that from a cache that lags.
+        if revision > self.feed.revision() {
+            // Clients retry a watch after 429, but relist after other errors.
+            let latest = self.feed.latest().await.map_err(|error| ApiError::too_many_requests(error.to_string(), 1))?;
             if revision > latest {
                 return Ok(Err(WatchLost { asked: revision, oldest: latest }));
             }

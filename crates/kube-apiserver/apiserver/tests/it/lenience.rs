@@ -98,11 +98,3 @@ async fn preconditions_in_the_query() {
         assert_eq!(c.send(Method::DELETE, &format!("{MAPS}/a?{query}"), "application/json", Vec::new()).await.0, 409);
     }
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_bookmark_leads_back() {
-    let h = Harness::start().await;
-    let c = h.admin();
-    let ahead = format!("{MAPS}?watch=1&resourceVersion=99999&allowWatchBookmarks=true&timeoutSeconds=1");
-    assert_eq!(crate::encodings::raw(&c, &ahead, "*/*").await.2, b"");
-}

@@ -163,6 +163,23 @@ async fn an_expired_page_says_how_to_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_must_relist_only_if_it_is_ahead_of_the_store() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    for options in ["", "&allowWatchBookmarks=true&timeoutSeconds=1"] {
+        let answer = crate::encodings::raw(&c, &format!("{MAPS}?watch=1&resourceVersion=99999{options}"), "*/*").await;
+        let event: Value = serde_json::from_slice(&answer.2).expect("one event");
+        assert_eq!((&event["type"], &event["object"]["code"]), (&json!("ERROR"), &json!(410)));
+    }
+    // The caches do not see a write outside their prefix.
+    let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
+    let ahead = store.put("/elsewhere", "", None).await.expect("written").header().expect("a header").revision();
+    let mut watch = Events::open(&c, &format!("{MAPS}?watch=1&resourceVersion={ahead}")).await;
+    c.post(MAPS, &config_map("a", json!({}))).await;
+    assert_eq!(watch.text().await, "ADDED a");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_of_the_future_is_waited_for() {
     let h = Harness::start().await;
     let token = BASE64_URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":99999999,"start":"a"}"#);
