@@ -95,6 +95,7 @@ kubectl delete node other
 coxswain node remove node-3
 refuses NotFound kubectl get node node-3
 
+mkdir data
 prints 'cannot honor nodes[0].image' coxswain start --config - <<'END'
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
@@ -103,7 +104,7 @@ kubeadmConfigPatches: ['{kind: KubeletConfiguration, maxPods: 7}']
 nodes:
 - image: another
   labels: {tier: edge}
-  extraMounts: [{hostPath: site, containerPath: /site}]
+  extraMounts: [{hostPath: site, containerPath: /site}, {hostPath: data, containerPath: /var/local-path-provisioner}]
   kubeadmConfigPatches:
   - '{kind: InitConfiguration, nodeRegistration: {kubeletExtraArgs: {provider-id: own, no-such-flag: a}}}'
 END
@@ -111,8 +112,15 @@ prints '7 edge own' kubectl --kubeconfig c/second/admin.conf get nodes -o 'jsonp
 prints mine coxswain node exec --name second node-1 cat /site/file
 refuses 'no cluster named third; pass --name with one of: default, second' coxswain status --name third
 [ "$(coxswain list -o json | jq -c 'map([.name, .state])')" = '[["default","Running"],["second","Running"]]' ]
+coxswain image load --name second "$shared/docker.tar"
+(
+    export KUBECONFIG=$work/c/second/admin.conf
+    claim rows && pod writer node-1 'persistentVolumeClaim: {claimName: rows}'
+    eventually kubectl exec writer -- sh -c 'echo rows >/v/table'
+)
+prints "$work/data/pvc-" coxswain volumes list --name second
 coxswain stop --name second --wipe
-[ ! -e c/second ]
+[[ ! -e c/second && $(cat data/pvc-*/table) == rows ]]
 both_nodes_serve
 
 refuses 'running with other settings' coxswain up --port 9090:30080

@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cni_results, data_dir, network, shutdown, sweep, unit, units};
+use crate::{cni_results, data_dir, network, shutdown, sweep, unit, units, volumes};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -35,6 +35,9 @@ pub fn run_with(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<V
         eprintln!("{}", catalog::not_found(dir));
         return Ok(None);
     };
+    if wipe {
+        volumes::check_wipe(&cluster)?;
+    }
     data_dir::restrict(&cluster).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
     // A mount point makes the wipe fail, and the data then stays.
     let discards_data =

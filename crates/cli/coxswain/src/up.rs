@@ -18,7 +18,7 @@ pub use crate::start::Development;
 use crate::switches::{Requested, Switches};
 use crate::{
     addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, start, supervisor,
-    unit, units,
+    unit, units, volumes,
 };
 
 /// The settings that are saved beside the cluster's record.
@@ -75,6 +75,9 @@ fn create_or_resume(
         eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
     }
     let extras = &plan_extras(&cluster, previous.as_ref(), requested, file)?;
+    if previous.is_none() && volumes::kind_mount(&cluster, &extras.nodes).is_some() {
+        cluster.volumes = Some(volumes::KIND_VOLUMES.into());
+    }
     cluster.test_registry = development.is_some_and(|development| development.serve_images);
     if cluster.is_legacy() || !unit::any_running(&cluster) {
         (cluster.bin, cluster.environment_proxy) = (host::bin_dir()?, Proxy::from_environment());

@@ -24,8 +24,6 @@ use crate::topology::{MAX_NODES, SERVICE_CIDR};
 
 pub const API_VERSION: &str = "kind.x-k8s.io/v1alpha4";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
-/// Where kind's default StorageClass keeps its data.
-const KIND_VOLUMES: &str = "/var/local-path-provisioner";
 const NO_JSON_PATCHES: &str = "JSON patches are not supported; use a merge patch";
 
 /// Translates a config. As in kind, host paths are relative to `working_dir`.
@@ -158,10 +156,6 @@ fn mount(out: &mut Translation, path: &str, given: &schema::Mount, dir: &Path) -
     out.ignore_if(given.selinux_relabel, &format!("{path}.selinuxRelabel"), "files are not relabeled");
     let propagates = !matches!(given.propagation.as_deref(), None | Some("" | "None"));
     out.ignore_if(propagates, &format!("{path}.propagation"), "mounts do not propagate between the host and nodes");
-    let volumes = format!(
-        "claims are stored in `volumes` in the cluster's directory, which `down --wipe` deletes, not in {KIND_VOLUMES}"
-    );
-    out.ignore_if(Path::new(target).starts_with(KIND_VOLUMES), path, &volumes);
     let text = format!("{}:{target}:{}", dir.join(source).display(), if given.read_only { "ro" } else { "rw" });
     Ok(text.parse::<Mount>().inspect_err(|reason| out.ignore(path, reason)).ok())
 }

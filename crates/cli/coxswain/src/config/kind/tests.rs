@@ -91,7 +91,6 @@ fn each_other_setting_is_named_and_not_applied() {
         ("nodes: [{extraPortMappings: [{containerPort: 1}]}]", "extraPortMappings[0]: random"),
         ("nodes: [{extraMounts: [{hostPath: /a, containerPath: /var/lib}]}]", "extraMounts[0]: /var/lib is reserved"),
         ("nodes: [{kubeadmConfigPatches: ['kind: JoinConfiguration']}]", "nodes[0].kubeadmConfigPatches[0]"),
-        ("nodes: [{extraMounts: [{hostPath: /a, containerPath: /var/local-path-provisioner/}]}]", "`volumes`"),
         ("nodes: [{extraMounts: [{hostPath: /a, containerPath: /etc/containerd/certs.d}]}]", "`registries`"),
         ("networking: {podSubnet: 10.0.0.0/8}", "networking.podSubnet"),
         ("networking: {apiServerPort: 7443}", "networking.apiServerPort"),
