@@ -84,14 +84,20 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &E
         | "ImageInspectError"
         | "RegistryUnavailable"
         | "SignatureValidationFailed" => container.report_pull(cx),
-        "CrashLoopBackOff" => container.report_exit(cx, last),
         reason if reason.ends_with("Error") => container.report_start(cx, status.at("/state/waiting")),
+        _ if container.waits_for_its_pod() => {}
+        "CrashLoopBackOff" => container.report_exit(cx, last),
         _ if !current.is_null() && container.is_failure(current) => container.report_exit(cx, current),
         _ if keeps_failing && is_unstable(pod, status, cx.now) => container.report_exit(cx, last),
         _ if status.has("/state/running") && !status.flag("/ready") => container.check_running(cx),
         _ if is_unstable(pod, status, cx.now) => suspect_restart(cx, pod, status, events, Certainty::Symptom),
         _ => {}
     }
+}
+
+/// Whether the node has yet to mount the pod's volumes and create its sandbox, for the first time or again.
+pub fn lacks_sandbox(pod: &Value) -> bool {
+    !pod.is_finished() && pod.condition("PodReadyToStartContainers", "False").is_some()
 }
 
 /// Describes the last exit of a container that runs again.
@@ -134,6 +140,18 @@ impl Container<'_> {
     /// Sidecars are killed when their pod finishes, so their exit codes mean nothing then.
     fn is_failure(&self, exit: &Value) -> bool {
         if self.restart_policy() == "Always" { !self.pod.is_finished() } else { exit.int("/exitCode") != 0 }
+    }
+
+    /// Whether the pod is starting again, as after a reboot, so that the last exit is not why the container is down.
+    fn waits_for_its_pod(&self) -> bool {
+        let runs_once = |status: &&Value| {
+            self.pod.items("/spec/initContainers").any(|it| it["name"] == status["name"] && !it.has("/restartPolicy"))
+        };
+        let mut earlier = self.pod.items("/status/initContainerStatuses").take_while(|it| it["name"] != self.name);
+        let is_initializing = earlier.any(|it| runs_once(&it) && it.at("/state/terminated/exitCode") != 0);
+        let was_lost = matches!(self.status.text("/state/terminated/reason"), "Unknown" | "ContainerStatusUnknown");
+        let is_due = !self.pod.is_finished() && !self.status.has("/state/running");
+        is_due && (lacks_sandbox(self.pod) || is_initializing || was_lost)
     }
 
     fn event(&self, fragment: &str) -> Option<&Event> {

@@ -83,7 +83,7 @@ fn check_node_event(cx: &mut Investigation<'_>, pod: &Value) -> bool {
 }
 
 fn check_on_node(cx: &mut Investigation<'_>, pod: &Value) {
-    let is_starting = pod.phase() == "Pending" && !statuses(pod).any(has_run);
+    let is_starting = (pod.phase() == "Pending" && !statuses(pod).any(has_run)) || container::lacks_sandbox(pod);
     let lacks_config = statuses(pod).any(|status| status.text("/state/waiting/reason") == container::CONFIG_ERROR);
     let lacks_reference = (is_starting || lacks_config) && cx.finds(|cx| references::check(cx, pod));
     let lacks_volume = is_starting && cx.finds(|cx| volume::check_pod(cx, pod));

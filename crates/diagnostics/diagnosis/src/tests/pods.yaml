@@ -20,6 +20,23 @@ node reboot:
   expect: Healthy
   objects:
     - Pod/p: {state: {restartCount: 3, state: {running: {startedAt: T-2}}, lastState: {terminated: {reason: Unknown, exitCode: 1, startedAt: T-9, finishedAt: T-5}}}}
+no sandbox after a power cut:
+  expect: PodSetup
+  prints: ["FailedMount"]
+  omits: ["code 137"]
+  objects:
+    - Unready/p:
+        status: {conditions: [{type: PodReadyToStartContainers, status: "False"}]}
+        state: {state: {running: null, terminated: {reason: Error, exitCode: 137, finishedAt: T-90}}}
+    - Event/e: {reason: FailedMount, message: no such directory}
+init container that waits after a power cut:
+  expect: InitContainer
+  omits: ["code 255"]
+  objects:
+    - Unready/p:
+        spec: {initContainers: [{name: i}]}
+        status: {initContainerStatuses: [{name: i, state: {running: {startedAt: T-120}}}]}
+        state: {state: {running: null, terminated: {reason: Unknown, exitCode: 255, finishedAt: T-130}}}
 killed with its sandbox, as after a restore:
   expect: Healthy
   objects:
