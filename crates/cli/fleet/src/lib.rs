@@ -30,4 +30,5 @@ pub use host::Host;
 pub use local::UNITS;
 pub use order::Pin;
 pub use plan::is_older_release;
+pub use status::check;
 pub use transfer::PORT;

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use crate::cluster::{self, Node, Published};
 use crate::host::Host;
-use crate::local::State;
+use crate::local::{State, Trust};
 use crate::order::{Action, Order, Pin};
 use crate::plan::{self, printable};
 use crate::report::Phase;
@@ -77,6 +77,10 @@ impl Status {
             self.current().map(|(order, _)| order).filter(|order| order.member(&node.name, &report.id).is_some());
         let state = match (&report.refusal, order) {
             (Some(reason), _) => format!("Refused the order: {reason}"),
+            // Its last report may be from before a power cut.
+            _ if report.phase == Phase::Running && node.not_ready_since.is_some() => {
+                "Unknown: it began its turn and has reported no result".to_owned()
+            }
             _ if report.phase == Phase::Running || order.is_some_and(|order| order.sequence == report.sequence) => {
                 format!("{:?}{}{}", report.phase, if report.message.is_empty() { "" } else { ": " }, report.message)
             }
@@ -93,6 +97,18 @@ impl Status {
             self.headline(),
             table::render(["NODE", "ROLE", "RELEASE", "STATE"], self.nodes.iter().map(row))
         )
+    }
+}
+
+/// The `Rollout` check of `kubeadm doctor`. Fails if the last order ended before all hosts were done.
+pub fn check(host: &dyn Host) -> anyhow::Result<String> {
+    let (Some(_), Ok(trust)) = (host.control_plane_address(), Trust::read()) else {
+        return Ok("skipped: not a control-plane node that uses `kubeadm fleet`".to_owned());
+    };
+    let status = Status::fetch(host, &trust.pin)?;
+    match status.current() {
+        Some((_, Progress::StoppedBy(_) | Progress::Expired)) => bail!(status.headline()),
+        _ => Ok(status.headline()),
     }
 }
 

@@ -4,6 +4,7 @@ mod credentials;
 pub mod kernel;
 mod network;
 mod peers;
+mod server_flags;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -184,6 +185,18 @@ const CHECKS: &[Check] = &[
         When::Running,
         |host| version_move::diagnose(host, &peers::api(host)?),
         "run `kubeadm upgrade node` on each node, and then again on the control-plane nodes",
+    ),
+    check(
+        "APIServerFlags",
+        When::Running,
+        server_flags::check,
+        "run `kubeadm upgrade apply` on each control-plane node, and compare their /etc/default/kube-apiserver",
+    ),
+    check(
+        "Rollout",
+        When::Running,
+        |host| peers::api(host).and_then(|_| fleet::check(host)),
+        "see `kubeadm fleet status`, then run `kubeadm fleet` with `apply`, `rollback` or `cancel`",
     ),
     check(
         "Reach",
