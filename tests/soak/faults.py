@@ -244,7 +244,6 @@ def upgrade(env: Environment, fault: Fault) -> None:
         env.install(host, "new")
         env.operate(host, "kubeadm upgrade apply")
         env.machines.retry(host, "cmp /proc/$(systemctl show -P MainPID kubelet)/exe /usr/lib/coxswain/kubelet")
-    env.machines.kubectl("annotate --overwrite storageclass local local.coxswain.io/volume-type=local")
     repaired(env, fault)
 
 

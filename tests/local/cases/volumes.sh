@@ -14,8 +14,9 @@ events() { kubectl get events -A --field-selector "reason=$1"; }
 coxswain up
 coxswain image load "$shared/docker.tar"
 coxswain down && cp -a "$cluster/store" backup && coxswain up
-# Older clusters have a class like this one, with hostPath PVs.
-kubectl get storageclass local -o json | jq '.metadata = {name: "older"}' | kubectl create -f -
+# Older clusters have hostPath PVs.
+kubectl get storageclass local -o json |
+    jq '.metadata = {name: "older", annotations: {"local.coxswain.io/volume-type": "hostPath"}}' | kubectl create -f -
 kubectl create -f - <<END
 apiVersion: v1
 kind: PersistentVolumeClaim

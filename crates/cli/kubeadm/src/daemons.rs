@@ -231,7 +231,7 @@ pub fn kubelet_configuration(host: &Host) -> Value {
     for field in ["rotateCertificates", "serverTLSBootstrap"] {
         all.as_object_mut().and_then(|fields| fields.remove(field));
     }
-    all
+    crate::config::shutdown::with_defaults(all)
 }
 
 /// Upstream prints an empty text for what it leaves to kubeadm.

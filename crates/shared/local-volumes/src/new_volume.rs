@@ -23,7 +23,7 @@ pub fn new_volume(name: &str, class: &StorageClass, node: &Node, spec: Persisten
     let get = |all: &Option<BTreeMap<String, String>>, key: &str| all.as_ref()?.get(key).cloned();
     let is_limited = class.provisioner == LIMITED;
     // Kubelets that do not list their volumes create directories only for hostPath PVs.
-    let wants_local = get(&class.metadata.annotations, VOLUME_TYPE).is_some_and(|kind| kind == "local");
+    let wants_local = get(&class.metadata.annotations, VOLUME_TYPE).is_none_or(|kind| kind == "local");
     let is_local = is_limited || (wants_local && get(&node.metadata.annotations, HELD).is_some());
     let hostname = get(&node.metadata.labels, "kubernetes.io/hostname").filter(|_| is_local);
     PersistentVolume {

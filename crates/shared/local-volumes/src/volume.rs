@@ -14,7 +14,7 @@ pub const FINALIZER: &str = "local.coxswain.io/delete-data";
 pub const HELD: &str = "local.coxswain.io/volumes";
 /// PV annotation that is set once the directory has existed, so that no node creates an empty one in its place.
 pub const CREATED: &str = "local.coxswain.io/created";
-/// StorageClass annotation that selects the type of new PVs: `local`, or `hostPath` by default.
+/// StorageClass annotation that selects the type of new PVs: `local`, the default, or `hostPath`.
 pub const VOLUME_TYPE: &str = "local.coxswain.io/volume-type";
 
 /// The built-in provisioner of volumes whose size is enforced.

@@ -55,7 +55,7 @@ pub fn two_hosts_take_scheduled_backups(h: &Hosts) -> anyhow::Result<()> {
 }
 
 /// Starts the story of the `recovery` cases, on a cluster of a release without scheduled backups.
-pub fn recovery_is_opt_in_for_an_existing_cluster(h: &Hosts) -> anyhow::Result<()> {
+pub fn recovery_is_turned_on_by_an_upgrade(h: &Hosts) -> anyhow::Result<()> {
     let release = std::env::var("COXSWAIN_BEFORE_BACKUPS").context("run hack/test hosts")?;
     h.clear()?;
     std::fs::copy(release, h.shared().join("coxswain_0_any.deb"))?;
@@ -75,8 +75,14 @@ pub fn recovery_is_opt_in_for_an_existing_cluster(h: &Hosts) -> anyhow::Result<(
         kubeadm upgrade apply
         rmdir /opt/coxswain/mine; rm upgrade-1-mine.tar upgrade-2002*; test ! -e upgrade-2001*",
     )?;
-    doctor(h, &["skip ", "to opt in"])?;
-    h.sh(HOST, &format!("kubeadm scheduled-backups enable; kubeadm upgrade rollback; {RUN}; kubeadm upgrade apply"))?;
+    h.sh(HOST, "systemctl is-active kube-backup.timer; grep shutdownGracePeriod /opt/coxswain/current/kubelet.yaml")?;
+    // What the administrator turned off stays off, whichever way it was done.
+    h.sh(HOST, "kubeadm scheduled-backups disable; kubeadm upgrade apply")?;
+    doctor(h, &["skip ", "to turn them on"])?;
+    h.sh(HOST, &format!("kubeadm scheduled-backups enable; kubeadm upgrade rollback; {RUN}"))?;
+    h.sh(HOST, "systemctl disable --now kube-backup.timer; kubeadm upgrade apply")?;
+    doctor(h, &["skip ", "to turn them on"])?;
+    h.sh(HOST, "kubeadm scheduled-backups enable")?;
     doctor(h, &["ok ", "last verified backup"])
 }
 

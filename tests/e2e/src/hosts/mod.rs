@@ -99,7 +99,7 @@ pub const ALL: &[Case] = cases![
     trouble::three_hosts_tell_a_control_plane_from_before_a_restore,
     trouble::three_hosts_are_restored_after_a_workers_certificates_have_expired,
     trouble::three_hosts_take_back_a_worker_that_expired_in_a_rotation,
-    backups::recovery_is_opt_in_for_an_existing_cluster,
+    backups::recovery_is_turned_on_by_an_upgrade,
     backups::recovery_prunes_nothing_after_a_bad_backup,
     backups::recovery_overwrites_no_data,
     backups::recovery_restores_from_s3,

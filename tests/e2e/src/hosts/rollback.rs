@@ -8,8 +8,7 @@ use crate::cluster::contains;
 
 const HOST: &str = "cp-1";
 const STORED: &str = "kubectl -n kube-system get configmap kubeadm-config -o yaml";
-const LOCAL_VOLUME: &str = "kubectl annotate --overwrite storageclass local local.coxswain.io/volume-type=local
-kubectl apply -f - <<END
+const LOCAL_VOLUME: &str = "kubectl apply -f - <<END
 {apiVersion: v1, kind: List, items: [
   {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}},

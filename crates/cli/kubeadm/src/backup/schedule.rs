@@ -21,7 +21,7 @@ use crate::shared::{self, Shared};
 pub const SERVICE: &str = "kube-backup.service";
 const TIMER: &str = "kube-backup.timer";
 const ENABLED: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
-/// Tells control-plane nodes that join or are restored whether to enable the timer. Older clusters do not have it.
+/// Tells control-plane nodes that join, or are restored or upgraded, whether to enable the timer. Without it they do.
 const DEFAULT: &str = "kubeadm-backups";
 /// How long a command waits for kube-certs to cache the cluster's epoch, and then for the first backup.
 const EPOCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +35,14 @@ pub fn set_cluster_default(api: &Api, is_enabled: bool) -> anyhow::Result<()> {
 
 pub fn follow_cluster_default(api: &Api) -> anyhow::Result<()> {
     let map = api.find(&format!("/api/v1/namespaces/kube-system/configmaps/{DEFAULT}"))?;
-    if map.is_some_and(|map| map["data"]["enabled"] == "true") { enable() } else { Ok(()) }
+    if map.is_some_and(|map| map["data"]["enabled"] == "false") { Ok(()) } else { enable() }
+}
+
+/// Whether this control-plane node has never had the timer. If it has run, the administrator turned it off.
+pub fn was_never_enabled(host: &Host) -> bool {
+    host.is_control_plane
+        && enabled_since().is_none()
+        && !series(host).is_ok_and(|series| Status::path(&series).exists())
 }
 
 pub fn enable() -> anyhow::Result<()> {
@@ -130,7 +137,7 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
         return Ok("skipped: not a control-plane node".to_owned());
     }
     let Some(enabled) = enabled_since() else {
-        return Ok("skipped: not scheduled; to opt in, run `kubeadm scheduled-backups enable`".to_owned());
+        return Ok("skipped: not scheduled; to turn them on, run `kubeadm scheduled-backups enable`".to_owned());
     };
     let (settings, series) = (Settings::read(settings::PATH.as_ref())?, series(host)?);
     if let Some(s3) = &settings.s3 {

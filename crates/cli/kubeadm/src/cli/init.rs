@@ -219,8 +219,6 @@ impl Init {
             .ok()
             .flatten()
             .map_or(Some(config::PodnetMode::Vxlan), |installed| installed.cluster.podnet.mode);
-        let previous = Host::installed().ok().flatten().map(|installed| installed.kubelet);
-        host.kubelet = config::shutdown::with_defaults(host.kubelet.take(), previous.as_ref());
         let mut run = self.steps.complete(host.overlay(self.cluster.config.as_deref(), Purpose::Init)?);
         if self.dirs.dirs().certs != Path::new(paths::PKI) {
             host.cluster.certificates_dir = Some(std::path::absolute(self.dirs.dirs().certs)?);

@@ -15,6 +15,7 @@ use crate::deferred::Write;
 use crate::paths::{CURRENT, LEFT, PKI, PREVIOUS, RELEASES};
 use crate::plan::Plan;
 use crate::release::{self, Release};
+use crate::step::Step;
 use crate::{backup, daemons, host_volumes, shared};
 
 #[derive(Debug, Subcommand)]
@@ -49,7 +50,7 @@ pub struct Apply {
     /// Print the steps without running them
     #[arg(long)]
     dry_run: bool,
-    /// Comma-separated list of phases to skip: preflight, backup, upload-config, addon, cleanup
+    /// Comma-separated list of phases to skip: preflight, backup, upload-config, addon, cleanup, scheduled-backups
     #[arg(long, value_delimiter = ',')]
     skip_phases: Vec<String>,
     /// Ignored: certificates are renewed automatically before they expire
@@ -284,7 +285,8 @@ impl Apply {
         if let Some(report) = moving.as_ref().map(Move::check).transpose()?.flatten() {
             report.confirm(yes || force || options.force_upgrade || dry_run)?;
         }
-        let last = Plan::upgraded(&new, uploads).without(&after)?;
+        let schedule = backup::schedule::was_never_enabled(&new).then(|| Step::Try(Box::new(Step::ScheduleBackups)));
+        let last = Plan::upgraded(&new, uploads).then("scheduled-backups", schedule).without(&after)?;
         Plan::prepare(now, Some(release), backup::place("upgrade"))
             .without(&before)?
             .run_within(&timeouts, now, dry_run)?;

@@ -46,9 +46,7 @@ impl Host {
                 (true, "UpgradeConfiguration") => upgrading = typed(&document)?,
                 (true, "JoinConfiguration") => joining = Some(typed(&document)?),
                 (true, "ResetConfiguration") => resetting = typed(&document)?,
-                (false, "KubeletConfiguration") => {
-                    self.kubelet = super::shutdown::with_defaults(any.clone(), Some(&self.kubelet))
-                }
+                (false, "KubeletConfiguration") => self.kubelet = any.clone(),
                 (false, "KubeProxyConfiguration") => self.proxy = any.clone(),
                 _ if any.is_null() => {}
                 _ => bail!(

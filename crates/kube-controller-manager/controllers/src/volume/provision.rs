@@ -143,10 +143,9 @@ mod tests {
     }
 
     #[test]
-    fn a_local_pv_needs_the_class_annotation_and_an_upgraded_kubelet() {
-        let (opted_in, upgraded, none) = (json!({VOLUME_TYPE: "local"}), json!({HELD: ""}), json!({}));
-        for (class, node, is_local) in
-            [(&opted_in, &upgraded, true), (&opted_in, &none, false), (&none, &upgraded, false)]
+    fn an_upgraded_kubelet_gets_local_pvs_unless_the_class_opts_out() {
+        let (opted_out, upgraded, none) = (json!({VOLUME_TYPE: "hostPath"}), json!({HELD: ""}), json!({}));
+        for (class, node, is_local) in [(&none, &upgraded, true), (&none, &none, false), (&opted_out, &upgraded, false)]
         {
             let class = object(json!({"metadata": {"annotations": class}, "provisioner": LOCAL}));
             let node = object(
