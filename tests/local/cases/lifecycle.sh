@@ -119,6 +119,9 @@ coxswain image load --name second "$shared/docker.tar"
     eventually kubectl exec writer -- sh -c 'echo rows >/v/table'
 )
 prints "$work/data/pvc-" coxswain volumes list --name second
+mkdir c/second/volumes/pvc-of-another-node
+refuses 'nothing was deleted' coxswain stop --name second --wipe
+rmdir c/second/volumes/pvc-of-another-node
 coxswain stop --name second --wipe
 [[ ! -e c/second && $(cat data/pvc-*/table) == rows ]]
 both_nodes_serve

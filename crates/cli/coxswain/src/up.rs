@@ -11,7 +11,7 @@ use features::Version;
 pub use self::compat::{run, run_with};
 use crate::catalog::{Catalog, Selector};
 use crate::cluster::{Cluster, Store, format};
-use crate::config::{BuiltIn, Config, File, NodeSettings, Proxy, UpArgs};
+use crate::config::{BuiltIn, Config, File, Mount, NodeSettings, Proxy, UpArgs};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
 pub use crate::start::Development;
@@ -75,7 +75,8 @@ fn create_or_resume(
         eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
     }
     let extras = &plan_extras(&cluster, previous.as_ref(), requested, file)?;
-    if previous.is_none() && volumes::kind_mount(&cluster, &extras.nodes).is_some() {
+    let is_kind_volumes = |mount: &Mount| mount.target == Path::new(volumes::KIND_VOLUMES);
+    if previous.is_none() && volumes::kind_mounts(&cluster, &extras.nodes).any(is_kind_volumes) {
         cluster.volumes = Some(volumes::KIND_VOLUMES.into());
     }
     cluster.test_registry = development.is_some_and(|development| development.serve_images);

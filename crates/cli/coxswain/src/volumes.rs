@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use host_setup::files;
 use host_setup::volumes::VolumeHost;
 
 use crate::cluster::Cluster;
@@ -13,22 +12,24 @@ use crate::config::{Mount, NodeSettings};
 /// cluster.
 pub const KIND_VOLUMES: &str = "/var/local-path-provisioner";
 
-/// Finds a mount at [`KIND_VOLUMES`].
-pub fn kind_mount<'a>(cluster: &'a Cluster, nodes: &'a NodeSettings) -> Option<&'a Mount> {
-    let mut mounts = cluster.settings.mounts.iter().chain(nodes.nodes.values().flat_map(|node| &node.mounts));
-    mounts.find(|mount| mount.target == Path::new(KIND_VOLUMES))
+/// Lists the mounts at or below [`KIND_VOLUMES`].
+pub fn kind_mounts<'a>(cluster: &'a Cluster, nodes: &'a NodeSettings) -> impl Iterator<Item = &'a Mount> {
+    let mounts = cluster.settings.mounts.iter().chain(nodes.nodes.values().flat_map(|node| &node.mounts));
+    mounts.filter(|mount| mount.target.starts_with(KIND_VOLUMES))
 }
 
-/// Fails if the cluster has volumes that its config meant to be on the host, but that are in its own directory.
+/// Fails if the cluster's config means volumes to be on the host, but some are in its own directory: those of a node
+/// without the mount, or of a cluster that was created without it.
 pub fn check_wipe(cluster: &Cluster) -> anyhow::Result<()> {
-    let (nodes, own) = (NodeSettings::load(&cluster.dir)?, cluster.dir.join("volumes"));
-    let Some(mount) = kind_mount(cluster, &nodes) else { return Ok(()) };
+    let own = cluster.dir.join("volumes");
+    let has_volumes =
+        own.read_dir().into_iter().flatten().flatten().any(|it| !it.file_name().as_encoded_bytes().starts_with(b"."));
+    let has_mount = || NodeSettings::load(&cluster.dir).is_ok_and(|nodes| kind_mounts(cluster, &nodes).count() > 0);
     ensure!(
-        cluster.volumes() == Path::new(KIND_VOLUMES) || files::is_empty(&own),
-        "this cluster's volumes are in {}, not in the mounted directory {}, so nothing was deleted; run `{}`, move or \
-         delete them, and try again",
+        !has_volumes || !(cluster.volumes() == Path::new(KIND_VOLUMES) || has_mount()),
+        "{} has volumes that are not in the directory mounted at {KIND_VOLUMES}, so nothing was deleted; run `{}`, \
+         move or delete them, and try again",
         own.display(),
-        mount.source.display(),
         cluster.command("down")
     );
     Ok(())

@@ -84,10 +84,13 @@ enum Command {
     Step,
 }
 
+/// The default path of the private key that signs orders.
+pub const KEY: &str = "/var/lib/kubeadm/fleet.key";
+
 #[derive(Debug, Args)]
 struct Key {
     /// File with the private key that signs orders
-    #[arg(long, default_value = "/var/lib/kubeadm/fleet.key")]
+    #[arg(long, default_value = KEY)]
     key: PathBuf,
 }
 

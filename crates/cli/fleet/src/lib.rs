@@ -25,7 +25,7 @@ mod status;
 mod step;
 mod transfer;
 
-pub use cli::{Fleet, enable, join_flag};
+pub use cli::{Fleet, KEY, enable, join_flag};
 pub use host::Host;
 pub use local::UNITS;
 pub use order::Pin;

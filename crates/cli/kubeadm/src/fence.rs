@@ -93,13 +93,22 @@ fn is_copy(host: &Host, others: &[IpAddr]) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Fails if a restore on this host would fence a running cluster. Its backup lacks the nodes that joined later.
-pub fn before_restore(host: &Host, old: &Shared) -> anyhow::Result<()> {
+/// Fails if a restore on this host would fence a running cluster, or take its address. Its backup, which is of the host
+/// `saved`, lacks the nodes that joined later.
+pub fn before_restore(host: &Host, saved: &Host, old: &Shared) -> anyhow::Result<()> {
     let own = host.address().ip();
     let mut others = quorum::callers(own);
     others.extend(other_servers(host, old));
     others.remove(&own);
-    is_copy(host, &Vec::from_iter(others)).map(drop)
+    let endpoint = &host.cluster.control_plane_endpoint;
+    let shares_address = (host.virtual_ip().is_some() && host.virtual_ip() == saved.virtual_ip())
+        || (!endpoint.is_empty() && *endpoint == saved.cluster.control_plane_endpoint);
+    ensure!(
+        !is_copy(host, &Vec::from_iter(others))? || !shares_address,
+        "the backed-up cluster is still running, and a copy cannot share its address: add `--virtual-ip none \
+         --control-plane-endpoint none`. To go back to the backup, first reset the other control-plane nodes"
+    );
+    Ok(())
 }
 
 /// Fences the other control-plane nodes of the backup that this host has just restored, unless they have a quorum.

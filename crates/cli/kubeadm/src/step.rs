@@ -236,7 +236,7 @@ impl Step {
             Self::RestoreFiles(from) => backup::restore_files(from),
             Self::RestoreStore(from) => backup::restore_store(host, from),
             Self::CheckOldCluster(from) => {
-                fence::before_restore(host, &backup::cluster(host, from)?.unwrap_or_default())
+                fence::before_restore(host, &backup::open(from)?.0, &backup::cluster(host, from)?.unwrap_or_default())
             }
             Self::FenceOldCluster => {
                 let map = until(patience, || host.api()?.find(shared::PATH))?;

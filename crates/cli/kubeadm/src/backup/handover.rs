@@ -57,7 +57,9 @@ fn holding(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
 pub fn send(host: &Host) -> anyhow::Result<()> {
     let names = host.secrets().into_iter().filter(|name| name.starts_with("pki/") && name.ends_with(".key"));
     let keys = Vec::from_iter(names.filter_map(|name| files::text(paths::etc(&name)).ok()));
-    let backups = holding(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new));
+    let mut backups = holding(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new));
+    // It signs orders that every host runs as root, and no backup has it.
+    backups.extend(Some(PathBuf::from(fleet::KEY)).filter(|key| key.symlink_metadata().is_ok_and(|it| it.is_file())));
     let Some(heir) = (!backups.is_empty()).then(|| Heir::of(host, host.name()).ok()).flatten() else { return Ok(()) };
     let receiver = offer(host, &heir, &backups).with_context(|| {
         format!(

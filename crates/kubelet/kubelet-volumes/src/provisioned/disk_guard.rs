@@ -13,7 +13,7 @@ use kubelet_config::settings::Settings;
 use local_volumes::RECORD_COPIES;
 use local_volumes::limited::is_limited;
 use nix::fcntl::{FallocateFlags, fallocate};
-use podsync::eviction::Level;
+use podsync::eviction::{Level, Thresholds};
 use podsync::volume_pressure::{Amounts, Filesystem, is_stoppable_writer};
 
 use crate::directory::apart;
@@ -30,12 +30,15 @@ const RESERVE_SLACK: u64 = 64 << 10;
 
 /// Measures the file system of a directory, and returns it with its device number.
 pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> Option<(u64, Filesystem)> {
-    let path = dir.to_owned();
-    let look = move || Ok(path.metadata().ok().map(|found| found.dev()).zip(Disk::at(&path)));
-    let (device, disk) = apart(locks, dir, look).await.ok()??;
+    let (path, root) = (dir.to_owned(), settings.root_dir.clone());
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let look = move || Ok(device(&path).zip(Disk::at(&path)).zip(device(&root)));
+    let ((device, disk), nodefs) = apart(locks, dir, look).await.ok()??;
+    // A disk of its own causes no evictions, so volumes may use nearly all of it.
+    let thresholds = if device == nodefs { &settings.eviction } else { &Thresholds::default() };
     let bytes = Level { available: disk.available_bytes, capacity: disk.capacity_bytes };
     let inodes = Level { available: disk.inodes_free, capacity: disk.inodes };
-    Some((device, Filesystem::new([bytes, inodes], &settings.eviction)))
+    Some((device, Filesystem::new([bytes, inodes], thresholds)))
 }
 
 /// Measures a volume, which can take minutes.
