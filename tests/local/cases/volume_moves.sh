@@ -81,7 +81,9 @@ inside db-0 'echo log >/wal/log'
 before="$(describe "$data")"
 eventually prints 'more than its request of 1Mi' events data-db-0
 refuses VolumeOverRequest coxswain why statefulset/db
-metrics db-0 | grep -E '^kubelet_local_volume_used_bytes.*"data-db-0".* 2[0-9]{7}$'
+# The kubelet may have measured the volume while its files were being written.
+has_all_bytes() { metrics db-0 | grep -E '^kubelet_local_volume_used_bytes.*"data-db-0".* 2[0-9]{7}$'; }
+eventually has_all_bytes
 
 # A refused move changes nothing.
 uid="$(field pod/db-0 .metadata.uid)"

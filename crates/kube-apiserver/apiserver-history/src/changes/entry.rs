@@ -168,8 +168,8 @@ mod tests {
         let request = [(Role::BeforeUpdate, live), (Role::AfterUpdate, marked)];
         let edit = [(Role::BeforeUpdate, marked), (Role::AfterUpdate, edited.as_str())];
         let removal = [(Role::BeforeDeletion, marked)];
-        let writes: [(&str, &str, &[(Role, &str)]); 7] = [
-            ("a", "ann", &request),
+        let writes = [
+            ("a", "ann", &request[..]),
             ("stuck", "ann", &request),
             ("a", "bob", &edit),
             ("a", COLLECTOR, &removal),
