@@ -27,7 +27,7 @@ const MAX_REPLY_BYTES: u64 = 512;
 /// The receiver's directory of unfinished files.
 const WORK: &str = ".incoming";
 
-/// What a receiver needs for one transfer. Whoever has it can read the backups, and make the sender delete them.
+/// The address and credentials of one transfer. They allow reading the backups, and making the sender delete them.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct Ticket {
     /// The name of the sending node.

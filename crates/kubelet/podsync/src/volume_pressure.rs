@@ -52,7 +52,7 @@ pub struct Filesystem([Gauge; 2]);
 pub struct Measurement {
     pub requested: u64,
     pub used: Amounts,
-    /// What it used before its file system ran short, or when another volume was last stopped.
+    /// Its usage before its file system ran low on space, or when another volume was last stopped.
     pub baseline: Amounts,
     /// The most that its file system has had available since the measurement.
     pub peak_free: Amounts,

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::moves::{INCOMING, Move};
 
-/// Annotation of the new PVC, with the name of the target. It is set before the target is released, so that a command
-/// that was slow cannot delete a PVC that pods use.
+/// Annotation of the new PVC, with the name of the target. It is set before the target is released, so that a
+/// delayed `volumes move` cannot delete a PVC that is in use.
 pub const ACCEPTED: &str = "local.coxswain.io/moved-to";
 
 /// The next step of a move that is `Switching`.

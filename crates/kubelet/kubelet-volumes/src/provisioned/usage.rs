@@ -53,7 +53,7 @@ pub trait Evictor {
     fn evict(&self, pods: &[Arc<Pod>], reason: &Reason) -> impl Future<Output = ()> + Send;
 }
 
-/// What is known about a volume.
+/// A volume's last measurement, and when it was last reported in an Event.
 #[derive(Debug)]
 struct Usage {
     claim: String,

@@ -1,4 +1,4 @@
-//! What `reset` keeps, and which control-plane nodes a restore fences.
+//! Tests that `reset` saves the store and backups, and that `restore` fences old control-plane nodes.
 
 use anyhow::ensure;
 
