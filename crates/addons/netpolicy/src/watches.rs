@@ -28,7 +28,6 @@ pub type PodCidrs<'a> = BTreeMap<&'a str, Vec<IpNet>>;
 
 /// The result of [`Planner::plan`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Decision {
     /// The watches to run besides that of the node's own pods: at most one more than [`MAX_WATCHES`].
     pub watches: BTreeSet<Scope>,

@@ -56,13 +56,8 @@ impl Balancers {
         Ok(Self { node_name: node_name.to_owned(), pool, nodes, services, slices, addresses, wake })
     }
 
-    /// Does not return.
-    pub async fn run(self) {
-        self.run_reporting(|_| {}).await;
-    }
-
-    /// Like [`Self::run`], and tells `on_sync` whether each sync succeeded.
-    pub(crate) async fn run_reporting(self, on_sync: impl Fn(bool)) {
+    /// Syncs forever, and tells `on_sync` whether each sync succeeded.
+    pub async fn run(self, on_sync: impl Fn(bool)) {
         // An incomplete list would remove addresses that are in use.
         tokio::join!(self.nodes.synced(), self.services.synced(), self.slices.synced());
         loop {

@@ -21,13 +21,8 @@ pub(crate) const NETWORK_NAME: &str = "coxswain";
 /// The newest version that CNI plugins 0.8 and 0.9 accept. Runtimes convert the cached results of running pods.
 const CNI_VERSION: &str = "0.4.0";
 
-/// The configuration list, as the file's text.
-pub fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>) -> String {
-    render_gated(config, pod_cidrs, link_mtu, None)
-}
-
-/// Like [`render`], but pods get no address while the file `gate` is missing.
-pub(crate) fn render_gated(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>, gate: Option<&Path>) -> String {
+/// Returns the text of the configuration list. With a `gate`, pods get no address while that file is missing.
+pub(crate) fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>, gate: Option<&Path>) -> String {
     let ranges: Vec<Value> = pod_cidrs.iter().map(|cidr| json!([{ "subnet": cidr.to_string() }])).collect();
     let default = |cidr: &IpNet| json!({"dst": if cidr.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" }});
     let mut bridge = json!({
@@ -114,7 +109,7 @@ mod tests {
     fn the_configuration_list() {
         let flags = ["kube-podnet", "--kubeconfig=/k", "--node-name=n", "--cni-state-dir=/run/n/cni", "--mtu=1400"];
         let config = Config::load(Flags::try_parse_from(flags).expect("valid flags")).expect("a valid configuration");
-        insta::assert_snapshot!(render(&config, &["10.244.1.0/24".parse().expect("a network")], Some(9000)));
+        insta::assert_snapshot!(render(&config, &["10.244.1.0/24".parse().expect("a network")], Some(9000), None));
     }
 
     #[test]

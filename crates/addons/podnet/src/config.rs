@@ -15,6 +15,21 @@ const MAX_INTERFACE_NAME: usize = 15;
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "kube-podnet", version = daemon::build_info::version(), args_override_self = true)]
 pub struct Flags {
+    /// How pod traffic reaches other nodes: `vxlan`; `wireguard`, which encrypts it; or `direct`, which uses VXLAN only
+    /// between subnets and fails under a cloud's source/destination check. Must be the same on all nodes
+    #[arg(long, value_enum, default_value_t, hide_possible_values = true)]
+    pub mode: Mode,
+    /// Only announce the IPs of `--load-balancer-addresses`, and leave the pod network and NetworkPolicy to another CNI
+    /// plugin
+    #[arg(long, default_value_t = false, boolean())]
+    pub load_balancer_only: bool,
+    /// With --cleanup, remove only the interface, routes and routing rules of the `wireguard` mode
+    #[arg(long, default_value_t = false, boolean(), requires = "cleanup", conflicts_with = "load_balancer_only")]
+    pub wireguard_only: bool,
+    /// In `wireguard` mode, only make --cluster-cidr unreachable outside the tunnel, then exit. Run this before the
+    /// host's network starts
+    #[arg(long, default_value_t = false, boolean(), conflicts_with = "cleanup")]
+    pub block_only: bool,
     /// Path to the kubeconfig file with authorization information
     #[arg(long, required_unless_present = "cleanup")]
     pub kubeconfig: Option<PathBuf>,
@@ -61,7 +76,6 @@ pub struct Flags {
 
 /// How pod traffic reaches other nodes. All nodes of a cluster must use the same mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Mode {
     /// Route directly to nodes on the same link, and use VXLAN for the others
     #[default]
@@ -74,6 +88,7 @@ pub enum Mode {
 
 #[derive(Debug, Clone)]
 pub struct Config {
+    pub mode: Mode,
     pub kubeconfig: PathBuf,
     pub node_kubeconfig: Option<PathBuf>,
     pub node_name: String,
@@ -99,6 +114,7 @@ impl Config {
         let one_each = v4 <= 1 && flags.cluster_cidr.len() - v4 <= 1;
         ensure!(one_each, "--cluster-cidr: only one CIDR per IP family is allowed");
         Ok(Self {
+            mode: flags.mode,
             kubeconfig: flags.kubeconfig.context("--kubeconfig is required")?,
             node_kubeconfig: flags.node_kubeconfig,
             node_name: node_name(flags.node_name)?,

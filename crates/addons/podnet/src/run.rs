@@ -38,12 +38,7 @@ const COALESCE: Duration = Duration::from_millis(100);
 
 /// Runs until the token is cancelled; the network stays.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
-    run_with_mode(config, Mode::Direct, token).await
-}
-
-/// Like [`run`], which uses [`Mode::Direct`].
-pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken) -> anyhow::Result<()> {
-    block_unencrypted(&config, mode).await?;
+    block_unencrypted(&config).await?;
     let client = client::connect(&config.kubeconfig, "kube-podnet")?;
     let health = daemon::health::Health::new();
     let metrics = health.metrics().register(Metrics::register);
@@ -58,12 +53,12 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
         tokio::spawn(daemon::health::serve(listener, None, health, token.clone()));
     }
     let wake = Arc::new(Notify::new());
-    let mut network = Network::new(config.clone(), wake.clone()).await?.with_mode(mode);
+    let mut network = Network::new(config.clone(), wake.clone()).await?;
     let api = Api::<Node>::all(client.clone());
     let balancing = Arc::new(Notify::new());
     let filtering = policies.as_ref().map(Enforcer::waker).unwrap_or_default();
     let nodes = watch(&api, [wake.clone(), filtering.clone()], &balancing, &token);
-    let is_encrypted = mode == Mode::Wireguard;
+    let is_encrypted = config.mode == Mode::Wireguard;
     let chains = is_encrypted.then(|| wireguard::filter::chains(&config.bridge_name, &config.cluster_cidrs));
     let chains = chains.unwrap_or_default();
     if netfilter::nft::finds("").await.is_err_and(|error| error.is_not_installed()) {
@@ -71,7 +66,7 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
     } else if let Some(policies) = &mut policies {
         policies.restrict_tunnels(nodes.clone(), chains);
         // Not in direct mode: the filter would outlast a rollback to a release that does not restore the marks.
-        if mode == Mode::Vxlan {
+        if config.mode == Mode::Vxlan {
             policies.always_mark();
             network.require_tunnel_mark();
         }
@@ -148,8 +143,8 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
 }
 
 /// In [`Mode::Wireguard`], makes other nodes' pods unreachable outside the tunnel. This needs no API server.
-pub async fn block_unencrypted(config: &Config, mode: Mode) -> anyhow::Result<()> {
-    if mode == Mode::Wireguard { wireguard::block_early(&config.cluster_cidrs).await } else { Ok(()) }
+pub async fn block_unencrypted(config: &Config) -> anyhow::Result<()> {
+    if config.mode == Mode::Wireguard { wireguard::block_early(&config.cluster_cidrs).await } else { Ok(()) }
 }
 
 /// Only announces LoadBalancer addresses, beside another CNI plugin. The addresses stay when the token is cancelled.
@@ -172,7 +167,7 @@ pub async fn run_load_balancer_only(config: Config, token: CancellationToken) ->
     let balancers = Balancers::new(&client, &config.node_name, pool, nodes, wake, &token)?;
     tracing::info!("announcing load balancer IPs only; another CNI plugin must provide the pod network");
     daemon::notify::ready();
-    token.run_until_cancelled(balancers.run_reporting(|is_ok| synced.store(is_ok, Ordering::Relaxed))).await;
+    token.run_until_cancelled(balancers.run(|is_ok| synced.store(is_ok, Ordering::Relaxed))).await;
     daemon::notify::stopping();
     Ok(())
 }
@@ -185,7 +180,7 @@ async fn remove_guards(config: &Config) -> anyhow::Result<()> {
 }
 
 async fn balance(balancers: Option<Balancers>) -> Option<()> {
-    balancers?.run().await;
+    balancers?.run(|_| {}).await;
     Some(())
 }
 
@@ -327,7 +322,7 @@ impl Loop {
     async fn report(&self, node: &Node) -> Result<(), kube::Error> {
         let isolates =
             self.isolated.as_ref().is_some_and(|it| it.load(Ordering::Relaxed) || status::reports_isolation(node));
-        status::report_with_isolation(&self.api, node, isolates).await
+        status::report(&self.api, node, isolates).await
     }
 
     /// Returns when there is something to do.

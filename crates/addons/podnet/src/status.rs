@@ -31,12 +31,8 @@ pub(crate) fn reports_isolation(node: &Node) -> bool {
     reports(node, ISOLATION_REASON)
 }
 
-/// Returns the status patch for a node without pod isolation, or `None` if its condition is up to date.
-pub fn patch(node: &Node, now: jiff::Timestamp) -> Option<Value> {
-    patch_with_reason(node, REASON, now)
-}
-
-fn patch_with_reason(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<Value> {
+/// Returns the status patch, or `None` if the condition is up to date.
+fn patch(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<Value> {
     if reports(node, reason) {
         return None;
     }
@@ -54,14 +50,10 @@ fn patch_with_reason(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<
     }]}}))
 }
 
-pub async fn report(nodes: &Api<Node>, node: &Node) -> Result<(), kube::Error> {
-    report_with_isolation(nodes, node, false).await
-}
-
 /// Updates the condition if it differs.
-pub(crate) async fn report_with_isolation(nodes: &Api<Node>, node: &Node, isolates: bool) -> Result<(), kube::Error> {
+pub(crate) async fn report(nodes: &Api<Node>, node: &Node, isolates: bool) -> Result<(), kube::Error> {
     let reason = if isolates { ISOLATION_REASON } else { REASON };
-    let Some(patch) = patch_with_reason(node, reason, jiff::Timestamp::now()) else { return Ok(()) };
+    let Some(patch) = patch(node, reason, jiff::Timestamp::now()) else { return Ok(()) };
     let name = node.metadata.name.as_deref().unwrap_or_default();
     nodes.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
 }
@@ -74,7 +66,7 @@ mod tests {
     fn the_condition_is_written_once_and_keeps_its_transition() {
         let check = |conditions: Value, transition: Option<&str>| {
             let node = serde_json::from_value(json!({"metadata": {}, "status": {"conditions": conditions}}));
-            let patch = patch(&node.expect("a Node"), "2026-01-02T03:04:05Z".parse().expect("a time"));
+            let patch = patch(&node.expect("a Node"), REASON, "2026-01-02T03:04:05Z".parse().expect("a time"));
             let written = patch.map(|patch| patch["status"]["conditions"][0]["lastTransitionTime"].clone());
             assert_eq!(written, transition.map(Value::from));
         };

@@ -29,7 +29,6 @@ pub struct Network {
     pod_cidrs: Vec<ipnet::IpNet>,
     /// As detected at the last sync.
     pod_mtu: Option<u32>,
-    mode: Mode,
     /// Used in [`Mode::Wireguard`] only.
     pub(crate) tunnel: Tunnel,
     /// Whether an earlier process in [`Mode::Wireguard`] may have left its interface and routes.
@@ -56,7 +55,6 @@ impl Network {
             changes,
             pod_cidrs: Vec::new(),
             pod_mtu: None,
-            mode: Mode::Direct,
             tunnel: Tunnel::default(),
             may_have_wireguard: true,
             requires_tunnel_mark: false,
@@ -64,12 +62,6 @@ impl Network {
             random_fully,
             written: [None, None],
         })
-    }
-
-    /// Selects how other nodes are reached. The default is [`Mode::Direct`].
-    #[must_use]
-    pub fn with_mode(self, mode: Mode) -> Self {
-        Self { mode, ..self }
     }
 
     /// Makes the VXLAN devices drop packets without the [marks](crate::policy::marks), which the caller must set up.
@@ -87,11 +79,14 @@ impl Network {
         self.apply_settings()?;
         self.sync_rules(plan).await?;
         // A route that cannot be made yet, as its node is down, must not keep local pods from starting.
-        let routed =
-            if self.mode == Mode::Wireguard { self.route_encrypted(plan).await } else { self.route_plain(plan).await };
+        let routed = if self.config.mode == Mode::Wireguard {
+            self.route_encrypted(plan).await
+        } else {
+            self.route_plain(plan).await
+        };
         let freed = bridge::drop_other_ranges(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
         let link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
-        self.pod_mtu = match self.mode {
+        self.pod_mtu = match self.config.mode {
             Mode::Direct => link_mtu,
             Mode::Vxlan => Some(vxlan::pod_mtu(link_mtu, &self.pod_cidrs)),
             Mode::Wireguard => Some(wireguard::mtu(link_mtu, plan)),
@@ -108,7 +103,7 @@ impl Network {
         }
         let (handle, is_required) = (self.netlink.handle(), self.requires_tunnel_mark);
         let guard = |link| ports::guard_tunnel(handle, link, is_required).boxed();
-        let (routes, tunnelled) = vxlan::sync_with(&self.netlink, plan, self.mode, &guard).await;
+        let (routes, tunnelled) = vxlan::sync(&self.netlink, plan, self.config.mode, &guard).await;
         self.changes.follow_tunnels(&routes);
         let routed = self.netlink.sync(&routes).await;
         tunnelled.and(routed.map_err(anyhow::Error::from))
@@ -142,7 +137,7 @@ impl Network {
     }
 
     async fn write_cni(&self) -> anyhow::Result<()> {
-        let text = cni::render_gated(&self.config, &self.pod_cidrs, self.pod_mtu, self.gate.as_deref());
+        let text = cni::render(&self.config, &self.pod_cidrs, self.pod_mtu, self.gate.as_deref());
         chain::write(&self.config.cni_conf_dir, &text).await
     }
 

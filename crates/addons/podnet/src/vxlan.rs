@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::Context;
+use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryStreamExt};
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
@@ -56,13 +56,8 @@ pub(crate) fn pod_mtu(link_mtu: Option<u32>, pod_cidrs: &[IpNet]) -> u32 {
     link_mtu.unwrap_or(ETHERNET_MTU).saturating_sub(OVERHEAD_BYTES[usize::from(has_ipv6)])
 }
 
-/// Sets up the tunnels of [`Mode::Direct`], and returns all routes. The direct ones are valid even if that fails.
-pub async fn sync(netlink: &Netlink, plan: &Plan) -> (Routes, anyhow::Result<()>) {
-    sync_with(netlink, plan, Mode::Direct, &|_| std::future::ready(Ok(())).boxed()).await
-}
-
-/// Like [`sync`], for any mode.
-pub(crate) async fn sync_with(
+/// Sets up the tunnels that `mode` needs, and returns all routes. The direct routes are valid even if that fails.
+pub(crate) async fn sync(
     netlink: &Netlink,
     plan: &Plan,
     mode: Mode,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, Program};
 use crate::connection::Connection;
 use crate::environment::{CONCURRENCY, Environment};
-use crate::flags::Plan;
+use crate::flags::{Load, Plan};
 use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op};
 use crate::workloads::value;
 
@@ -24,13 +24,6 @@ const KEPT: usize = 10;
 const STILL: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(120);
-
-/// How many, and how large.
-#[derive(Debug, Clone, Copy)]
-pub struct Load {
-    pub keys: usize,
-    pub value_bytes: usize,
-}
 
 /// A side after one of the stages.
 #[derive(Debug, Serialize)]

@@ -6,8 +6,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Parser;
 
-use crate::fill::Load;
 use crate::workloads::{self, Kind};
+
+/// The number and size of the keys that the fill benchmark writes.
+#[derive(Debug, Clone, Copy)]
+pub struct Load {
+    pub keys: usize,
+    pub value_bytes: usize,
+}
 
 /// Benchmark kube-store against etcd
 #[derive(Debug, Clone, Parser)]

@@ -308,5 +308,4 @@ fn frame(out: &mut BytesMut, length: usize, kind: u8, flags: u8, id: u32) {
 }
 
 #[cfg(test)]
-#[path = "http2_tests.rs"]
 mod tests;

@@ -5,10 +5,10 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::history::{History, List};
+use crate::history::{History, List, Writer};
 use crate::kv::{KeyValue, Text};
 use crate::operation::{Answer, Outcome, Put, RangeAnswer, Request, TxnOp};
-use crate::verify::Placed;
+use crate::placed::Placed;
 use crate::violation::{Kind, Violation};
 
 pub fn wrong_answer(history: &History, n: usize, told: &Answer, expected: &Answer) -> Violation {
@@ -75,11 +75,11 @@ fn resurrected(history: &History, log: &[Placed], name: &str, shown: &KeyValue, 
         return Violation { kind: Kind::WrongAnswer, text };
     };
     let ended = match placed.writer {
-        crate::Writer::Answered(n) | crate::Writer::Unanswered(n) => {
+        Writer::Answered(n) | Writer::Unanswered(n) => {
             matches!(history.operations[n].request, Request::LeaseRevoke { .. })
         }
-        crate::Writer::Expired(_) => true,
-        crate::Writer::Nobody => false,
+        Writer::Expired(_) => true,
+        Writer::Nobody => false,
     };
     let kind = if ended { Kind::LeaseBroken } else { Kind::LostWrite };
     let (who, at) = (history.writer_name(placed.writer), placed.revision);

@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::history::History;
-use crate::operation::{Answer, Operation, Request, TxnOp};
+use crate::operation::{Answer, Operation, Outcome, Request, TxnOp};
 use crate::timeline::Timeline;
 use crate::violation::{Kind, Violation};
 
@@ -47,7 +47,7 @@ impl Leases {
     }
 
     fn file(&mut self, n: usize, operation: &Operation) {
-        let refused = matches!(operation.outcome, crate::Outcome::Refused(_));
+        let refused = matches!(operation.outcome, Outcome::Refused(_));
         match (&operation.request, operation.answered()) {
             (Request::LeaseGrant { id, .. }, _) if !refused => self.lease(*id).grants.push(n),
             (Request::LeaseRevoke { id }, Some(_)) => self.lease(*id).revocations.push(n),

@@ -113,6 +113,7 @@ mod kv;
 mod lease;
 mod operation;
 mod order;
+mod placed;
 mod search;
 mod state;
 mod stream;

@@ -13,8 +13,9 @@ use crate::history::Writer;
 use crate::index::Index;
 use crate::kv::{Event, KeyValue};
 use crate::operation::{Answer, Request};
+use crate::placed::Placed;
 use crate::state::State;
-use crate::verify::{self, Placed};
+use crate::verify;
 use crate::violation::{Kind, MAX_VIOLATIONS, Violation};
 
 /// How many revisions are placed, those taken back included, before the search gives up.

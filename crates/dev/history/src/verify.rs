@@ -6,19 +6,10 @@ use crate::history::{History, Writer};
 use crate::index::Index;
 use crate::kv::{Event, KeyValue, Text};
 use crate::operation::{Answer, Request};
+use crate::placed::Placed;
 use crate::state::State;
 use crate::violation::{Kind, Violation};
 use crate::watch::Coverage;
-
-/// One revision, placed.
-#[derive(Debug, Clone)]
-pub struct Placed {
-    pub revision: i64,
-    pub writer: Writer,
-    /// What the model answers to the writer.
-    pub answer: Answer,
-    pub changes: Vec<Event>,
-}
 
 /// Everything that must hold at the newest revision of `log`, of which `state` is the result.
 pub fn verify(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {

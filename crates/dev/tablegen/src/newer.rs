@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::exceptions::UNMARKED_GATES;
 use crate::openapi::{PREFIX, Schema};
 use crate::proto::Label;
-use crate::upstream::Upstream;
+use crate::upstream::{NewerField, Upstream};
 use crate::{go, proto};
 
 /// The packages of the later version.
@@ -16,16 +16,6 @@ use crate::{go, proto};
 pub(crate) struct Api {
     pub go: go::Declarations,
     pub messages: proto::Messages,
-}
-
-/// A field that the tree does not have.
-pub(crate) struct NewerField {
-    pub definition: String,
-    pub name: String,
-    /// `None` if the whole definition is new.
-    pub gate: Option<String>,
-    is_required: bool,
-    schema: Value,
 }
 
 /// Adds each field of a served type that only `api` has, and the types that those fields use.

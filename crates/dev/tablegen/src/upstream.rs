@@ -4,8 +4,17 @@ use std::collections::BTreeSet;
 
 use crate::error::Result;
 use crate::exceptions::{PRERELEASE_PACKAGES, PROMOTED_TYPES};
-use crate::newer::NewerField;
 use crate::{go, openapi, proto};
+
+/// A field that the tree does not have.
+pub(crate) struct NewerField {
+    pub definition: String,
+    pub name: String,
+    /// `None` if the whole definition is new.
+    pub gate: Option<String>,
+    pub is_required: bool,
+    pub schema: serde_json::Value,
+}
 
 pub(crate) struct Upstream {
     pub openapi: openapi::Document,

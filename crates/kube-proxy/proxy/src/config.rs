@@ -6,15 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
 use ipnet::IpNet;
 use proxyrules::Mode;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::command_line::Overrides;
 use crate::conntrack::Conntrack;
+use crate::flags::Flags;
 
 const API_VERSION: &str = "kubeproxy.config.k8s.io/v1alpha1";
 const KIND: &str = "KubeProxyConfiguration";
@@ -32,74 +31,6 @@ const IGNORED: [&str; 10] = [
     "windowsRunAsService",
     "winkernel",
 ];
-
-/// The Kubernetes network proxy: maintains the iptables or nftables rules for Services on this node
-#[derive(Debug, clap::Parser)]
-#[command(name = "kube-proxy", version = daemon::build_info::version(), args_override_self = true)]
-pub struct Flags {
-    /// Path to a KubeProxyConfiguration file. Flags override its values
-    #[arg(long)]
-    pub config: Option<PathBuf>,
-    /// Path to the kubeconfig file. Defaults to clientConnection.kubeconfig, then to the in-cluster configuration
-    #[arg(long)]
-    pub kubeconfig: Option<PathBuf>,
-    /// URL of the API server; overrides the server in the kubeconfig
-    #[arg(long)]
-    pub master: Option<http::Uri>,
-    /// Feature gates as comma-separated NAME=true|false pairs. AllowServiceExternalIPs=false ignores the externalIPs of
-    /// Services
-    #[arg(long, default_value = "")]
-    pub feature_gates: String,
-    /// OOM score adjustment of the kube-proxy process, from -1000 to 1000 [default: inherited]
-    #[arg(long, allow_negative_numbers = true)]
-    pub oom_score_adj: Option<i32>,
-    /// Name of this node. Defaults to the hostname
-    #[arg(long)]
-    pub hostname_override: Option<String>,
-    /// Comma-separated CIDR ranges of the cluster's pods, at most one per IP family
-    #[arg(long)]
-    pub cluster_cidr: Option<String>,
-    /// IP address and port of the health check server; empty to disable [default: 0.0.0.0:10256]
-    #[arg(long)]
-    pub healthz_bind_address: Option<String>,
-    /// IP address and port of the metrics server; empty to disable [default: 127.0.0.1:10249]
-    #[arg(long)]
-    pub metrics_bind_address: Option<String>,
-    /// Proxy mode: iptables (the default) or nftables. ipvs selects nftables, with a warning
-    #[arg(long)]
-    pub proxy_mode: Option<String>,
-    /// Minimum interval between proxy rule syncs, in both iptables and nftables mode [default: 1s]
-    #[arg(long)]
-    pub iptables_min_sync_period: Option<String>,
-    /// How often to check whether another process flushed the proxy rules, in both iptables and nftables mode [default:
-    /// 30s]
-    #[arg(long)]
-    pub iptables_sync_period: Option<String>,
-    /// Masquerade all traffic sent to a Service's cluster IP
-    #[arg(long, boolean())]
-    pub masquerade_all: Option<bool>,
-    /// Allow NodePort Services to be reached on 127.0.0.1 (iptables mode only)
-    #[arg(long, boolean())]
-    pub iptables_localhost_nodeports: Option<bool>,
-    /// Comma-separated CIDRs that select the node IPs that accept NodePort traffic, or "primary" for the node's primary
-    /// IPs. Defaults to all IPs in iptables mode and "primary" in nftables mode
-    #[arg(long, value_delimiter = ',')]
-    pub nodeport_addresses: Option<Vec<String>>,
-    /// Maximum number of conntrack entries per CPU core; 0 leaves the kernel's limit unchanged [default: 32768]
-    #[arg(long)]
-    pub conntrack_max_per_core: Option<u32>,
-    /// Primary IP address of this node; overrides the address in the Node object
-    #[arg(long)]
-    pub bind_address: Option<String>,
-    /// How to detect traffic from pods: ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix
-    #[arg(long)]
-    pub detect_local_mode: Option<String>,
-    /// Remove kube-proxy's iptables and nftables rules and exit
-    #[arg(long, default_value_t = false, boolean())]
-    pub cleanup: bool,
-    #[command(flatten)]
-    pub log: daemon::LogArgs,
-}
 
 /// The file, as far as it has an effect here.
 #[derive(Debug, Default, Deserialize)]
@@ -162,6 +93,8 @@ pub enum DetectLocalMode {
 #[derive(Debug, Clone)]
 pub struct Config {
     pub mode: Mode,
+    /// Whether the `externalIPs` of Services get rules.
+    pub external_ips: bool,
     pub kubeconfig: PathBuf,
     pub master: Option<http::Uri>,
     pub oom_score_adj: Option<i32>,
@@ -183,16 +116,11 @@ pub struct Config {
 
 impl Config {
     pub fn load(flags: &Flags) -> anyhow::Result<Self> {
-        Self::load_with(flags, &Overrides::default()).map(|(config, _)| config)
-    }
-
-    /// Like [`Config::load`], with the rest of the command line and the feature gates.
-    pub fn load_with(flags: &Flags, overrides: &Overrides) -> anyhow::Result<(Self, Gates)> {
         let file = match &flags.config {
             Some(path) => read(path)?,
             None => File::default(),
         };
-        Self::new(file, flags, overrides)
+        Self::new(file, flags)
     }
 
     /// Validates a `KubeProxyConfiguration`.
@@ -203,10 +131,10 @@ impl Config {
         ensure!(document["apiVersion"] == API_VERSION, "apiVersion must be {API_VERSION}");
         let file = decode(document.clone())?;
         check_fields(&file)?;
-        Self::new(file, &clap::Parser::try_parse_from(["kube-proxy"])?, &Overrides::default()).map(drop)
+        Self::new(file, &clap::Parser::try_parse_from(["kube-proxy"])?).map(drop)
     }
 
-    fn new(mut file: File, flags: &Flags, overrides: &Overrides) -> anyhow::Result<(Self, Gates)> {
+    fn new(mut file: File, flags: &Flags) -> anyhow::Result<Self> {
         let gates = gates(&file, &flags.feature_gates)?;
         let requested = flags.proxy_mode.as_deref().unwrap_or(&file.mode);
         let (mode, is_ipvs) = (mode(requested)?, requested == "ipvs");
@@ -226,10 +154,11 @@ impl Config {
             if port == 0 { Ok(None) } else { bind_address(given, (ip, port).into()) }
         };
         ensure!(flags.master.iter().all(|url| url.scheme().is_some()), "--master must be a URL starting with https://");
-        let bit = overrides.iptables_masquerade_bit.or(section.masquerade_bit).unwrap_or(14);
+        let bit = flags.iptables_masquerade_bit.or(section.masquerade_bit).unwrap_or(14);
         ensure!(bit < 32, "{}.masqueradeBit must be within [0, 31]", mode.as_str());
-        let config = Self {
+        Ok(Self {
             mode,
+            external_ips: gates.is_on(EXTERNAL_IPS),
             kubeconfig,
             master: flags.master.clone(),
             oom_score_adj: flags.oom_score_adj.or(file.oom_score_adj),
@@ -237,26 +166,23 @@ impl Config {
             bind_address: bind_ip(flags.bind_address.as_ref().unwrap_or(&file.bind_address))?,
             conntrack: Conntrack {
                 max_per_core: flags.conntrack_max_per_core.or(file.conntrack.max_per_core),
-                min: overrides.conntrack_min.or(file.conntrack.min),
-                tcp_established_timeout: overrides
+                min: flags.conntrack_min.or(file.conntrack.min),
+                tcp_established_timeout: flags
                     .conntrack_tcp_timeout_established
                     .or(file.conntrack.tcp_established_timeout),
-                tcp_close_wait_timeout: overrides
+                tcp_close_wait_timeout: flags
                     .conntrack_tcp_timeout_close_wait
                     .or(file.conntrack.tcp_close_wait_timeout),
-                tcp_be_liberal: overrides.conntrack_tcp_be_liberal.unwrap_or(file.conntrack.tcp_be_liberal),
-                udp_timeout: overrides.conntrack_udp_timeout.or(file.conntrack.udp_timeout),
-                udp_stream_timeout: overrides.conntrack_udp_timeout_stream.or(file.conntrack.udp_stream_timeout),
+                tcp_be_liberal: flags.conntrack_tcp_be_liberal.unwrap_or(file.conntrack.tcp_be_liberal),
+                udp_timeout: flags.conntrack_udp_timeout.or(file.conntrack.udp_timeout),
+                udp_stream_timeout: flags.conntrack_udp_timeout_stream.or(file.conntrack.udp_stream_timeout),
             },
             cluster_cidrs: cidrs(flags.cluster_cidr.as_deref().unwrap_or(&file.cluster_cidr))?,
             detect_local: detect_local(
                 flags.detect_local_mode.as_ref().unwrap_or(&file.detect_local_mode),
                 DetectLocal {
-                    bridge_interface: overrides
-                        .pod_bridge_interface
-                        .clone()
-                        .unwrap_or(file.detect_local.bridge_interface),
-                    interface_name_prefix: overrides
+                    bridge_interface: flags.pod_bridge_interface.clone().unwrap_or(file.detect_local.bridge_interface),
+                    interface_name_prefix: flags
                         .pod_interface_name_prefix
                         .clone()
                         .unwrap_or(file.detect_local.interface_name_prefix),
@@ -271,14 +197,14 @@ impl Config {
                 &flags.healthz_bind_address,
                 &file.healthz_bind_address,
                 [0; 4],
-                overrides.healthz_port.unwrap_or(10256),
+                flags.healthz_port.unwrap_or(10256),
             )
             .context("healthzBindAddress")?,
             metrics_address: address(
                 &flags.metrics_bind_address,
                 &file.metrics_bind_address,
                 [127, 0, 0, 1],
-                overrides.metrics_port.unwrap_or(10249),
+                flags.metrics_port.unwrap_or(10249),
             )
             .context("metricsBindAddress")?,
             masquerade_bit: bit,
@@ -296,8 +222,7 @@ impl Config {
                 "syncPeriod",
                 Duration::from_secs(30),
             )?,
-        };
-        Ok((config, gates))
+        })
     }
 }
 
@@ -316,7 +241,7 @@ fn ipvs_section(file: &File) -> Section {
 }
 
 /// The feature gate that, when disabled, makes kube-proxy ignore the `externalIPs` of Services.
-pub const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
+const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
 
 fn gates(file: &File, flag: &str) -> anyhow::Result<Gates> {
     let mut external_ips = true;
@@ -486,13 +411,16 @@ fn duration(text: &str, default: Duration) -> anyhow::Result<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+    use jiff::SignedDuration;
+
     use super::*;
+    use crate::flags::REFUSED;
 
     #[test]
     fn a_zero_quantity_counts_as_unset() {
         assert_eq!(["0", "1"].map(|size| is_empty(&serde_json::json!({"infoBufferSize": size}))), [true, false]);
     }
-    use clap::Parser;
 
     fn load(yaml: Option<&str>, args: &[&str]) -> anyhow::Result<Config> {
         let file = std::env::temp_dir().join(format!("kube-proxy-config-{}-{:p}", std::process::id(), args));
@@ -554,10 +482,9 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_know_of_a_liberal_conntrack() {
+    fn liberal_conntrack_is_read_from_the_file() {
         let config = load(Some("conntrack: {tcpBeLiberal: true}"), &["--kubeconfig=/liberal"]).expect("valid");
-        let (facts, family) = (crate::node::Facts::default(), proxyrules::Family::V4);
-        assert!(crate::node::rules_config(&config, &facts, family, netfilter::Abilities::ALL).conntrack_tcp_be_liberal);
+        assert!(config.conntrack.tcp_be_liberal);
     }
 
     #[test]
@@ -585,5 +512,47 @@ mod tests {
         assert_eq!((config.mode, config.masquerade_bit, config.sync_period.as_secs()), (Mode::Nftables, 3, 9));
         assert!(config.masquerade_all && config.node_port_addresses.is_empty());
         assert_eq!(config.kubeconfig, PathBuf::new());
+    }
+
+    /// Upstream's v1.36 flags for Linux with their defaults, except `--help`, `--version` and [`WITHOUT_DEFAULT`].
+    const DEFAULTS: &str = "bind-address=0.0.0.0 bind-address-hard-fail=false cleanup=false cluster-cidr=
+        config-sync-period=15m0s conntrack-max-per-core=32768 conntrack-min=131072 conntrack-tcp-be-liberal=false
+        conntrack-tcp-timeout-close-wait=1h0m0s conntrack-tcp-timeout-established=24h0m0s conntrack-udp-timeout=0
+        conntrack-udp-timeout-stream=0 detect-local-mode= feature-gates= healthz-bind-address=0.0.0.0:10256
+        healthz-port=10256 hostname-override= init-only=false iptables-localhost-nodeports=true
+        iptables-masquerade-bit=14 iptables-min-sync-period=1s iptables-sync-period=30s ipvs-exclude-cidrs=
+        ipvs-min-sync-period=1s ipvs-scheduler= ipvs-strict-arp=false ipvs-sync-period=30s ipvs-tcp-timeout=0
+        ipvs-tcpfin-timeout=0 ipvs-udp-timeout=0 kube-api-burst=10
+        kube-api-content-type=application/vnd.kubernetes.protobuf kube-api-qps=5 log-flush-frequency=5s
+        log-json-info-buffer-size=0 log-json-split-stream=false log-text-info-buffer-size=0 log-text-split-stream=false
+        logging-format=text masquerade-all=false metrics-bind-address=127.0.0.1:10249 metrics-port=10249
+        nodeport-addresses= oom-score-adj=-999 pod-bridge-interface= pod-interface-name-prefix= profiling=false
+        proxy-mode= show-hidden-metrics-for-version= v=0 vmodule= write-config-to=";
+    const WITHOUT_DEFAULT: &str = "config=/c kubeconfig=/k master=https://api";
+
+    #[test]
+    fn every_upstream_flag_is_known_and_accepts_its_default() {
+        let flags =
+            [DEFAULTS, WITHOUT_DEFAULT].into_iter().flat_map(str::split_whitespace).map(|flag| format!("--{flag}"));
+        let mut line = Flags::try_parse_from(["kube-proxy".to_owned()].into_iter().chain(flags)).expect("known flags");
+        assert!(line.config.take().is_some());
+        Config::load(&line).expect("a valid configuration");
+        for (name, _, reason) in REFUSED {
+            let error = Flags::try_parse_from(["kube-proxy", &format!("--{name}=true")]).expect_err(name).to_string();
+            assert!(error.contains(name) && error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn upstream_flags_reach_the_configuration() {
+        let line = "kube-proxy --kubeconfig=/k --iptables-masquerade-bit=3 --conntrack-min=7 --conntrack-tcp-be-liberal \
+                    --conntrack-udp-timeout=1.5m --healthz-port=0 --metrics-port=9 --detect-local-mode=BridgeInterface \
+                    --pod-bridge-interface=br0 --ipvs-strict-arp --kube-api-qps=5 --feature-gates=NFTablesProxyMode=true";
+        let line = Flags::try_parse_from(line.split(' ')).expect("known flags");
+        let config = Config::load(&line).expect("a valid configuration");
+        assert_eq!((config.masquerade_bit, config.conntrack.min, config.conntrack.tcp_be_liberal), (3, Some(7), true));
+        assert_eq!(config.conntrack.udp_timeout, Some(SignedDuration::from_secs(90)));
+        assert_eq!((config.healthz_address, config.metrics_address), (None, "127.0.0.1:9".parse().ok()));
+        assert_eq!(config.detect_local, DetectLocalMode::BridgeInterface("br0".into()));
     }
 }

@@ -5,9 +5,9 @@
 //! left in place when it stops, and when the API server cannot be reached.
 
 pub mod cleanup;
-pub mod command_line;
 pub mod config;
 mod conntrack;
+pub mod flags;
 pub mod health;
 pub mod http;
 mod iptables_backend;

@@ -1,19 +1,18 @@
 use anyhow::Context;
 use daemon::flags::Validatable;
-use proxy::command_line::CommandLine;
-use proxy::config::{Config, EXTERNAL_IPS};
+use proxy::config::Config;
+use proxy::flags::Flags;
 
 fn main() -> anyhow::Result<()> {
-    let Validatable { line: CommandLine { flags, overrides }, validate_only, .. } =
-        daemon::empty_flags::parse_overrides();
+    let Validatable::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse_overrides();
     daemon::telemetry::init(&flags.log);
-    daemon::emulation::report(overrides.emulation.version());
+    daemon::emulation::report(flags.emulation.version());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
         if flags.cleanup && !validate_only {
             return proxy::cleanup::run().await;
         }
-        let (config, gates) = Config::load_with(&flags, &overrides).context("invalid configuration")?;
+        let config = Config::load(&flags).context("invalid configuration")?;
         if validate_only {
             return Ok(());
         }
@@ -23,6 +22,6 @@ fn main() -> anyhow::Result<()> {
             tracing::warn!(%error, score, "failed to set oom_score_adj of kube-proxy");
         }
         let token = daemon::shutdown::token()?;
-        proxy::run::run_with(config, gates.is_on(EXTERNAL_IPS), token).await
+        proxy::run::run(config, token).await
     })
 }

@@ -110,3 +110,19 @@ fn local_ips() -> Vec<IpAddr> {
     };
     interfaces.filter_map(|interface| interface.address.and_then(ip)).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::flags::Flags;
+
+    #[test]
+    fn liberal_conntrack_reaches_the_rules() {
+        let flags = Flags::parse_from(["kube-proxy", "--hostname-override=n", "--conntrack-tcp-be-liberal"]);
+        let config = Config::load(&flags).expect("valid");
+        let rules = rules_config(&config, &Facts::default(), Family::V4, netfilter::Abilities::ALL);
+        assert!(rules.conntrack_tcp_be_liberal);
+    }
+}

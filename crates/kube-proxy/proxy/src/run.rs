@@ -14,8 +14,8 @@ use proxyrules::{Family, Mode, ServiceKey, bounds};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::command_line::CommandLine;
 use crate::config::Config;
+use crate::flags::Flags;
 use crate::health::{self, ProxyHealth};
 use crate::http;
 use crate::metrics::Metrics;
@@ -30,17 +30,12 @@ type Proxiers = Arc<[Arc<Proxier>]>;
 
 /// Runs until the token is cancelled.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
-    run_with(config, true, token).await
-}
-
-/// Like [`run`]. Without `external_ips`, the `externalIPs` of Services get no rules.
-pub async fn run_with(config: Config, external_ips: bool, token: CancellationToken) -> anyhow::Result<()> {
     crate::iptables_backend::select().await?;
     let abilities = abilities(config.mode).await?;
     let client = connect(&config)?;
     config.conntrack.apply().await;
     let side = daemon::health::Health::new();
-    daemon::z_pages::register(&side, "kube-proxy", <CommandLine as clap::CommandFactory>::command);
+    daemon::z_pages::register(&side, "kube-proxy", <Flags as clap::CommandFactory>::command);
     client::metrics::register(side.metrics());
     let metrics = side.metrics().register(Metrics::register);
     let proxy_health = Arc::new(ProxyHealth::new(config.sync_period * 2));
@@ -54,7 +49,7 @@ pub async fn run_with(config: Config, external_ips: bool, token: CancellationTok
         facts = wait => facts.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
     };
     let proxiers = proxiers(&config, &first, abilities, &proxy_health, &metrics)?;
-    let services = watch_services(&client, proxiers.clone(), external_ips, &token);
+    let services = watch_services(&client, proxiers.clone(), config.external_ips, &token);
     let slices = watch_slices(&client, proxiers.clone(), &token);
     tokio::select! {
         () = token.cancelled() => return Ok(()),

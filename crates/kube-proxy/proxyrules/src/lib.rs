@@ -19,15 +19,17 @@ mod observed;
 mod render;
 mod rules;
 mod service;
+mod sync;
 mod topology;
 
 pub use base::Canaries;
 pub use config::{Config, Family, LocalDetector, Mode, NodePortAddresses};
 pub use conntrack::{FlowFilter, StaleFlow};
 pub use endpoint::{Endpoint, SliceKey};
-pub use model::{HealthCheckPort, Model, Probe, Stats, Sync};
+pub use model::{HealthCheckPort, Model, Probe, Stats};
 pub use names::{Protocol, ServiceKey, ServicePortName};
 pub use nftables::nftables_cleanup;
 pub use observed::{Observed, cleanup};
 pub use rules::{RuleSet, Table};
 pub use service::ServicePort;
+pub use sync::Sync;

@@ -12,17 +12,11 @@
 //!
 //! Invariant: nothing here trusts a file. Whatever is read is checked against the file's bounds, and a tree that has loops ends.
 
+mod error;
 mod format;
 mod read;
 mod write;
 
+pub use error::Error;
 pub use read::Database;
 pub use write::{Bucket, Entries, Writer};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    #[error("not a bbolt database file")]
-    Foreign,
-    #[error("database page {page} is corrupt")]
-    Damaged { page: u64 },
-}

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::Error;
+use crate::error::Error;
 use crate::format::{BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, Header, IS_BUCKET, LEAF, Meta, PAGE_BYTES};
 
 /// No tree that fits a disk is deeper.

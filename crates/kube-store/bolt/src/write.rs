@@ -263,7 +263,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Database, Error};
+    use crate::error::Error;
+    use crate::read::Database;
 
     type Plain = Vec<(Vec<u8>, Vec<u8>)>;
 

@@ -23,10 +23,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::Error;
+use crate::error::Error;
+use crate::filter::Filter;
 use crate::kv::Event;
 use crate::record::{Head as _, StoredEvent};
-use crate::watch::Filter;
 
 /// How many events one reading looks at before it lets go of the store again.
 const MAX_SCANNED: usize = 16_384;

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 
-use crate::Error;
+use crate::error::Error;
 
 /// etcd's bound: about 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;

@@ -47,6 +47,8 @@
 //! # Ok::<(), Error>(())
 //! ```
 
+mod error;
+mod filter;
 mod history;
 mod intervals;
 mod key_index;
@@ -59,6 +61,8 @@ mod store;
 mod txn;
 mod watch;
 
+pub use error::Error;
+pub use filter::Filter;
 pub use history::{Batch, History, Limits, Part, Transaction};
 pub use key_index::KeyIndex;
 pub use kv::{Event, KeyRange, KeyValue, Revision};
@@ -67,21 +71,4 @@ pub use range::{Bounds, Order, Range, RangeResult, Selection, Target};
 pub use record::{Compressor, Record};
 pub use store::{Changes, DeleteRange, DeleteResult, Put, PutResult, Store, Unsaved};
 pub use txn::{Compare, Op, OpResult, Relation, Txn, TxnResult, Value};
-pub use watch::{Filter, Registry};
-
-/// Why a command or a read was refused; nothing has changed then.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    #[error("required revision has been compacted")]
-    Compacted { compact_revision: i64 },
-    #[error("required revision is a future revision")]
-    FutureRevision,
-    #[error("key not found")]
-    KeyNotFound,
-    #[error("requested lease not found")]
-    LeaseNotFound,
-    #[error("lease already exists")]
-    LeaseExists,
-    #[error("too large lease TTL")]
-    LeaseTtlTooLarge,
-}
+pub use watch::Registry;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use packed::Packer;
 
-use crate::Error;
+use crate::error::Error;
 use crate::history::{History, RECENT_BYTES};
 use crate::key_index::KeyIndex;
 use crate::kv::{KeyRange, KeyValue, Revision};

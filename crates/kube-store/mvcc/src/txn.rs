@@ -22,7 +22,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use crate::Error;
+use crate::error::Error;
 use crate::kv::{KeyRange, KeyValue};
 use crate::range::{Range, RangeResult};
 use crate::record::{Fields, Head as _};

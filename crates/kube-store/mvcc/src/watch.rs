@@ -1,4 +1,4 @@
-//! Who watches what: filters, and the registry that finds the watchers of a change.
+//! The registry that finds the watchers of a changed key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -7,27 +7,7 @@ use bytes::Bytes;
 
 use crate::history::Transaction;
 use crate::intervals::Intervals;
-use crate::kv::{Event, KeyRange};
-use crate::record::Fields;
-
-/// Which events a watcher wants.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Filter {
-    pub range: KeyRange,
-    pub no_put: bool,
-    pub no_delete: bool,
-}
-
-impl Filter {
-    pub fn matches(&self, event: &Event) -> bool {
-        self.matches_version(Fields::of(&event.kv))
-    }
-
-    pub(crate) fn matches_version(&self, kv: Fields<'_>) -> bool {
-        let unwanted = if kv.is_tombstone() { self.no_delete } else { self.no_put };
-        !unwanted && self.range.contains(kv.key)
-    }
-}
+use crate::kv::KeyRange;
 
 /// Watchers by what they watch. Exact keys are found by hash.
 #[derive(Debug)]

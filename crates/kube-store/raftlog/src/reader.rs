@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+use crate::error::{Error, io_error};
 use crate::frame::{self, HEADER_BYTES, Header};
 use crate::record::Record;
 use crate::sector::{self, Opened};
 use crate::tail;
-use crate::{Error, io_error};
 
 const CHUNK_BYTES: usize = 256 << 10;
 

@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use crate::error::{Error, io_error};
 use crate::frame;
 use crate::record::Record;
 use crate::tail::Tail;
-use crate::{Error, io_error};
 
 const SUFFIX: &str = ".wal";
 /// Of an empty file with the number of the newest segment: nothing else would tell that this one is gone.

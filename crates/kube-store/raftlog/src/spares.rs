@@ -13,8 +13,9 @@ use std::thread::{self, JoinHandle};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 
+use crate::error::{Error, io_error};
+use crate::reserve;
 use crate::tail::BLOCK;
-use crate::{Error, io_error, reserve};
 
 const SUFFIX: &str = "spare";
 /// Of files of zeros: never of the same name as a segment that is no longer needed.

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use bytes::Buf as _;
 use nix::fcntl::OFlag;
 
+use crate::error::{Error, io_error};
 use crate::sector;
-use crate::{Error, io_error};
 
 /// No disk asks for more when it is written to directly.
 pub(crate) const BLOCK: u64 = 4096;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+use crate::error::{Error, io_error};
 use crate::frame;
 use crate::reader::{self, End, Reader};
 use crate::record::{Entry, HardState, Mark, Record};
@@ -13,7 +14,6 @@ use crate::sector;
 use crate::segment::{self, sync_dir};
 use crate::spares::{self, Spares};
 use crate::tail::{Tail, kept_buffer_bytes};
-use crate::{Error, io_error};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {

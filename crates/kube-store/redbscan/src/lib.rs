@@ -6,12 +6,15 @@
 //! The header has two commit slots. A slot points to two trees of table definitions, the user's and redb's own. Every
 //! pointer carries the XXH3 checksum of its page. Numbers are little-endian.
 
+mod error;
 mod page;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+pub use self::error::Error;
+pub use self::page::Visitor;
 use self::page::{Pointer, Widths, array, checksum, number};
 
 const MAGIC: &[u8] = b"redb\x1a\n\xa9\r\n";
@@ -28,24 +31,8 @@ const NORMAL_TABLE: u8 = 3;
 /// Adjacent pages that are read at once. They should stay in the CPU's cache.
 const MAX_RUN: usize = 32;
 
-/// Why a file was not read.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum Error {
-    #[error("failed to read the file")]
-    Read(#[from] io::Error),
-    #[error("unsupported file format")]
-    Unsupported,
-    #[error("the last commit was not a two-phase commit")]
-    Uncertain,
-    #[error("a page is corrupt")]
-    Corrupt,
-}
-
 /// Fills a buffer from an offset of the file.
 pub type ReadAt<'a> = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Sync + 'a;
-/// Receives a key and its value.
-pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 
 /// Returns the tables of a file by name. Everything but their leaves has been verified; [`Table::visit`] does the rest.
 /// The file must not change while they are in use.

@@ -1,6 +1,9 @@
 //! The pages of a B-tree. Each starts with its type, a spare byte and its number of keys.
 
-use crate::{Error, Visitor};
+use crate::error::Error;
+
+/// Receives a key and its value.
+pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 
 pub const LEAF: u8 = 1;
 const BRANCH: u8 = 2;

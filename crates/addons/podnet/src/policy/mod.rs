@@ -1,6 +1,6 @@
 //! NetworkPolicy, enforced for the pods of this node in one nftables table.
 //!
-//! [`plan`] resolves selectors and port names to addresses and numbers, [`render`] makes the table's text of that; both
+//! [`netpolicy::plan`] resolves selectors and port names to addresses and numbers, [`render`] makes the table's text of that; both
 //! are pure. [`table`] writes it, and [`run`] says when. Each node filters what its own pods send and receive, so a
 //! connection between two nodes is judged twice: as egress on one, as ingress on the other.
 
@@ -13,5 +13,3 @@ pub mod table;
 mod tests;
 #[cfg(test)]
 mod watch_tests;
-
-pub use netpolicy::{dns, plan, pods, rule};

@@ -16,8 +16,9 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
-use super::plan::{Direction, Filter, Plan, Subject};
-use super::rule::{Ports, Protocol, Rule};
+use netpolicy::plan::{Direction, Filter, Plan, Subject};
+use netpolicy::rule::{Ports, Protocol, Rule};
+
 use crate::vxlan::{PORT, VNI};
 
 pub const FAMILY: &str = "inet";
@@ -43,13 +44,10 @@ impl Family {
     }
 }
 
-/// None when nothing is restricted: then there shall be no table.
-pub fn render(plan: &Plan, bridge: &str) -> Option<String> {
-    render_with_nodes(plan, bridge, None)
-}
-
-/// Like [`render`]. If the addresses of the `nodes` are given, there is always a table, and only they may send VXLAN.
-pub(crate) fn render_with_nodes(plan: &Plan, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Option<String> {
+/// Returns the text of the table, or `None` if nothing is restricted and there must be no table.
+///
+/// If the addresses of the `nodes` are given, there is always a table, and only they may send VXLAN.
+pub fn render(plan: &Plan, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Option<String> {
     if plan.is_empty() && nodes.is_none() {
         return None;
     }

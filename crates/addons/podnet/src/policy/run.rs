@@ -13,14 +13,14 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::Client;
 use netpolicy::handover::Handover;
+use netpolicy::plan::{Direction, Filter, Plan};
+use netpolicy::pods;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use super::marks::Marks;
-use super::plan::{Direction, Filter, Plan};
-use super::pods;
-use super::render::{render_with_nodes, with_chains};
+use super::render::{render, with_chains};
 use super::subjects::{Subjects, Watcher};
 use super::table::{self, Table};
 use crate::config::Config;
@@ -127,7 +127,7 @@ impl Enforcer {
         if !has_pods && table::outline().await?.is_none() {
             let closed = |direction| (direction, Filter { pods: Vec::new(), policies: Vec::new() });
             let plan = Plan::from([Direction::Egress, Direction::Ingress].map(closed));
-            self.table.sync(render_with_nodes(&plan, &self.bridge_name, Some(&BTreeSet::new()))).await?;
+            self.table.sync(render(&plan, &self.bridge_name, Some(&BTreeSet::new()))).await?;
         }
         Ok(())
     }
@@ -175,7 +175,7 @@ impl Enforcer {
 
     async fn sync(&mut self, plan: Plan, started: Instant) -> anyhow::Result<()> {
         let nodes = self.nodes.as_ref().map(|nodes| node_addresses(&nodes.list()));
-        let table = render_with_nodes(&plan, &self.bridge_name, nodes.as_ref());
+        let table = render(&plan, &self.bridge_name, nodes.as_ref());
         if self.table.sync(with_chains(table, &self.extra_chains)).await? {
             self.metrics.writes.inc();
         }
@@ -261,7 +261,7 @@ pub(crate) async fn restrict_tunnels_only(
     nodes.synced().await;
     let mut table = Table::default();
     while !token.is_cancelled() {
-        let wanted = render_with_nodes(&Plan::new(), &bridge, Some(&node_addresses(&nodes.list())));
+        let wanted = render(&Plan::new(), &bridge, Some(&node_addresses(&nodes.list())));
         if let Err(error) = table.is_intact().await.and(table.sync(with_chains(wanted, &extra_chains)).await) {
             tracing::error!(error = format!("{error:#}"), "failed to restrict VXLAN to nodes; will retry");
         }

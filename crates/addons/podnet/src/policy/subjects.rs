@@ -11,7 +11,10 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::runtime::watcher::Config;
 use kube::{Api, Client, Resource};
+use netpolicy::dns;
 use netpolicy::handover::Handover;
+use netpolicy::plan::{Plan, plan};
+use netpolicy::pods::{self, Pods};
 use netpolicy::scope::Scope;
 use netpolicy::watches::{Planner, mark_contested};
 use serde::de::DeserializeOwned;
@@ -19,9 +22,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::dns;
-use super::plan::{Plan, plan};
-use super::pods::{self, Pods};
 use crate::plan::pod_cidrs;
 use crate::status;
 

@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use netpolicy::dns;
+use netpolicy::plan::{Direction, Plan, plan};
+use netpolicy::pods::{self, Pods};
+use netpolicy::rule::{Protocol, Rule};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::dns;
-use super::plan::{Direction, Plan, plan};
-use super::pods::{self, Pods};
 use super::render::render;
-use super::rule::{Protocol, Rule};
 
 const WEB: &str = "10.0.0.2";
 const DB: &str = "10.0.0.3";
@@ -112,7 +112,7 @@ fn policy_types_say_what_is_isolated() {
     check(json!({"egress": [{}]}), &[Direction::Egress, Direction::Ingress]);
     check(json!({"policyTypes": ["Egress"], "ingress": [{}]}), &[Direction::Egress]);
     check(json!({"policyTypes": ["Ingress"], "egress": [{}]}), &[Direction::Ingress]);
-    assert_eq!(render(&planned(&[], cluster()), "cni0"), None);
+    assert_eq!(render(&planned(&[], cluster()), "cni0", None), None);
 }
 
 #[test]
@@ -172,16 +172,16 @@ fn the_table() {
         "ingress": [{"from": [{"podSelector": app("web")}], "ports": [{"port": "main"}]}],
         "egress": [{"ports": [{"protocol": "UDP", "port": 53}]}, {"to": [block], "ports": [{"port": 80, "endPort": 90}]}],
     })];
-    let text = render(&planned(&specs, cluster()), "cni0").expect("a table");
+    let text = render(&planned(&specs, cluster()), "cni0", None).expect("a table");
     let reversed = cluster().into_iter().rev().collect();
-    assert_eq!(render(&planned(&specs, reversed), "cni0").as_ref(), Some(&text), "informers list in any order");
+    assert_eq!(render(&planned(&specs, reversed), "cni0", None).as_ref(), Some(&text), "informers list in any order");
     insta::assert_snapshot!(text);
 }
 
 #[test]
 fn an_exception_costs_one_element() {
     let block = json!({"ipBlock": {"cidr": "::/0", "except": ["fd00::7/128"]}});
-    let text = render(&planned(&[json!({"ingress": [{"from": [block]}]})], cluster()), "cni0").expect("a table");
+    let text = render(&planned(&[json!({"ingress": [{"from": [block]}]})], cluster()), "cni0", None).expect("a table");
     assert!(text.contains("{ ::-fd00::6, fd00::8-ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff }"), "{text}");
 }
 

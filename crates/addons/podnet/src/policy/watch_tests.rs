@@ -9,15 +9,15 @@ use api::selector::Selector;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use netpolicy::handover::{GRACE, Handover, STARTUP_GRACE};
+use netpolicy::plan::{Direction, Plan, plan};
+use netpolicy::pods::Pods;
+use netpolicy::rule::{Protocol, Rule};
 use netpolicy::scope::Scope;
 use netpolicy::watches::{Decision, LINGER, MAX_WATCHES, Planner, PodCidrs, mark_contested};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use super::plan::{Direction, Plan, plan};
-use super::pods::Pods;
-use super::rule::{Protocol, Rule};
 use super::tests::{object, pod, with};
 
 /// A cluster, and the watches of its node `0`. Node N has 10.0.N.0/24.

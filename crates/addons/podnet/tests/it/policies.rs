@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use clap::Parser;
 use netfilter::testing::{command, in_namespace};
+use netpolicy::plan::plan;
+use netpolicy::pods::Pods;
 use podnet::config::Flags;
-use podnet::policy::plan::plan;
-use podnet::policy::pods::Pods;
 use podnet::policy::render::render;
 use podnet::policy::table::Table;
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ fn table(mut spec: Value) -> Option<String> {
     });
     let policy = json!({"metadata": {"namespace": "shop", "name": "long".repeat(63)}, "spec": spec});
     let policy = Arc::new(serde_json::from_value(policy).expect("a NetworkPolicy"));
-    render(&plan("a", &[policy], &Pods::new(&pods, &[]), &Pods::new(&[], &[])), "cni0")
+    render(&plan("a", &[policy], &Pods::new(&pods, &[]), &Pods::new(&[], &[])), "cni0", None)
 }
 
 fn probe(kind: Kind, from: &Host, to: &Host, address: &str) -> Probe {

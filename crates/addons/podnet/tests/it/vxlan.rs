@@ -50,7 +50,9 @@ pub fn podnet_in(mode: Mode, node: &Host, plan: Option<Plan>) {
         let conf = format!("--cni-conf-dir={}", dir.path().display());
         let flags = Flags::parse_from(["kube-podnet", "--kubeconfig=/k", "--node-name=n", &conf]);
         match plan {
-            Some(plan) => Network::new(Config::load(flags)?, Arc::default()).await?.with_mode(mode).sync(&plan).await,
+            Some(plan) => {
+                Network::new(Config { mode, ..Config::load(flags)? }, Arc::default()).await?.sync(&plan).await
+            }
             None => podnet::cleanup::run(&flags).await,
         }
     };

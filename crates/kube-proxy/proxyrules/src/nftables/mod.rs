@@ -29,8 +29,8 @@ use self::chain::{Audience, Step};
 use self::claim::{Claim, Destination};
 use self::transaction::Transaction;
 use crate::config::Config;
-use crate::model::Sync;
 use crate::names::ServiceKey;
+use crate::sync::Sync;
 use crate::topology::Decided;
 
 #[derive(Debug, Default)]

@@ -1,0 +1,16 @@
+//! Errors in reading a file.
+
+use std::io;
+
+/// Why a file was not read.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("failed to read the file")]
+    Read(#[from] io::Error),
+    #[error("unsupported file format")]
+    Unsupported,
+    #[error("the last commit was not a two-phase commit")]
+    Uncertain,
+    #[error("a page is corrupt")]
+    Corrupt,
+}
