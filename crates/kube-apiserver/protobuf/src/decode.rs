@@ -288,4 +288,12 @@ mod tests {
     fn an_empty_quantity_is_zero() {
         assert_eq!(scalar(Scalar::Quantity, Wire::Bytes(&[])), Ok(Some(json!("0"))));
     }
+
+    #[test]
+    fn a_struct_without_fields_is_decoded() {
+        let node = Schemas::builtin().kind("scheduling.k8s.io", "v1alpha2", "PodGroup").expect("built in");
+        // spec (2), schedulingPolicy (2), basic (1).
+        let group = decode(b"\x12\x04\x12\x02\x0a\x00", node).expect("a message");
+        assert_eq!(group["spec"], json!({"schedulingPolicy": {"basic": {}}}));
+    }
 }

@@ -224,7 +224,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{Unknown, decode, envelope, wrap};
+    use crate::decode::{Unknown, decode, envelope};
+    use crate::frame::wrap;
 
     /// What is written is read back.
     fn check((group, version, kind): (&str, &str, &str), object: &Value) {

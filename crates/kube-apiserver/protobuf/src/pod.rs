@@ -97,7 +97,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{decode, encode};
+    use crate::decode::decode;
+    use crate::encode::encode;
 
     /// Returns one value for each leaf of a type, in which only that leaf is set.
     fn samples(node: &Node) -> Vec<Value> {

@@ -31,16 +31,3 @@ pub fn is_empty_struct(node: &Node) -> bool {
     let is_empty = |name: &str| name.starts_with("io.k8s.api.") || name.ends_with(".CustomResourceSubresourceStatus");
     node.definition().is_some_and(|definition| is_empty(&definition.name))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_struct_without_fields_is_decoded() {
-        let node = Schemas::builtin().kind("scheduling.k8s.io", "v1alpha2", "PodGroup").expect("built in");
-        // spec (2), schedulingPolicy (2), basic (1).
-        let group = crate::decode(b"\x12\x04\x12\x02\x0a\x00", node).expect("a message");
-        assert_eq!(group["spec"], serde_json::json!({"schedulingPolicy": {"basic": {}}}));
-    }
-}

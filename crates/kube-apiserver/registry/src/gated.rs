@@ -19,12 +19,7 @@ pub(crate) struct Gated {
 }
 
 impl Gated {
-    /// Wraps the rules of `T` with the gates of 1.36.
-    pub const fn new<T: k8s_openapi::Resource>(rules: &'static dyn Erased) -> Self {
-        Self::with(Features::DEFAULT, T::KIND, rules)
-    }
-
-    pub const fn with(features: Features, kind: &'static str, rules: &'static dyn Erased) -> Self {
+    pub const fn new(features: Features, kind: &'static str, rules: &'static dyn Erased) -> Self {
         Self { features, kind, rules }
     }
 

@@ -7,7 +7,6 @@
 pub mod amounts;
 mod decode;
 pub mod defaults;
-mod form;
 mod gated;
 pub mod kinds;
 pub mod limits;

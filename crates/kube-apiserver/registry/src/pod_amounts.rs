@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 
 use crate::amounts::Amounts;
-use crate::validation::text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
@@ -87,7 +86,7 @@ fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
     let (mut sidecars, mut peak) = (Amounts::default(), Amounts::default());
     for container in spec.init_containers.iter().flatten() {
         let own = of(container);
-        if text(&container.restart_policy) == "Always" {
+        if container.restart_policy.as_deref() == Some("Always") {
             together.add(&own);
             sidecars.add(&own);
         } else {
@@ -134,7 +133,7 @@ fn running(pod: &Pod) -> Running<'_> {
 
 fn is_infeasible(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|s| s.conditions.iter().flatten());
-    conditions.into_iter().any(|c| c.type_ == "PodResizePending" && text(&c.reason) == "Infeasible")
+    conditions.into_iter().any(|c| c.type_ == "PodResizePending" && c.reason.as_deref() == Some("Infeasible"))
 }
 
 /// What can be said of a whole pod.

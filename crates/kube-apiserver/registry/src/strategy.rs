@@ -7,6 +7,7 @@
 mod changes;
 mod draft;
 mod steps;
+pub(crate) mod zero_values;
 
 use api::ErrorList;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -347,22 +348,5 @@ mod tests {
         let mut object = json!({"metadata": {"name": "a", "ownerReferences": [], "labels": {}, "finalizers": ["x"]}});
         assert!(steps::omit_empty_metadata(&mut object));
         assert_eq!(object, json!({"metadata": {"name": "a", "finalizers": ["x"]}}));
-    }
-
-    #[test]
-    fn a_status_that_is_apart_keeps_the_old_spec_and_is_checked_against_it() {
-        let pods: &dyn Erased = &crate::ratchet::Ratchet(crate::kinds::pod::Rules);
-        assert!(pods.is_status_apart());
-        let now = jiff::Timestamp::UNIX_EPOCH;
-        let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
-        let spec = |claim: &str| json!({"containers": [{"name": "a"}], "resourceClaims": [{"name": claim}]});
-        let old = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec("old")});
-        for (claim, sent) in [("old", spec("old")), ("old", Value::Null), ("new", spec("new"))] {
-            let mut new = old.clone();
-            (new["spec"], new["status"]) = (sent, json!({"resourceClaimStatuses": [{"name": claim}]}));
-            pods.prepare_update(&mut new, &old, &ctx).expect("a pod");
-            assert_eq!(new["spec"], old["spec"]);
-            assert_eq!(pods.check(&new, Some(&old), &ctx).expect("a pod").0.is_empty(), claim == "old");
-        }
     }
 }

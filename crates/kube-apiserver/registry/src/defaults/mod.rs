@@ -10,10 +10,14 @@ pub mod pod_spec;
 pub mod template;
 pub mod volume;
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::amounts::ResourceList;
+
+type Labels = BTreeMap<String, String>;
 
 /// `field = value` when absent.
 pub(crate) fn fill<T>(field: &mut Option<T>, value: T) {

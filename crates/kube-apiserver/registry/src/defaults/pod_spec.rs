@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, Lifecycle, PodSecurityContext, PodSpec};
+use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Lifecycle, PodSecurityContext, PodSpec};
 
-use super::{container, fill, fill_number, fill_text, volume};
+use super::{Labels, container, fill, fill_number, fill_text, volume};
 use crate::amounts::ResourceList;
 use crate::pod_amounts;
-use crate::validation::pod_annotations;
-use crate::validation::selector::Labels;
+
+pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// What pods and pod templates share.
 pub fn pod_spec(spec: &mut PodSpec) {
@@ -98,11 +98,23 @@ pub fn app_armor(spec: &mut PodSpec, annotations: &Labels) {
     // Names have not been checked yet, and a long profile would be copied into every container of the same one.
     let mut seen = BTreeSet::new();
     for c in containers(spec).filter(|c| seen.insert(c.name.clone())) {
-        let profile = pod_annotations::app_armor_profile(annotations, &c.name);
+        let profile = app_armor_profile(annotations, &c.name);
         if let Some(profile) = profile.filter(|profile| Some(profile) != of_pod.as_ref()) {
             fill(&mut c.security_context.get_or_insert_default().app_armor_profile, profile);
         }
     }
+}
+
+pub(crate) fn app_armor_profile(all: &Labels, container: &str) -> Option<AppArmorProfile> {
+    let (kind, file) = match all.get(&[APP_ARMOR, container].concat())?.as_str() {
+        "runtime/default" => ("RuntimeDefault", None),
+        "unconfined" => ("Unconfined", None),
+        other => (
+            "Localhost",
+            Some(other.strip_prefix("localhost/").filter(|file| !file.is_empty() && file.trim() == *file)?),
+        ),
+    };
+    Some(AppArmorProfile { type_: kind.to_owned(), localhost_profile: file.map(str::to_owned) })
 }
 
 #[cfg(test)]

@@ -45,7 +45,44 @@ pub fn volume(v: &mut Volume) {
 
 /// Upstream takes a volume that names no source for an emptyDir.
 fn has_source(v: &Volume) -> bool {
-    !crate::validation::volume::sources(v).is_empty()
+    !sources(v).is_empty()
+}
+
+/// The names of the sources that a volume sets, in the order of the type's fields.
+pub fn sources(v: &Volume) -> Vec<&'static str> {
+    let set = [
+        (v.empty_dir.is_some(), "emptyDir"),
+        (v.host_path.is_some(), "hostPath"),
+        (v.git_repo.is_some(), "gitRepo"),
+        (v.gce_persistent_disk.is_some(), "gcePersistentDisk"),
+        (v.aws_elastic_block_store.is_some(), "awsElasticBlockStore"),
+        (v.secret.is_some(), "secret"),
+        (v.nfs.is_some(), "nfs"),
+        (v.iscsi.is_some(), "iscsi"),
+        (v.glusterfs.is_some(), "glusterfs"),
+        (v.flocker.is_some(), "flocker"),
+        (v.persistent_volume_claim.is_some(), "persistentVolumeClaim"),
+        (v.rbd.is_some(), "rbd"),
+        (v.cinder.is_some(), "cinder"),
+        (v.cephfs.is_some(), "cephFS"),
+        (v.quobyte.is_some(), "quobyte"),
+        (v.downward_api.is_some(), "downwardAPI"),
+        (v.fc.is_some(), "fc"),
+        (v.flex_volume.is_some(), "flexVolume"),
+        (v.config_map.is_some(), "configMap"),
+        (v.azure_file.is_some(), "azureFile"),
+        (v.vsphere_volume.is_some(), "vsphereVolume"),
+        (v.photon_persistent_disk.is_some(), "photonPersistentDisk"),
+        (v.portworx_volume.is_some(), "portworxVolume"),
+        (v.azure_disk.is_some(), "azureDisk"),
+        (v.storageos.is_some(), "storageos"),
+        (v.scale_io.is_some(), "scaleIO"),
+        (v.projected.is_some(), "projected"),
+        (v.csi.is_some(), "csi"),
+        (v.ephemeral.is_some(), "ephemeral"),
+        (v.image.is_some(), "image"),
+    ];
+    set.into_iter().filter_map(|(set, name)| set.then_some(name)).collect()
 }
 
 fn projection(p: &mut VolumeProjection) {

@@ -182,7 +182,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::Erased;
+    use crate::strategy::Erased;
 
     fn definition(change: impl FnOnce(&mut Value)) -> Value {
         let mut object = json!({

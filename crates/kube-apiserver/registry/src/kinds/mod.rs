@@ -80,12 +80,13 @@ use crate::gated::Gated;
 use crate::ratchet::Ratchet;
 use crate::strategy::{Context, Erased};
 
-/// Which strategy rules a kind.
+/// A built-in kind and its strategy.
 pub struct Row {
     pub group: &'static str,
     pub version: &'static str,
     pub kind: &'static str,
-    pub strategy: &'static dyn Erased,
+    /// Does not handle gated fields, unlike the result of [`strategy_with`].
+    strategy: &'static dyn Erased,
 }
 
 const fn row<T: k8s_openapi::Resource>(strategy: &'static dyn Erased) -> Row {
@@ -93,20 +94,11 @@ const fn row<T: k8s_openapi::Resource>(strategy: &'static dyn Erased) -> Row {
 }
 
 macro_rules! table {
-    ($($module:ident: $($path:ident)::+,)*) => {
-        &[$(row::<k8s_openapi::$($path)::+>(&Gated::new::<k8s_openapi::$($path)::+>(&Ratchet($module::Rules)))),*]
-    };
-}
-
-macro_rules! ungated_table {
     ($($module:ident: $($path:ident)::+,)*) => { &[$(row::<k8s_openapi::$($path)::+>(&Ratchet($module::Rules))),*] };
 }
 
-/// The kinds that every version has, with the rules of 1.36.
+/// The kinds that every version has.
 pub static TABLE: &[Row] = schema::stored_kinds!(table);
-
-/// The same kinds, with rules that do not handle gated fields.
-static UNGATED: &[Row] = schema::stored_kinds!(ungated_table);
 
 static PROMOTED: &[Row] = &[
     row::<promoted::ClusterTrustBundle>(&Ratchet(cluster_trust_bundle::Rules)),
@@ -117,7 +109,7 @@ static PROMOTED: &[Row] = &[
 
 /// Returns the stored kinds of all versions.
 pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
-    UNGATED.iter().chain(PROMOTED)
+    TABLE.iter().chain(PROMOTED)
 }
 
 /// Returns the rules of a built-in kind in 1.36, or `None` for any other kind.
@@ -134,7 +126,7 @@ pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str)
     let stored_version = if is_beta { "v1" } else { version };
     let row = rows().find(|row| (row.group, row.version, row.kind) == (group, stored_version, kind))?;
     let build = || -> Option<&'static dyn Erased> {
-        let rules = Box::leak(Box::new(Gated::with(features, row.kind, variant(features, row))));
+        let rules = Box::leak(Box::new(Gated::new(features, row.kind, variant(features, row))));
         if is_beta { beta::of(row, version, rules) } else { Some(rules) }
     };
     let key = (features, [group, version, kind].map(str::to_owned));
@@ -178,5 +170,35 @@ fn keep_metadata(new: &mut ObjectMeta, old: &ObjectMeta, ctx: &Context) {
         new.finalizers.clone_from(&old.finalizers);
         new.owner_references.clone_from(&old.owner_references);
         new.deletion_timestamp.clone_from(&old.deletion_timestamp);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn zero_values_are_filled_for_every_row() {
+        let rows = Vec::from_iter(rows().map(|row| [row.group, row.version, row.kind]));
+        assert_eq!(rows, crate::strategy::zero_values::KINDS);
+    }
+
+    #[test]
+    fn a_status_that_is_apart_keeps_the_old_spec_and_is_checked_against_it() {
+        let pods: &dyn Erased = &Ratchet(pod::Rules);
+        assert!(pods.is_status_apart());
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
+        let spec = |claim: &str| json!({"containers": [{"name": "a"}], "resourceClaims": [{"name": claim}]});
+        let old = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec("old")});
+        for (claim, sent) in [("old", spec("old")), ("old", Value::Null), ("new", spec("new"))] {
+            let mut new = old.clone();
+            (new["spec"], new["status"]) = (sent, json!({"resourceClaimStatuses": [{"name": claim}]}));
+            pods.prepare_update(&mut new, &old, &ctx).expect("a pod");
+            assert_eq!(new["spec"], old["spec"]);
+            assert_eq!(pods.check(&new, Some(&old), &ctx).expect("a pod").0.is_empty(), claim == "old");
+        }
     }
 }

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 use super::keep_other_half;
 use crate::defaults::{fill, fill_text, round};
 use crate::strategy::{Context, Strategy};
+use crate::validation::volume_claim::{access_modes, positive};
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, items, json, maybe_name, maybe_one_of, names, reference, required,
     resources, selector, shown, spec, text, volume, volume_driver,
@@ -15,7 +16,6 @@ use crate::validation::{
 use crate::warnings::{self, OLD_NODE_LABELS};
 
 const OLD_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
-pub(super) const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 /// Of several the first is checked, and the others are refused.
 const SOURCES: &str = "hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi \
     cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO \
@@ -252,30 +252,5 @@ pub(super) fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorL
     ];
     for (secret, field) in secrets {
         secret.iter().for_each(|secret| reference::secret(secret, &path.child(field), errs));
-    }
-}
-
-pub(super) fn access_modes(modes: &Option<Vec<String>>, path: &Path, errs: &mut ErrorList) {
-    let list = modes.as_deref().unwrap_or_default();
-    if list.is_empty() {
-        errs.push(Error::required(path, ""));
-    }
-    for (_, mode) in items(modes, path) {
-        if !ACCESS_MODES.contains(&mode.as_str()) {
-            errs.push(Error::not_supported(path, mode.as_str(), &ACCESS_MODES));
-        }
-    }
-    if list.iter().any(|m| m != "ReadWriteOncePod") && list.iter().any(|m| m == "ReadWriteOncePod") {
-        errs.push(Error::forbidden(path, "may not use ReadWriteOncePod with other access modes"));
-    }
-}
-
-pub(super) fn positive(
-    quantity: &k8s_openapi::apimachinery::pkg::api::resource::Quantity,
-    path: &Path,
-    errs: &mut ErrorList,
-) {
-    if resources::value(&quantity.0).is_some_and(|v| v.is_negative() || v.is_zero()) {
-        errs.push(Error::invalid(path, quantity.0.as_str(), "must be greater than zero"));
     }
 }

@@ -3,14 +3,13 @@
 use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
 
-use super::persistent_volume::{access_modes, positive};
 use super::{has_other_half, keep_other_half};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{Amount, ResourceList};
+use crate::validation::volume_claim::claim_spec;
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, Path, absent_or_one_of, each, immutable, maybe_name, names, required, resources,
-    selector, shown, spec, status, supported, text,
+    Error, ErrorList, IMMUTABLE, Path, each, immutable, names, resources, shown, spec, status, supported, text,
 };
 use crate::warnings;
 
@@ -161,58 +160,6 @@ fn shrunk(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, capa
     if now < was && now <= capacity {
         let path = spec().child("resources").child("requests").child("storage");
         errs.push(Error::forbidden(&path, "field can not be less than status.capacity"));
-    }
-}
-
-/// Also for the claims of StatefulSets and ephemeral volumes.
-pub(crate) fn claim_spec(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList) {
-    access_modes_required(s, &path.child("accessModes"), errs);
-    if let Some(selector) = &s.selector {
-        selector::label_selector(selector, &path.child("selector"), errs);
-    }
-    let at = path.child("resources");
-    match s.resources.as_ref().and_then(|r| r.requests.as_ref()).and_then(|r| r.get("storage")) {
-        None => errs.push(Error::required(&at.key("storage"), "")),
-        Some(quantity) => {
-            positive(quantity, &at.key("storage"), errs);
-        }
-    }
-    if let Some(class) = s.storage_class_name.as_deref().filter(|c| !c.is_empty()) {
-        each(names::dns_subdomain(class), class, &path.child("storageClassName"), errs);
-    }
-    absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &path.child("volumeMode"), errs);
-    data_sources(s, path, errs);
-    let class = text(&s.volume_attributes_class_name);
-    maybe_name(class, names::dns_subdomain, &path.child("volumeAttributesClassName"), errs);
-}
-
-fn access_modes_required(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList) {
-    if s.access_modes.as_ref().is_none_or(Vec::is_empty) {
-        errs.push(Error::required(path, "at least 1 access mode is required"));
-    } else {
-        access_modes(&s.access_modes, path, errs);
-    }
-}
-
-fn data_sources(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList) {
-    let old = s.data_source.as_ref().map(|of| (text(&of.api_group), of.kind.as_str(), of.name.as_str()));
-    let new = s.data_source_ref.as_ref().map(|of| (text(&of.api_group), of.kind.as_str(), of.name.as_str()));
-    for (source, field) in [(old, "dataSource"), (new, "dataSourceRef")] {
-        let (Some((group, kind, name)), path) = (source, path.child(field)) else { continue };
-        required(name, &path.child("name"), errs);
-        required(kind, &path.child("kind"), errs);
-        maybe_name(group, names::dns_subdomain, &path.child("apiGroup"), errs);
-        if group.is_empty() && kind != "PersistentVolumeClaim" {
-            let detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-            errs.push(Error::invalid(&path, kind, detail));
-        }
-    }
-    let namespace = s.data_source_ref.as_ref().map_or("", |of| text(&of.namespace));
-    maybe_name(namespace, names::dns_label, &path.child("dataSourceRef.namespace"), errs);
-    if old.is_some() && !namespace.is_empty() {
-        errs.push(Error::invalid_shown(path, "{}", "may not be specified when dataSourceRef.namespace is specified"));
-    } else if old.is_some() && new.is_some() && old != new {
-        errs.push(Error::invalid_shown(path, "{}", "must match dataSourceRef"));
     }
 }
 

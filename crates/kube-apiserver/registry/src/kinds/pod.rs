@@ -8,9 +8,10 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodIP, PodS
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
+use crate::defaults::pod_spec::APP_ARMOR;
 use crate::defaults::{fill_text, label_keys, pod_spec as defaults, round};
 use crate::strategy::{Changed, Context, Strategy};
-use crate::validation::pod_annotations::{APP_ARMOR, MIRROR};
+use crate::validation::pod_annotations::MIRROR;
 use crate::validation::{Error, ErrorList, Path, pod_annotations, pod_spec, pod_update, resources, spec, text, volume};
 use crate::warnings;
 

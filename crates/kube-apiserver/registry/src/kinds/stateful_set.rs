@@ -10,13 +10,13 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimStatus, PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume,
 };
 
-use super::{keep_other_half, persistent_volume_claim};
+use super::keep_other_half;
 use crate::amounts::Amounts;
 use crate::defaults::{fill, fill_text, template, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, items, maybe_name, maybe_non_negative, names, non_negative, one_of, resources, rolling,
-    shown, spec, status, template as check, text,
+    shown, spec, status, template as check, text, volume_claim,
 };
 use crate::warnings;
 
@@ -162,7 +162,7 @@ fn validate_fixed(s: &StatefulSetSpec, errs: &mut ErrorList) {
     maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
     for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {
         let claim = claim.spec.clone().unwrap_or_default();
-        persistent_volume_claim::claim_spec(&claim, &path.child("spec"), errs);
+        volume_claim::claim_spec(&claim, &path.child("spec"), errs);
     }
 }
 

@@ -6,7 +6,8 @@ use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, Vo
 use super::persistent_volume;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, Path, each, forbid_set, names, required, shown, spec, status, text, volume_driver,
+    Error, ErrorList, IMMUTABLE, Path, each, forbid_set, names, required, shown, spec, status, text, volume_claim,
+    volume_driver,
 };
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
@@ -100,7 +101,7 @@ fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&path.child("csi"), &format!("has to be specified {HERE}")));
     }
     persistent_volume::single_source(volume, path, errs);
-    persistent_volume::access_modes(&volume.access_modes, &path.child("accessModes"), errs);
+    volume_claim::access_modes(&volume.access_modes, &path.child("accessModes"), errs);
     if !matches!(text(&volume.persistent_volume_reclaim_policy), "" | "Retain") {
         let detail = format!("may only be Retain {HERE}");
         errs.push(Error::forbidden(&path.child("persistentVolumeReclaimPolicy"), &detail));

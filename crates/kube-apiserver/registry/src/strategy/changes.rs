@@ -4,7 +4,6 @@ use serde_json::Value;
 
 /// The parts of a JSON tree that an edit may change. Each variant includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Changed {
     /// Nothing that the typed object holds. This allows `apiVersion`, `kind` and `managedFields`.
     #[default]

@@ -12,7 +12,6 @@ use super::{Context, Erased};
 
 /// Counts the conversions between JSON trees and typed objects in one write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Conversions {
     /// Decodings of the new object.
     pub decoded: u32,

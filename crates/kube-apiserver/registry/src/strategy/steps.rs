@@ -226,7 +226,7 @@ fn write_back(tree: &mut Value, spec: Option<Value>, write: Write<'_>) -> Result
         tree["spec"] = Value::Null;
     }
     let omitted = omit_empty_metadata(tree);
-    let changed = crate::form::settle(tree, had_selector);
+    let changed = super::zero_values::fill(tree, had_selector);
     if let Some(spec) = spec {
         tree["spec"] = spec;
     }

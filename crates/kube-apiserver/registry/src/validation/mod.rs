@@ -40,6 +40,7 @@ pub mod shown;
 pub mod signer;
 pub mod template;
 pub mod volume;
+pub(crate) mod volume_claim;
 pub mod volume_driver;
 pub mod volume_mount;
 

@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 
 use super::selector::Labels;
 use super::{Error, ErrorList, Path, scheduling, security, text, volume_mount};
+use crate::defaults::pod_spec::APP_ARMOR;
 
-pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 pub(crate) const POD_SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 pub(crate) const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -139,16 +139,4 @@ fn is_cost(value: &str) -> bool {
 fn container_names(spec: &PodSpec) -> BTreeSet<&str> {
     let lasting = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| c.name.as_str());
     lasting.chain(spec.ephemeral_containers.iter().flatten().map(|c| c.name.as_str())).collect()
-}
-
-pub(crate) fn app_armor_profile(all: &Labels, container: &str) -> Option<AppArmorProfile> {
-    let (kind, file) = match all.get(&[APP_ARMOR, container].concat())?.as_str() {
-        "runtime/default" => ("RuntimeDefault", None),
-        "unconfined" => ("Unconfined", None),
-        other => (
-            "Localhost",
-            Some(other.strip_prefix("localhost/").filter(|file| !file.is_empty() && file.trim() == *file)?),
-        ),
-    };
-    Some(AppArmorProfile { type_: kind.to_owned(), localhost_profile: file.map(str::to_owned) })
 }

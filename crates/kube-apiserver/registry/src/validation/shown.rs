@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::{Error, Path, diff, json};
-use crate::form;
+use crate::strategy::zero_values;
 
 /// Spelling out absent fields makes a value many times longer, so one beyond this is shown as it was sent.
 const MAX_BYTES: usize = 32 << 10;
@@ -125,5 +125,5 @@ fn members(own: Holder<'_>, outer: Option<Holder<'_>>) -> Vec<(String, Shown)> {
 
 fn member<'a>((object, of): Holder<'a>, key: &str) -> Option<(&'a Field, Value)> {
     let field = fields(of).iter().find(|field| field.name.eq_ignore_ascii_case(key))?;
-    Some((field, object.get(&*field.name).cloned().unwrap_or_else(|| form::zero(field))))
+    Some((field, object.get(&*field.name).cloned().unwrap_or_else(|| zero_values::zero(field))))
 }

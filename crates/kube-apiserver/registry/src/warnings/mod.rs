@@ -100,7 +100,7 @@ pub fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Pat
         }
         let own = context.and_then(|of| of.app_armor_profile.as_ref());
         if own.or(general).is_none() || is_pod && own.is_some() && own != general {
-            tell(pod_annotations::APP_ARMOR, &c.name, APP_ARMOR);
+            tell(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR);
         }
     }
 }

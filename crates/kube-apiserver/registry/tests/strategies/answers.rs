@@ -35,7 +35,9 @@ fn holds(expected: &str, said: &str, written: &Value) -> bool {
 }
 
 fn answer((group, kind, sample): &Sample, verb: &str, edits: &str) -> (String, Value) {
-    let rules = registry::TABLE.iter().find(|row| (row.group, row.kind) == (*group, *kind)).expect("a row").strategy;
+    let rules = crate::support::rules_of(
+        registry::TABLE.iter().find(|row| (row.group, row.kind) == (*group, *kind)).expect("a row"),
+    );
     let ctx = Context { status: verb == "status", ..context() };
     let created = |edits: &str| {
         let mut object = edited(with(sample.clone(), "/metadata", json!({"name": name(kind), "uid": "u"})), edits);

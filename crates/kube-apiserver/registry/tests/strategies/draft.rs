@@ -69,7 +69,7 @@ fn every_kind_gets_the_same_object_errors_and_warnings() {
     for (group, kind, mut sample) in samples() {
         sample["metadata"] = json!({"name": name(kind), "namespace": "default", "labels": {"app": "a"}});
         for row in registry::TABLE.iter().filter(|row| row.group == group && row.kind == kind) {
-            compare_variants(row.strategy, &sample);
+            compare_variants(crate::support::rules_of(row), &sample);
         }
     }
 }

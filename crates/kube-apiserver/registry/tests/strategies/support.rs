@@ -23,7 +23,11 @@ pub fn approval_context() -> Context {
 
 /// By kind; the core group's when several have one of that name.
 pub fn rules(kind: &str) -> &'static dyn Erased {
-    registry::TABLE.iter().find(|row| row.kind == kind).expect("the kind has a row").strategy
+    rules_of(registry::TABLE.iter().find(|row| row.kind == kind).expect("the kind has a row"))
+}
+
+pub fn rules_of(row: &registry::Row) -> &'static dyn Erased {
+    registry::strategy_for(row.group, row.version, row.kind).expect("the table finds its own rows")
 }
 
 /// The object with one field, named by its JSON pointer, set; `null` takes it away.

@@ -6,10 +6,11 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use api::promoted;
 use schema::{Field, Node, Scalar, Schemas, Shape};
 use serde_json::{Map, Value, json};
 
-use crate::Changed;
+use super::changes::Changed;
 
 /// What there is to do at one field of an object.
 struct Step {
@@ -20,19 +21,34 @@ struct Step {
     inside: Vec<Step>,
 }
 
-/// By group, version and kind.
-static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
-    let of_row = |row: &crate::Row| {
-        let node = Schemas::builtin().kind(row.group, row.version, row.kind)?;
-        Some(([row.group, row.version, row.kind], plan(node)))
+const fn gvk<T: k8s_openapi::Resource>() -> [&'static str; 3] {
+    [T::GROUP, T::VERSION, T::KIND]
+}
+
+macro_rules! stored_gvks {
+    ($($module:ident: $($path:ident)::+,)*) => {
+        &[
+            $(gvk::<k8s_openapi::$($path)::+>(),)*
+            gvk::<promoted::ClusterTrustBundle>(),
+            gvk::<promoted::DeviceTaintRule>(),
+            gvk::<promoted::PodCertificateRequest>(),
+            gvk::<promoted::StorageVersionMigration>(),
+        ]
     };
-    crate::kinds::rows().filter_map(of_row).collect()
+}
+
+/// The group, version and kind of each row in `kinds`, where a test compares the two.
+pub(crate) const KINDS: &[[&str; 3]] = schema::stored_kinds!(stored_gvks);
+
+static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
+    let with_plan = |&gvk: &[&'static str; 3]| Some((gvk, plan(Schemas::builtin().kind(gvk[0], gvk[1], gvk[2])?)));
+    KINDS.iter().filter_map(with_plan).collect()
 });
 
 /// `written` is what a generated type made of an object, which had a `spec.selector` or had none.
 ///
 /// Returns the parts that may now decode to something other than that object.
-pub(crate) fn settle(written: &mut Value, had_selector: bool) -> Changed {
+pub(crate) fn fill(written: &mut Value, had_selector: bool) -> Changed {
     let mut changed = Changed::Nothing;
     let [api_version, kind] =
         ["apiVersion", "kind"].map(|field| written[field].as_str().unwrap_or_default().to_owned());
