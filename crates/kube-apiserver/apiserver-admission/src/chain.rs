@@ -203,21 +203,8 @@ pub fn attributes<'a>(
     }
 }
 
-/// Lets plugins and webhooks change the object, in upstream's order.
+/// Runs the mutating plugins and webhooks in upstream's order. Returns the parts of the object that may have changed.
 pub fn mutate<'a>(
-    api: &'a dyn AdmissionContext,
-    kind: &'a Kind,
-    writer: &'a Writer<'a>,
-    operation: Operation,
-    subresource: &'a str,
-    old: Option<&'a Value>,
-    object: &'a mut Value,
-) -> BoxFuture<'a, Result<(), ApiError>> {
-    Box::pin(async move { mutate_tracked(api, kind, writer, operation, subresource, old, object).await.map(drop) })
-}
-
-/// Like [`mutate`], and returns the parts of the object that may have changed.
-pub fn mutate_tracked<'a>(
     api: &'a dyn AdmissionContext,
     kind: &'a Kind,
     writer: &'a Writer<'a>,
@@ -308,7 +295,7 @@ pub fn has_dynamic_rules<'a>(
     })
 }
 
-/// Like [`mutate_tracked`], for a request for which [`has_dynamic_rules`] returned false.
+/// Like [`mutate`], for a request for which [`has_dynamic_rules`] returned false.
 pub fn mutate_built_in<'a>(
     api: &'a dyn AdmissionContext,
     a: Attributes<'a>,

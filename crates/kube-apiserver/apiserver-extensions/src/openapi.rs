@@ -106,12 +106,12 @@ mod tests {
         });
         let others = vec![Arc::new(Foreign::of(&theirs, "m.io", "v1").expect("it is whole"))];
         let (v2, schemas) = (catalog.documents.openapi_v2(others.clone()), Schemas::builtin());
-        assert!(v2.document(&catalog.table, false).bytes == openapi::v2(schemas, &whole, &others));
-        assert!(v2.document(&catalog.table, true).bytes == openapi::v2_protobuf(schemas, &whole, &others));
-        let (_, v3) = catalog.documents.openapi_v3(&catalog);
+        assert!(v2.pieces(&catalog.table, false).pieces.concat() == openapi::v2(schemas, &whole, &others));
+        assert!(v2.pieces(&catalog.table, true).pieces.concat() == openapi::v2_protobuf(schemas, &whole, &others));
+        let (_, v3) = catalog.documents.packed_v3(&catalog);
         for (group, _) in names {
-            let (served, expected) =
-                (&v3[&format!("apis/{group}/v1")].bytes[..], &openapi::v3(schemas, &whole, group, "v1")[..]);
+            let served = v3[&format!("apis/{group}/v1")].json();
+            let (served, expected) = (&served[..], &openapi::v3(schemas, &whole, group, "v1")[..]);
             let parse = |json| serde_json::from_slice::<serde_json::Value>(json).expect("JSON");
             assert!(served.len() == expected.len() && parse(served) == parse(expected), "{group}");
         }
@@ -171,13 +171,14 @@ mod tests {
     #[test]
     fn version_and_discovery_are_described() {
         let catalog = Catalog::builtin();
-        let (index, documents) = catalog.documents.openapi_v3(&catalog);
-        let parse = |document: &Document| serde_json::from_slice::<serde_json::Value>(&document.bytes).expect("JSON");
-        assert!(parse(index)["paths"]["version"].is_object());
+        let (index, documents) = catalog.documents.packed_v3(&catalog);
+        let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json).expect("JSON");
+        assert!(parse(&index.bytes)["paths"]["version"].is_object());
         assert!(
-            parse(&documents["version"])["components"]["schemas"]["io.k8s.apimachinery.pkg.version.Info"].is_object()
+            parse(&documents["version"].json())["components"]["schemas"]["io.k8s.apimachinery.pkg.version.Info"]
+                .is_object()
         );
-        let core = parse(&documents["api/v1"]);
+        let core = parse(&documents["api/v1"].json());
         let list = &core["components"]["schemas"]["io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList"];
         assert_eq!(
             list["x-kubernetes-group-version-kind"],

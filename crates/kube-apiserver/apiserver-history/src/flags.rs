@@ -16,12 +16,6 @@ pub struct HistoryFlags {
     history_max_size_mib: u16,
 }
 
-impl Default for HistoryFlags {
-    fn default() -> Self {
-        Self { retention: Duration::from_hours(1), history_max_size_mib: DEFAULT_MAX_MIB }
-    }
-}
-
 impl HistoryFlags {
     pub(crate) fn max_bytes(&self) -> usize {
         usize::from(self.history_max_size_mib) << 20

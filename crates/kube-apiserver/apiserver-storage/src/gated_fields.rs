@@ -81,11 +81,6 @@ impl GatedFields {
         }
     }
 
-    /// Like [`Self::carry_into`], for the fields whose gates are off in 1.36.
-    pub fn carry_over(row: &Resource, old: &Value, new: &mut Value) -> Vec<String> {
-        Self::of(row, old).carry_into(old, new)
-    }
-
     /// Carries these fields of `old` into its update, and returns a warning for each that it cannot.
     ///
     /// A changed pod template does not get them: no new ReplicaSet could ever match it. Neither does a status, which

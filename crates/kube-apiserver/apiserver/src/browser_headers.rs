@@ -14,7 +14,7 @@ const CORS: [(HeaderName, &str); 4] = [
     (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true"),
 ];
 
-#[derive(Clone, Debug, Default, Args)]
+#[derive(Clone, Debug, Args)]
 #[group(id = "browser-headers")]
 pub struct Flags {
     /// Comma-separated regular expressions for the origins that may make CORS requests. Each must match a whole host

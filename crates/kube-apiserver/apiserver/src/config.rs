@@ -18,7 +18,7 @@ use apiserver_request::audit;
 use apiserver_rest::bootstrap::control_plane::EndpointReconciler;
 use apiserver_storage::cache::encodings;
 use apiserver_storage::store;
-use clap::{Arg, ArgAction, ArgMatches, Args, Parser};
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use daemon::emulation::Emulation;
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
@@ -33,9 +33,9 @@ use crate::{browser_headers, endpoint_reconciler, etcd_overrides, peers, serving
 const MAX_STREAMS: u32 = 250;
 const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "Hostname", "InternalDNS", "ExternalDNS", "ExternalIP"];
 
-// The flags of the first release. Callers can build this struct, so add new flags to `Options`.
+/// The Kubernetes API server
 #[derive(Clone, Debug, Parser)]
-#[command(name = "kube-apiserver", version = daemon::build_info::version(), args_override_self = true, about = "The Kubernetes API server")]
+#[command(name = "kube-apiserver", version = daemon::build_info::version(), args_override_self = true)]
 #[command(args = upstream_flags::args())]
 pub struct Flags {
     #[command(flatten)]
@@ -176,102 +176,21 @@ pub struct Flags {
     endpoint_reconciler: endpoint_reconciler::Flags,
     #[command(flatten)]
     etcd_overrides: etcd_overrides::Flags,
-    /// The text of each flag, for `/flagz`.
-    #[arg(skip)]
-    pub(crate) texts: BTreeMap<String, String>,
-}
-
-/// The Kubernetes API server
-#[derive(Debug, Parser)]
-#[command(name = "kube-apiserver")]
-pub struct CommandLine {
-    #[command(flatten)]
-    pub flags: Flags,
-    #[command(flatten)]
-    pub options: Options,
-}
-
-impl CommandLine {
-    /// Like [`Flags::read`], but also accepts [`Options`].
-    pub fn read(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Self {
-        let (Self { flags, options }, texts) = parse_with_texts(args);
-        Self { flags: Flags { texts, ..flags }, options }
-    }
-
-    /// Validates the flags and returns the settings of the server.
-    ///
-    /// # Errors
-    /// Fails if a flag is invalid or conflicts with another, or if the admission configuration cannot be loaded.
-    pub fn validate(self) -> anyhow::Result<Settings> {
-        let Self { flags, mut options } = self;
-        options.paginates_version_zero = !flags.watch_cache;
-        options.check_gates(&flags.feature_gates)?;
-        let endpoint_reconciler = flags.endpoint_reconciler.selected();
-        let features = flags.features();
-        let beta_resources = runtime_config::beta_resources(flags.runtime_config.iter().map(String::as_str), features);
-        let disabled_resources = runtime_config::disabled_resources(flags.runtime_config.iter().map(String::as_str));
-        let etcd_overrides = EtcdOverrides::new(
-            &flags.etcd_overrides.etcd_servers_overrides.join(","),
-            flags.etcd_cafile.clone(),
-            flags.etcd_certfile.clone().zip(flags.etcd_keyfile.clone()),
-        )?;
-        let config = flags.into_config(endpoint_reconciler)?;
-        Ok(Settings {
-            config,
-            options,
-            endpoint_reconciler,
-            etcd_overrides,
-            beta_resources,
-            disabled_resources,
-            features,
-        })
-    }
-}
-
-/// Everything that a server is built from. Add new validated values here, because [`Config`] cannot gain fields.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Settings {
-    /// The validated values that the first release had.
-    pub config: Config,
-    /// The flags that the server uses as they are given.
-    pub options: Options,
-    pub(crate) endpoint_reconciler: EndpointReconciler,
-    pub(crate) etcd_overrides: EtcdOverrides,
-    /// The resources that `--runtime-config` adds, other than Workloads and PodGroups.
-    pub(crate) beta_resources: Vec<Resource>,
-    /// The default resources that `--runtime-config` turns off.
-    pub(crate) disabled_resources: Vec<Resource>,
-    /// The emulated version and the feature gates.
-    pub features: Features,
-}
-
-fn parse_with_texts<P: Parser>(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> (P, BTreeMap<String, String>) {
-    let args = daemon::empty_flags::remove(&P::command(), args.into_iter().map(Into::into).collect());
-    let matches = P::command().get_matches_from(args);
-    let parsed = P::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
-    (parsed, P::command().get_arguments().filter_map(named).collect())
-}
-
-/// Flags that the server uses as they are given.
-#[derive(Clone, Debug, Default, Args)]
-pub struct Options {
     /// EgressSelectorConfiguration file that routes outgoing connections through Konnectivity or HTTP CONNECT proxies
     #[arg(long)]
-    egress_selector_config_file: Option<PathBuf>,
+    pub egress_selector_config_file: Option<PathBuf>,
     /// TracingConfiguration file that enables OpenTelemetry tracing
     #[arg(long)]
-    pub(crate) tracing_config_file: Option<PathBuf>,
+    pub tracing_config_file: Option<PathBuf>,
     /// Timeout of the etcd health check. Liveness and readiness share one check, which uses the longer timeout
     #[arg(long, default_value = "2s", value_parser = duration)]
-    etcd_healthcheck_timeout: Duration,
+    pub etcd_healthcheck_timeout: Duration,
     /// Timeout of the etcd readiness check; see --etcd-healthcheck-timeout
     #[arg(long, default_value = "2s", value_parser = duration)]
-    etcd_readycheck_timeout: Duration,
+    pub etcd_readycheck_timeout: Duration,
     /// How long after startup /livez ignores unfinished startup steps
     #[arg(long, default_value = "0", value_parser = duration)]
-    pub(crate) livez_grace_period: Duration,
+    pub livez_grace_period: Duration,
     /// Bind --secure-port with SO_REUSEPORT, so that several API servers can share it
     #[arg(long, default_value_t = false, boolean())]
     pub permit_port_sharing: bool,
@@ -280,37 +199,19 @@ pub struct Options {
     pub validate_only: bool,
     /// Keep listening while in-flight requests drain at shutdown, and reject new ones with HTTP 429 and Retry-After
     #[arg(long, default_value_t = false, boolean())]
-    pub(crate) shutdown_send_retry_after: bool,
-    /// Set by `--watch-cache=false`.
+    pub shutdown_send_retry_after: bool,
+    #[command(flatten)]
+    browser_headers: browser_headers::Flags,
+    #[command(flatten)]
+    pub history: HistoryFlags,
+    #[command(flatten)]
+    peers: peers::Flags,
+    /// The text of each flag, for `/flagz`.
     #[arg(skip)]
-    pub(crate) paginates_version_zero: bool,
-    #[command(flatten)]
-    pub(crate) browser_headers: browser_headers::Flags,
-    #[command(flatten)]
-    pub(crate) history: HistoryFlags,
-    #[command(flatten)]
-    pub(crate) peers: peers::Flags,
+    texts: BTreeMap<String, String>,
 }
 
-impl Options {
-    /// Fails if an option needs a feature gate that is off.
-    pub fn check_gates(&self, gates: &Gates) -> anyhow::Result<()> {
-        self.peers.validate(gates)
-    }
-
-    pub(crate) fn egress(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Egress> {
-        let Some(file) = &self.egress_selector_config_file else { return Ok(Egress::default()) };
-        Egress::load(file, metrics).context("failed to load --egress-selector-config-file")
-    }
-
-    /// A timeout of zero selects the default.
-    pub(crate) fn etcd_check_timeout(&self) -> Duration {
-        let or_default = |timeout: Duration| if timeout.is_zero() { Duration::from_secs(2) } else { timeout };
-        or_default(self.etcd_healthcheck_timeout).max(or_default(self.etcd_readycheck_timeout))
-    }
-}
-
-/// The validated values that `Api::config` has had since the first release. Add new ones to [`Settings`].
+/// The validated configuration from which a server is built.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub store: store::Config,
@@ -350,23 +251,62 @@ pub struct Config {
     pub min_watch_timeout: Duration,
     pub shutdown_delay: Duration,
     pub grace_period: Duration,
+    /// The emulated version and the feature gates.
+    pub features: Features,
+    /// The resources that `--runtime-config` adds, other than Workloads and PodGroups.
+    pub(crate) beta_resources: Vec<Resource>,
+    /// The default resources that `--runtime-config` turns off.
+    pub(crate) disabled_resources: Vec<Resource>,
+    pub(crate) endpoint_reconciler: EndpointReconciler,
+    pub(crate) etcd_overrides: EtcdOverrides,
+    pub(crate) etcd_check_timeout: Duration,
+    egress_selector_config_file: Option<PathBuf>,
+    pub(crate) tracing_config_file: Option<PathBuf>,
+    pub(crate) livez_grace_period: Duration,
+    pub permit_port_sharing: bool,
+    pub validate_only: bool,
+    pub(crate) shutdown_send_retry_after: bool,
+    /// Set by `--watch-cache=false`.
+    pub(crate) paginates_version_zero: bool,
+    pub(crate) browser_headers: browser_headers::Flags,
+    pub(crate) history: HistoryFlags,
+    pub(crate) peers: peers::Flags,
     /// Every flag as it was given, or its default, for `/flagz`. Secrets are in files, never in flags.
     pub flags: BTreeMap<String, String>,
 }
 
+impl Config {
+    pub(crate) fn egress(&self, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Egress> {
+        let Some(file) = &self.egress_selector_config_file else { return Ok(Egress::default()) };
+        Egress::load(file, metrics).context("failed to load --egress-selector-config-file")
+    }
+}
+
 impl Flags {
-    /// Parses a command line and remembers its words; ends the process if they are wrong.
+    /// Parses a command line and keeps the text of each flag. Exits the process if it is invalid.
     pub fn read(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Self {
-        let (flags, texts) = parse_with_texts(args);
-        Self { texts, ..flags }
+        let args = daemon::empty_flags::remove(&Self::command(), args.into_iter().map(Into::into).collect());
+        let matches = Self::command().get_matches_from(args);
+        let flags = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
+        Self { texts: Self::command().get_arguments().filter_map(named).collect(), ..flags }
     }
 
-    /// Returns what `--emulated-version` and `--feature-gates` select.
-    pub fn features(&self) -> Features {
-        self.feature_gates.features(self.emulation.version())
-    }
-
-    pub(crate) fn into_config(mut self, endpoint_reconciler: EndpointReconciler) -> anyhow::Result<Config> {
+    /// Validates the flags and returns the configuration of the server.
+    ///
+    /// # Errors
+    /// Fails if a flag is invalid or conflicts with another, or if the admission configuration cannot be loaded.
+    pub fn validate(self) -> anyhow::Result<Config> {
+        self.peers.validate(&self.feature_gates)?;
+        let endpoint_reconciler = self.endpoint_reconciler.selected();
+        let features = self.feature_gates.features(self.emulation.version());
+        let beta_resources = runtime_config::beta_resources(self.runtime_config.iter().map(String::as_str), features);
+        let disabled_resources = runtime_config::disabled_resources(self.runtime_config.iter().map(String::as_str));
+        let etcd_overrides = EtcdOverrides::new(
+            &self.etcd_overrides.etcd_servers_overrides.join(","),
+            self.etcd_cafile.clone(),
+            self.etcd_certfile.clone().zip(self.etcd_keyfile.clone()),
+        )?;
         self.authorization.validate()?;
         let store = self.store()?;
         let generic_workload = self.feature_gates.is_on(GENERIC_WORKLOAD);
@@ -382,8 +322,7 @@ impl Flags {
             Some(name) => format!("{}:{}", name.host(), name.port_u16().unwrap_or(self.secure_port)),
             None => SocketAddr::new(advertise, self.secure_port).to_string(),
         };
-        // A caller may have changed this field after parsing.
-        self.texts.insert("runtime-config".to_owned(), format!("[{}]", self.runtime_config.join(",")));
+        let or_default = |timeout: Duration| if timeout.is_zero() { Duration::from_secs(2) } else { timeout };
         Ok(Config {
             store,
             compaction_interval: self.etcd_compaction_interval,
@@ -417,6 +356,22 @@ impl Flags {
             min_watch_timeout: Duration::from_secs(self.min_request_timeout.get().into()),
             shutdown_delay: self.shutdown_delay_duration,
             grace_period: self.shutdown_grace_period,
+            features,
+            beta_resources,
+            disabled_resources,
+            endpoint_reconciler,
+            etcd_overrides,
+            etcd_check_timeout: or_default(self.etcd_healthcheck_timeout).max(or_default(self.etcd_readycheck_timeout)),
+            paginates_version_zero: !self.watch_cache,
+            egress_selector_config_file: self.egress_selector_config_file,
+            tracing_config_file: self.tracing_config_file,
+            livez_grace_period: self.livez_grace_period,
+            permit_port_sharing: self.permit_port_sharing,
+            validate_only: self.validate_only,
+            shutdown_send_retry_after: self.shutdown_send_retry_after,
+            browser_headers: self.browser_headers,
+            history: self.history,
+            peers: self.peers,
             flags: self.texts,
         })
     }
@@ -482,7 +437,7 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr, is_endpoint: bool) -> anyh
     Ok(given.iter().map(IpNet::trunc).collect())
 }
 
-pub(crate) fn feature_gates(text: &str) -> Result<Gates, String> {
+fn feature_gates(text: &str) -> Result<Gates, String> {
     Gates::kubernetes(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, peers::GATE])
 }
 
@@ -527,7 +482,7 @@ mod tests {
                 "--service-account-key-file=/dev/null",
                 "--service-account-signing-key-file=/dev/null",
             ];
-            let line = CommandLine::try_parse_from(base.iter().chain(extra)).map_err(|e| e.to_string());
+            let line = Flags::try_parse_from(base.iter().chain(extra)).map_err(|e| e.to_string());
             let message = line.and_then(|line| line.validate().map(drop).map_err(|e| e.to_string()));
             let got = message.err().unwrap_or_default();
             assert!(got.contains(expected), "{extra:?}: {got}");

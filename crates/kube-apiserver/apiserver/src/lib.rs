@@ -3,7 +3,6 @@
 //! This crate may depend on every layer, and no layer may depend on it. See `docs/design/api-server.md`.
 
 mod browser_headers;
-mod compat;
 pub mod config;
 mod endpoint_reconciler;
 mod etcd_overrides;
@@ -25,5 +24,3 @@ pub mod state;
 pub mod state_collector;
 mod upstream_flags;
 pub mod validate_only;
-
-pub use compat::*;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context as _;
-use apiserver::config::CommandLine;
+use apiserver::config::Flags;
 use apiserver::server::Server;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tikv_jemallocator::Jemalloc;
@@ -18,24 +18,24 @@ static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 fn main() -> anyhow::Result<()> {
     // Of a stack only what is used takes memory.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let line = CommandLine::read(std::env::args_os());
-    runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(line))
+    let flags = Flags::read(std::env::args_os());
+    runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(flags))
 }
 
-async fn serve(line: CommandLine) -> anyhow::Result<()> {
-    daemon::telemetry::init(&line.flags.log);
+async fn serve(flags: Flags) -> anyhow::Result<()> {
+    daemon::telemetry::init(&flags.log);
     daemon::core_dump::omit_memory();
-    apiserver_storage::cache::encodings::set_budget_mib(line.flags.watch_cache_encodings_mib);
-    let settings = line.validate()?;
-    daemon::emulation::report(settings.features.version());
-    if settings.options.validate_only {
-        return Box::pin(apiserver::validate_only::load_files(settings)).await;
+    apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
+    let config = flags.validate()?;
+    daemon::emulation::report(config.features.version());
+    if config.validate_only {
+        return Box::pin(apiserver::validate_only::load_files(config)).await;
     }
     raise_file_limit();
     let stop = daemon::shutdown::token()?;
-    let (address, shares_port) = (settings.config.bind, settings.options.permit_port_sharing);
+    let (address, shares_port) = (config.bind, config.permit_port_sharing);
     // Building can wait for an external token signer.
-    let built = stop.run_until_cancelled(Box::pin(Server::new(settings, stop.clone()))).await;
+    let built = stop.run_until_cancelled(Box::pin(Server::new(config, stop.clone()))).await;
     let Some(server) = built.transpose()? else { return Ok(()) };
     let listener = listen(address, shares_port).with_context(|| format!("cannot listen on {address}"))?;
     server.run(listener).await

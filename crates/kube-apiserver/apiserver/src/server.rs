@@ -32,7 +32,7 @@ use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::etcd_overrides::SeparateStores;
 use crate::filters::Chain;
 use crate::memory_limit::MemoryLimit;
@@ -71,17 +71,8 @@ impl Server {
     /// Builds a server that drains when `leaving` is cancelled. Needs a runtime; binds nothing.
     ///
     /// # Errors
-    /// Fails if a file that the settings name cannot be loaded.
-    pub async fn new(settings: Settings, leaving: CancellationToken) -> anyhow::Result<Self> {
-        let Settings {
-            mut config,
-            options,
-            endpoint_reconciler,
-            etcd_overrides,
-            beta_resources,
-            disabled_resources,
-            features,
-        } = settings;
+    /// Fails if a file that the configuration names cannot be loaded.
+    pub async fn new(mut config: Config, leaving: CancellationToken) -> anyhow::Result<Self> {
         apiserver_auth::authn::jwt_provider::install();
         let stop = daemon::shutdown::after(config.shutdown_delay, &leaving);
         let mut clients = ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
@@ -91,42 +82,46 @@ impl Server {
         let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
         let health = Health::new();
-        let tls = config.tls.build_checked(&clients, &addresses, &health).context("failed to set up TLS serving")?;
+        let tls = config.tls.build(&clients, &addresses, &health).context("failed to set up TLS serving")?;
         let backend = backend(&config).context("failed to set up the kubelet client")?;
         let identity = config.proxy_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose();
         let identity = identity.context("failed to load --proxy-client-cert-file and --proxy-client-key-file")?;
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
         let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
+        let (features, beta) = (config.features, config.beta_resources.clone());
         let rows =
-            [api::resources::all_in(features.version()), api::resources::gated(features), optional, beta_resources]
-                .concat();
+            [api::resources::all_in(features.version()), api::resources::gated(features), optional, beta].concat();
         let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features).without(|row| {
-            disabled_resources.iter().any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
+            config
+                .disabled_resources
+                .iter()
+                .any(|off| off.api_version() == row.api_version() && off.plural == row.plural)
         }));
         let manifests = Manifests::load(&config.admission, &catalog).await?;
-        let egress = options.egress(health.metrics())?;
+        let egress = config.egress(health.metrics())?;
         let control_plane = egress.dialer(Network::ControlPlane);
-        let store = Store::connect_via(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
+        let store = Store::connect(&config.store, &catalog, health.metrics(), egress.dialer(Network::Etcd)).await;
         let store = store.context("failed to set up etcd storage")?;
         let separate_stores =
-            SeparateStores::connect(&etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd)).await?;
+            SeparateStores::connect(&config.etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd))
+                .await?;
         let (leases, events) = (separate_stores.leases(), separate_stores.events());
         let (caches, revisions) = Caches::with_feeds(catalog.stored().collect(), store.clone(), leases, events);
         let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), health.metrics())).await;
         let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
-        let authorizer = Authorizer::new_via(&caches, &config.authorization, health.metrics(), control_plane.clone())
+        let authorizer = Authorizer::new(&caches, &config.authorization, health.metrics(), control_plane.clone())
             .context("failed to set up authorization")?;
-        let authenticator = config.authentication.build_via(tokens.clone(), &caches, health.metrics(), egress.clone());
-        let registered = DynamicConfig::with_manifests(&caches, manifests.clone())
+        let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics(), egress.clone());
+        let registered = DynamicConfig::new(&caches, manifests.clone())
             .context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
-        if endpoint_reconciler != control_plane::EndpointReconciler::Lease {
+        if config.endpoint_reconciler != control_plane::EndpointReconciler::Lease {
             // Without leases the servers cannot be counted, so node ports are always allocated under the lock.
             services.note_servers(usize::MAX);
         }
         let metrics = Metrics::register(health.metrics());
-        let history = Recorder::new(options.history, &store, &caches, health.metrics());
+        let history = Recorder::new(config.history, &store, &caches, health.metrics());
         let mut tasks = JoinSet::new();
         tasks.spawn(revisions);
         tasks.spawn(free_patterns());
@@ -139,18 +134,17 @@ impl Server {
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
         for (servers, store) in separate_stores.all() {
             tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
-            tasks.spawn(store.clone().monitor(servers.join(";"), options.etcd_check_timeout()));
+            tasks.spawn(store.clone().monitor(servers.join(";"), config.etcd_check_timeout));
         }
         let flow = Flow::new(config.max_reads + config.max_writes);
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
-        let auditor =
-            config.audit.build_via(health.metrics(), &control_plane).context("failed to set up audit logging")?;
+        let auditor = config.audit.build(health.metrics(), &control_plane).context("failed to set up audit logging")?;
         let authenticator = authenticator.context("failed to set up authentication")?;
         let authenticator = authenticator.with_always_allow(authorizer.allows_all());
-        let tracer = options.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
+        let tracer = config.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
         let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
         let aggregated = Aggregated::new(identity);
-        let peers = options.peers.proxy(&aggregated, control_plane, health.metrics())?;
+        let peers = config.peers.proxy(&aggregated, control_plane, health.metrics())?;
         let api = Arc::new_cyclic(|this| Api {
             this: this.clone(),
             flow,
@@ -160,8 +154,6 @@ impl Server {
             revocations,
             memory: MemoryLimit::new(config.memory_ceiling_mib),
             config,
-            options,
-            endpoint_reconciler,
             started: jiff::Timestamp::now(),
             store,
             separate_stores,
@@ -264,7 +256,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
     api.health.live("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
     let known = started.clone();
     api.health.ready("etcd-readiness", move || known.store.lock().clone().map_or(Ok(()), Err));
-    started.startup.register(&api.health, api.options.livez_grace_period);
+    started.startup.register(&api.health, api.config.livez_grace_period);
     crate::log_check::register(&api.health);
     api.separate_stores.register(&api.health);
     let (caches, leases) = (api.caches.clone(), api.leases());
@@ -286,10 +278,9 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
 }
 
 async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
-    let timeout = api.options.etcd_check_timeout();
-    let probe = || async {
-        api.store.probe_within(timeout).await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string())
-    };
+    let timeout = api.config.etcd_check_timeout;
+    let probe =
+        || async { api.store.probe(timeout).await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string()) };
     tokio::select! {
         () = api.stop.cancelled() => {}
         never = ask(probe, &started.store) => match never {},

@@ -47,13 +47,9 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Needs a runtime. The addresses are for a certificate that has to be made.
-    pub fn build(&self, clients: &Arc<ClientTrust>, addresses: &[IpAddr]) -> anyhow::Result<ServerConfig> {
-        self.build_checked(clients, addresses, &Health::new())
-    }
-
-    /// Like [`Self::build`], and adds a liveness check of the certificate that loopback clients get.
-    pub(crate) fn build_checked(
+    /// Builds the TLS configuration, and adds a liveness check of the certificate that loopback clients get.
+    /// `addresses` go into the self-signed certificate, if one is generated. Needs a runtime.
+    pub(crate) fn build(
         &self,
         clients: &Arc<ClientTrust>,
         addresses: &[IpAddr],

@@ -136,7 +136,7 @@ impl Startup {
             control_plane::keep(&*api, api.leaving.clone()),
             identity_lease::keep(&*api, stop.clone()),
             legacy_tokens::keep(&*api),
-            stop.run_until_cancelled(api.options.peers.run(&*api, api.peers.as_ref(), api.advertised())),
+            stop.run_until_cancelled(api.config.peers.run(&*api, api.peers.as_ref(), api.advertised())),
             control_plane::keep_addresses(&*api, stop.clone()),
             control_plane::keep_node_ports(&*api, stop.clone()),
             stop.run_until_cancelled(ready),

@@ -43,7 +43,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-use crate::config::{Config, Options};
+use crate::config::Config;
 use crate::etcd_overrides::SeparateStores;
 use crate::memory_limit::MemoryLimit;
 use crate::revocation::Revocations;
@@ -53,8 +53,6 @@ use crate::server_metrics::Metrics;
 pub struct Api {
     pub(crate) this: Weak<Api>,
     pub config: Config,
-    pub(crate) options: Options,
-    pub(crate) endpoint_reconciler: EndpointReconciler,
     pub started: jiff::Timestamp,
     /// The main store. Leases and Events may be in others.
     pub store: Store,
@@ -254,7 +252,7 @@ impl RestContext for Api {
     }
 
     fn paginates_version_zero(&self) -> bool {
-        self.options.paginates_version_zero
+        self.config.paginates_version_zero
     }
 
     fn authenticator(&self) -> &Authenticator {
@@ -288,7 +286,7 @@ impl ControlPlaneContext for Api {
     }
 
     fn endpoint_reconciler(&self) -> EndpointReconciler {
-        self.endpoint_reconciler
+        self.config.endpoint_reconciler
     }
 }
 

@@ -7,13 +7,13 @@ use apiserver_admission::dynamic::Manifests;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
 use apiserver_model::catalog::Catalog;
-use apiserver_model::egress::Network;
+use apiserver_model::egress::{Dialer, Network};
 use apiserver_storage::cache::Caches;
 use apiserver_storage::store::Store;
 use daemon::metrics::Metrics;
 use daemon::trust::ClientTrust;
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::etcd_overrides::SeparateStores;
 
 /// Loads the client CA, the ServiceAccount keys, the admission manifests, and the egress, encryption, authentication,
@@ -21,22 +21,22 @@ use crate::etcd_overrides::SeparateStores;
 ///
 /// # Errors
 /// Returns the error with which the server would fail to start.
-pub async fn load_files(settings: Settings) -> anyhow::Result<()> {
-    let Settings { mut config, options, etcd_overrides, features, .. } = settings;
+pub async fn load_files(mut config: Config) -> anyhow::Result<()> {
     apiserver_auth::authn::jwt_provider::install();
-    let (catalog, metrics) = (Catalog::of(features), Metrics::default());
+    let (catalog, metrics) = (Catalog::of(config.features), Metrics::default());
     ClientTrust::load(&config.client_ca).context("failed to load --client-ca-file")?;
     Manifests::load(&config.admission, &catalog).await?;
-    let egress = options.egress(&metrics)?;
+    let egress = config.egress(&metrics)?;
     let dialer = egress.dialer(Network::ControlPlane);
     // The client connects at its first request, and nothing here makes one.
-    let store = Store::connect(&config.store, &catalog, &metrics).await.context("failed to set up etcd storage")?;
-    SeparateStores::connect(&etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd)).await?;
+    let store = Store::connect(&config.store, &catalog, &metrics, Dialer::default()).await;
+    let store = store.context("failed to set up etcd storage")?;
+    SeparateStores::connect(&config.etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd)).await?;
     let (caches, _revisions) = Caches::new(catalog.stored().collect(), store);
     let tokens = Box::pin(Tokens::connect(&mut config.accounts, caches.clone(), &metrics)).await;
     let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
-    config.authentication.build_via(tokens, &caches, &metrics, egress).context("failed to set up authentication")?;
+    config.authentication.build(tokens, &caches, &metrics, egress).context("failed to set up authentication")?;
     config.audit.validate(&dialer).context("failed to set up audit logging")?;
-    Authorizer::new_via(&caches, &config.authorization, &metrics, dialer).context("failed to set up authorization")?;
+    Authorizer::new(&caches, &config.authorization, &metrics, dialer).context("failed to set up authorization")?;
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! The plugins by upstream's names, and which of them are on.
 
-mod compat;
 pub(crate) mod event_limits;
 mod file;
 pub(crate) mod image_policy;
@@ -13,8 +12,6 @@ use anyhow::ensure;
 use clap::ValueEnum as _;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
-#[expect(deprecated)]
-pub use self::compat::PluginId;
 use self::file::Settings;
 
 /// Plugins that are on by default upstream, but active only with feature gates that cannot be enabled here.
@@ -28,7 +25,6 @@ const MISSING: [&str; 2] = ["AlwaysAdmit", "AlwaysDeny"];
 /// Those listed before `AlwaysPullImages`, and `ClusterTrustBundleAttest`, are enabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
-#[non_exhaustive]
 pub enum PluginName {
     NamespaceLifecycle,
     LimitRanger,

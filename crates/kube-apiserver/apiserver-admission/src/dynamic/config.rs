@@ -57,13 +57,8 @@ pub struct Prepared {
 }
 
 impl DynamicConfig {
-    /// `None` when the table has no such kinds.
-    pub fn new(caches: &Caches) -> Option<Self> {
-        Self::with_manifests(caches, Arc::default())
-    }
-
-    /// Like [`Self::new`], and adds the webhooks and policies of `manifests`.
-    pub fn with_manifests(caches: &Caches, manifests: Arc<Manifests>) -> Option<Self> {
+    /// Includes the webhooks and policies of `manifests`. Returns `None` if a kind that it needs has no cache.
+    pub fn new(caches: &Caches, manifests: Arc<Manifests>) -> Option<Self> {
         let found: Vec<Arc<Cache>> = SOURCES.iter().filter_map(|path| caches.get(path).cloned()).collect();
         let sources = found.try_into().ok()?;
         Some(Self { sources, manifests, prepared: ArcSwap::default(), preparing: Mutex::new(()) })

@@ -1,6 +1,5 @@
 //! Admission: its two steps, each plugin, each webhook and each policy.
 
-mod compat;
 pub mod pod_security;
 
 use std::sync::OnceLock;

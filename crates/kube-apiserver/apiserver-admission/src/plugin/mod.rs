@@ -1,6 +1,5 @@
 //! The interface of built-in admission plugins.
 
-mod compat;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -18,8 +17,6 @@ use apiserver_storage::listers::Listers;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
 
-#[expect(deprecated)]
-pub use self::compat::AdmissionPlugin;
 use crate::config::{AdmissionFlags, PluginName};
 use crate::metrics::pod_security::PodSecurityMetrics;
 use crate::metrics::{AdmissionMetrics, Step};

@@ -77,18 +77,8 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Needs a runtime.
+    /// Builds the authenticator. Needs a runtime.
     pub fn build(
-        &self,
-        tokens: Arc<Tokens>,
-        caches: &Arc<Caches>,
-        metrics: &daemon::metrics::Metrics,
-    ) -> anyhow::Result<Authenticator> {
-        self.build_via(tokens, caches, metrics, Egress::default())
-    }
-
-    /// Like [`Flags::build`], reaching the webhook and the JWT issuers through egress selectors.
-    pub fn build_via(
         &self,
         tokens: Arc<Tokens>,
         caches: &Arc<Caches>,

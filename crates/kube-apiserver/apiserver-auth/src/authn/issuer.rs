@@ -152,7 +152,7 @@ impl Issuer {
         let dialer =
             dialer(egress_selector_type.as_deref().unwrap_or_default(), egress).context("issuer.egressSelectorType")?;
         let remote =
-            Remote::anybody_via(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
+            Remote::trusting(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
         let source = Source {
             issuer: url.clone(),
             discovery,

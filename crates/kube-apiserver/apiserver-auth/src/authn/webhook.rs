@@ -25,7 +25,7 @@ impl Webhook {
     pub fn new(kubeconfig: &Path, version: &str, life: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
         let version = format!("authentication.k8s.io/{version}");
         Ok(Self {
-            remote: Remote::webhook_via(kubeconfig, TIMEOUT, dialer)?
+            remote: Remote::webhook(kubeconfig, TIMEOUT, dialer)?
                 .with_backoff(Remote::AUTH_BACKOFF)
                 .with_secret_bodies(),
             version,

@@ -34,13 +34,8 @@ enum Target {
     Skipped,
 }
 
-/// Returns the built-in policy of 1.36.
-pub fn policy() -> Policy {
-    policy_with(Features::DEFAULT)
-}
-
 /// Returns the built-in policy, without the roles, bindings and rules whose gates are off.
-pub fn policy_with(features: Features) -> Policy {
+pub fn policy(features: Features) -> Policy {
     parse(POLICY, features)
 }
 
@@ -210,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_built_in_policy_is_whole() {
-        let policy = policy();
+        let policy = policy(Features::DEFAULT);
         let find = |name: &str| policy.cluster_roles.iter().find(|r| r.metadata.name.as_deref() == Some(name));
         for name in ["cluster-admin", "admin", "edit", "view", "system:node", "system:controller:job-controller"] {
             assert!(find(name).is_some(), "{name}");
@@ -229,7 +224,12 @@ mod tests {
         let asked =
             Attributes { subresource: subresource.into(), ..Attributes::resource(verb, group, resource, "", "") };
         let holds = |role: &ClusterRole| role.rules.iter().flatten().any(|rule| rules::allows(rule, &asked));
-        policy().cluster_roles.into_iter().filter(holds).filter_map(|role| role.metadata.name).collect()
+        policy(Features::DEFAULT)
+            .cluster_roles
+            .into_iter()
+            .filter(holds)
+            .filter_map(|role| role.metadata.name)
+            .collect()
     }
 
     #[test]

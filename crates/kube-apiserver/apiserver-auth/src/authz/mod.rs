@@ -51,13 +51,8 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Needs a runtime.
-    pub fn new(caches: &Arc<Caches>, flags: &Flags, metrics: &daemon::metrics::Metrics) -> anyhow::Result<Self> {
-        Self::new_via(caches, flags, metrics, Dialer::default())
-    }
-
-    /// Like [`Authorizer::new`], reaching webhooks with an egress dialer.
-    pub fn new_via(
+    /// Builds the authorizer chain, which reaches its webhooks through `dialer`. Needs a runtime.
+    pub fn new(
         caches: &Arc<Caches>,
         flags: &Flags,
         metrics: &daemon::metrics::Metrics,

@@ -39,7 +39,7 @@ impl Nodes {
     pub fn new(caches: &Caches) -> Option<Self> {
         let pods = caches.get("pods")?.clone();
         let node_field = pods.kind.row.selectable.iter().position(|(name, _)| name == "spec.nodeName")?;
-        let role = bootstrap::policy_with(pods.kind.features)
+        let role = bootstrap::policy(pods.kind.features)
             .cluster_roles
             .into_iter()
             .find(|role| role.metadata.name.as_deref() == Some(ROLE))?;

@@ -74,7 +74,7 @@ pub struct Webhook {
 
 impl Webhook {
     pub fn of_flags(kubeconfig: &Path, version: &str, lives: [Duration; 2], dialer: &Dialer) -> anyhow::Result<Self> {
-        Ok(Self::plain(Remote::webhook_via(kubeconfig, MAX_TIMEOUT, dialer)?, version, lives))
+        Ok(Self::plain(Remote::webhook(kubeconfig, MAX_TIMEOUT, dialer)?, version, lives))
     }
 
     fn plain(remote: Remote, version: &str, lives: [Duration; 2]) -> Self {
@@ -89,7 +89,7 @@ impl Webhook {
         let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
         let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;
         let timeout = timeout.context("timeout must be greater than 0s and at most 30s")?;
-        let remote = Remote::webhook_via(&file, timeout, dialer)?;
+        let remote = Remote::webhook(&file, timeout, dialer)?;
         let version = given.subject_access_review_version;
         ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");

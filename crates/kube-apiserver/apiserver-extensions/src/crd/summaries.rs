@@ -28,10 +28,6 @@ pub(super) type Members = (Vec<Handle>, Vec<CustomResourceDefinition>);
 #[derive(Default)]
 pub struct CrdSummaries(Vec<(Handle, Option<Box<CustomResourceDefinition>>)>);
 
-// Released API. A panic can only lose summaries, which the next update decodes again.
-impl std::panic::UnwindSafe for CrdSummaries {}
-impl std::panic::RefUnwindSafe for CrdSummaries {}
-
 impl CrdSummaries {
     /// Of these entries, in their order; all others are forgotten.
     pub fn of(&mut self, entries: Vec<Arc<Entry>>) -> (Vec<Arc<Entry>>, Vec<CustomResourceDefinition>) {

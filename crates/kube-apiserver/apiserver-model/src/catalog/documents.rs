@@ -42,7 +42,6 @@ pub struct Documents {
     openapi_v2: Mutex<Arc<OpenApiV2>>,
     /// By path below `/openapi/v3/`.
     packed_v3: OnceLock<(Document, HashMap<String, PackedDocument>)>,
-    openapi_v3: OnceLock<(Document, HashMap<String, Document>)>,
     shared: Shared,
 }
 
@@ -61,14 +60,9 @@ pub struct OpenApiV2 {
     shared: Shared,
     /// The OpenAPI documents of aggregated API servers.
     others: Vec<Arc<openapi::Foreign>>,
-    /// These are indexed by whether they are protobuf.
-    whole: [OnceLock<Document>; 2],
+    /// The JSON document, then the protobuf one.
     pieces: [OnceLock<V2Pieces>; 2],
 }
-
-// Released API. Only finished documents are stored, so a panic cannot leave a partial one.
-impl std::panic::UnwindSafe for OpenApiV2 {}
-impl std::panic::RefUnwindSafe for OpenApiV2 {}
 
 /// The schema of a custom resource in one version, and its OpenAPI fragments. They are freed with the kind.
 #[derive(Default)]
@@ -185,15 +179,10 @@ impl Documents {
 
     fn from_shared(shared: Shared) -> Self {
         let v2 = OpenApiV2 { shared: shared.clone(), ..OpenApiV2::default() };
-        Self { openapi_v2: Mutex::new(Arc::new(v2)), packed_v3: OnceLock::new(), openapi_v3: OnceLock::new(), shared }
+        Self { openapi_v2: Mutex::new(Arc::new(v2)), packed_v3: OnceLock::new(), shared }
     }
 
-    /// For a catalog that has most rows in common with this one's.
-    pub fn successor(&self) -> Self {
-        Self::from_shared(self.shared.clone())
-    }
-
-    /// Like [`Self::successor`], for a catalog that adds `customs`. Frees the documents of all other custom resources.
+    /// Returns the documents of a catalog that adds `customs`. Frees those of all other custom resources.
     pub(super) fn with(&self, customs: &[Arc<Kind>]) -> Self {
         let customs: Arc<[_]> = self.shared.customs.iter().chain(customs).cloned().collect();
         let v3 = &mut self.shared.made.lock().v3;
@@ -212,15 +201,6 @@ impl Documents {
             *known = Arc::new(OpenApiV2 { shared: self.shared.clone(), others, ..OpenApiV2::default() });
         }
         known.clone()
-    }
-
-    /// Like [`Self::packed_v3`], but keeps the documents uncompressed too.
-    pub fn openapi_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, Document>) {
-        let (index, packed) = self.packed_v3(catalog);
-        once(&self.openapi_v3, || {
-            let unpack = |it: &PackedDocument| Document { bytes: it.json(), hash: it.hash.clone() };
-            (index.clone(), packed.iter().map(|(path, it)| (path.clone(), unpack(it))).collect())
-        })
     }
 
     /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
@@ -285,12 +265,7 @@ fn once<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
 }
 
 impl OpenApiV2 {
-    /// Returns the document as protobuf or JSON, generating it on first use.
-    pub fn document(&self, table: &Table, protobuf: bool) -> &Document {
-        once(&self.whole[usize::from(protobuf)], || Document::new(self.pieces(table, protobuf).pieces.concat()))
-    }
-
-    /// Like [`Self::document`], without copying the fragments. Only those of new custom resources are rendered.
+    /// Returns the document as protobuf or JSON, in shared fragments. Only those of new custom resources are rendered.
     pub fn pieces(&self, table: &Table, protobuf: bool) -> &V2Pieces {
         let (at, encoding) = (usize::from(protobuf), encoding(protobuf));
         once(&self.pieces[at], || {

@@ -375,10 +375,6 @@ impl Catalog {
             .filter(|k| k.row.verbs == Verbs::Stored && k.kept.is_none())
             .cloned()
     }
-
-    pub fn has_group_version(&self, group: &str, version: &str) -> bool {
-        self.table.group_versions().contains(&(group, version))
-    }
 }
 
 fn by_plural(kinds: &[Arc<Kind>]) -> HashMap<String, Vec<Arc<Kind>>> {

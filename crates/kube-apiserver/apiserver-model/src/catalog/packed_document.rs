@@ -39,7 +39,6 @@ impl Fragment {
 
 /// A JSON document. Clones share the bytes.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PackedDocument {
     /// Together, one gzip member with the document and the line break that ends every JSON response.
     pub gzip: Arc<[Bytes]>,

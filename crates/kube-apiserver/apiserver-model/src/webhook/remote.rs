@@ -31,12 +31,8 @@ impl Remote {
     /// The first retry delay of authentication and authorization webhooks.
     pub const AUTH_BACKOFF: Duration = Duration::from_millis(500);
 
-    pub fn webhook(kubeconfig: &Path, timeout: Duration) -> anyhow::Result<Self> {
-        Self::webhook_via(kubeconfig, timeout, &Dialer::default())
-    }
-
-    /// Like [`Remote::webhook`], connecting with an egress dialer.
-    pub fn webhook_via(kubeconfig: &Path, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
+    /// Returns a client of the webhook that a kubeconfig file describes.
+    pub fn webhook(kubeconfig: &Path, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
         let Context { config, settings, .. } = Context::read_webhook(kubeconfig)?;
         let mut remote = Self::new(settings, timeout, dialer).with_context(|| kubeconfig.display().to_string())?;
         remote.url = outbound::clean_url(&config.server.to_string());
@@ -44,13 +40,8 @@ impl Remote {
         Ok(remote)
     }
 
-    /// Whoever these authorities vouch for, or the system's when there are none.
-    pub fn anybody(ca_pem: &str, timeout: Duration) -> anyhow::Result<Self> {
-        Self::anybody_via(ca_pem, timeout, &Dialer::default())
-    }
-
-    /// Like [`Remote::anybody`], connecting with an egress dialer.
-    pub fn anybody_via(ca_pem: &str, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
+    /// Returns a client for any server that these CAs, or the system's if there are none, have certified.
+    pub fn trusting(ca_pem: &str, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
         Self::new(Settings::trusting(trusted(ca_pem.as_bytes()).map_err(anyhow::Error::msg)?), timeout, dialer)
     }
 

@@ -155,13 +155,8 @@ impl Receipt {
 }
 
 impl Flags {
-    /// Needs a runtime.
-    pub fn build(&self, metrics: &Metrics) -> anyhow::Result<Option<Arc<Auditor>>> {
-        self.build_via(metrics, &Dialer::default())
-    }
-
-    /// Like [`Flags::build`], reaching the webhook with an egress dialer.
-    pub fn build_via(&self, metrics: &Metrics, dialer: &Dialer) -> anyhow::Result<Option<Arc<Auditor>>> {
+    /// Builds the auditor, or returns `None` if auditing is off. Needs a runtime.
+    pub fn build(&self, metrics: &Metrics, dialer: &Dialer) -> anyhow::Result<Option<Arc<Auditor>>> {
         let Some(policy) = self.audit_policy_file.as_deref().map(Policy::read).transpose()? else { return Ok(None) };
         let (bytes, backups) = (u64::from(self.audit_log_maxsize) << 20, self.audit_log_maxbackup);
         let limits = Limits { bytes, backups, days: self.audit_log_maxage, packs: self.audit_log_compress };
@@ -209,7 +204,7 @@ impl Flags {
     /// # Errors
     /// Fails if either is invalid.
     pub fn validate(&self, dialer: &Dialer) -> anyhow::Result<()> {
-        Self { audit_log_path: None, ..self.clone() }.build_via(&Metrics::default(), dialer).map(drop)
+        Self { audit_log_path: None, ..self.clone() }.build(&Metrics::default(), dialer).map(drop)
     }
 
     fn sender(&self, file: &Path, dialer: &Dialer, lost: Counter) -> anyhow::Result<webhook::Sender> {
@@ -223,7 +218,7 @@ impl Flags {
             "--audit-webhook-truncate-max-batch-size must be at least --audit-webhook-truncate-max-event-size",
         )?;
         Ok(webhook::Sender {
-            remote: Remote::webhook_via(file, WEBHOOK_TIMEOUT, dialer)?,
+            remote: Remote::webhook(file, WEBHOOK_TIMEOUT, dialer)?,
             max_size: self.audit_webhook_batch_max_size.get(),
             full_bytes: room.min(webhook::BATCH_BYTES),
             max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },

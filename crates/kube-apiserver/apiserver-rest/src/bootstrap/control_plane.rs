@@ -27,7 +27,6 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 
 /// How the endpoints of the `kubernetes` Service are maintained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EndpointReconciler {
     /// Lists the servers that hold a lease in the store.
     Lease,

@@ -24,7 +24,7 @@ const INITIALIZED: &str = "coxswain.io/initial-bindings-created";
 
 pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
-        let policy = bootstrap::policy_with(api.builtin().features);
+        let policy = bootstrap::policy(api.builtin().features);
         ensure_all(api, "clusterroles", &policy.cluster_roles).await?;
         ensure_cluster_bindings(api, &policy.cluster_role_bindings).await?;
         ensure_all(api, "roles", &policy.roles).await?;

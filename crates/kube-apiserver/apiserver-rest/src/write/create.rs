@@ -30,16 +30,6 @@ pub async fn new_object(
     create(&WriteDeps::of(api, kind), kind, writer, object).await
 }
 
-/// Creates an object that already has its defaults and `managedFields`.
-pub async fn owned_object(
-    api: &dyn WriteContext,
-    kind: &Kind,
-    writer: &Writer<'_>,
-    object: Value,
-) -> Result<Bytes, ApiError> {
-    create_owned(&WriteDeps::of(api, kind), kind, writer, object.into()).await
-}
-
 /// Creates an object, and returns it in its storage version.
 pub(crate) async fn create(
     deps: &WriteDeps<'_>,

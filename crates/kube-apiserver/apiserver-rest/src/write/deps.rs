@@ -167,7 +167,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
             let changed = if is_abridged {
                 chain::mutate_built_in(self.0, self.attributes(write), tree).await?
             } else {
-                chain::mutate_tracked(self.0, kind, writer, write.operation(), subresource, old, tree).await?
+                chain::mutate(self.0, kind, writer, write.operation(), subresource, old, tree).await?
             };
             new.edit(changed);
             Ok(())

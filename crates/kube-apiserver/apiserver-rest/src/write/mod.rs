@@ -35,13 +35,6 @@ use serde_json::Value;
 use self::allocation::ServiceAllocator;
 use self::update::Rules;
 
-/// Returns a custom resource as it would be read back, if only its metadata would then differ from `old`.
-///
-/// A default that the storage version cannot hold is not a change.
-pub async fn if_in_vain(api: &dyn Storage, kind: &Kind, new: &Value, old: &Value) -> Result<Option<Value>, ApiError> {
-    unchanged_once_stored(&Objects::of(api, kind), kind, new, old).await
-}
-
 async fn unchanged_once_stored(
     objects: &Objects<'_>,
     kind: &Kind,

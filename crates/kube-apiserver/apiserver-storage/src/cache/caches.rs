@@ -217,14 +217,6 @@ impl Caches {
         if is_silent { Err("the etcd watch is stalled") } else { Ok(()) }
     }
 
-    pub fn note_written(&self, kind: &Kind, revision: u64) {
-        self.resource(kind).note_write(revision, false);
-    }
-
-    pub fn note_removed(&self, kind: &Kind, revision: u64) {
-        self.resource(kind).note_write(revision, true);
-    }
-
     /// This server's last write that may have ended a right or a token.
     pub fn decisive(&self) -> u64 {
         self.core.decisive.load(Ordering::Acquire)
@@ -306,10 +298,10 @@ mod tests {
         let caches = caches_of(catalog.stored().collect()).await;
         assert!(DECISIVE.iter().chain(&DECISIVE_WHEN_GONE).all(|path| caches.get(path).is_some()));
         let [pods, secrets] = ["pods", "secrets"].map(|plural| catalog.find("", "v1", plural).expect("built in"));
-        caches.note_written(secrets, 1);
-        caches.note_written(pods, 2);
+        caches.resource(secrets).note_write(1, false);
+        caches.resource(pods).note_write(2, false);
         assert_eq!(caches.decisive(), 1);
-        caches.note_removed(pods, 3);
+        caches.resource(pods).note_write(3, true);
         assert_eq!(caches.decisive(), 3);
     }
 
@@ -322,7 +314,8 @@ mod tests {
             encryption: None,
             follows_encryption: false,
         };
-        let store = Store::connect(&config, &Catalog::builtin(), &daemon::metrics::Metrics::default()).await;
+        let (metrics, dialer) = Default::default();
+        let store = Store::connect(&config, &Catalog::builtin(), &metrics, dialer).await;
         Caches::with_feeds(kinds, store.expect("nothing is contacted yet"), None, None).0
     }
 
@@ -338,7 +331,7 @@ mod tests {
         assert_eq!(caches.own_writes(cache).await.expect_err("also for admission").code(), 429);
 
         events.feed().restart_at(4, 0);
-        caches.note_written(kind, 5);
+        caches.resource(kind).note_write(5, false);
         assert_eq!(caches.own_writes(cache).await.expect_err("the write has not arrived").code(), 504);
         assert_eq!((caches.core.stalled_since(), caches.last_written()), (None, 0));
         events.feed().advance(5);
@@ -377,7 +370,7 @@ mod tests {
         let caches = caches_of(kinds.into()).await;
         let cache = |kind: &Kind| caches.get(&kind.storage_path).expect("a cache").clone();
         caches.advance(4);
-        caches.note_written(&namespaces, 5);
+        caches.resource(&namespaces).note_write(5, false);
         caches.own_writes(&cache(&pods)).await.expect("no pod was written");
         let namespaces = cache(&namespaces);
         let mut waiting = std::pin::pin!(caches.own_writes(&namespaces));

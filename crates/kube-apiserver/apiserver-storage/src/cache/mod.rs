@@ -188,11 +188,12 @@ impl Cache {
     }
 
     /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
-    pub fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
+    #[cfg(test)]
+    fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
         self.snapshot_at(selection, after, limit, revision).map(Listed::from)
     }
 
-    /// Like [`Self::list_at`], without unpacking a long list.
+    /// Like [`Self::snapshot`], at a past revision. Returns `None` if the ring no longer reaches back to it.
     pub fn snapshot_at(
         &self,
         selection: &Selection,

@@ -28,7 +28,6 @@ pub struct Listed {
 }
 
 /// Like [`Listed`], but the objects may still be compressed.
-#[non_exhaustive]
 pub struct Snapshot {
     pub items: Items,
     pub revision: u64,

@@ -62,13 +62,6 @@ impl Selection {
         Self { namespace: namespace.to_owned(), ..Self::default() }
     }
 
-    /// Of these, the objects that have a value in one of their row's `selectable`.
-    #[must_use]
-    pub fn having(mut self, field: usize, value: &str) -> Self {
-        self.fields.push(Field { source: Source::Selectable(field), value: value.to_owned(), negated: false });
-        self
-    }
-
     pub fn parse(row: &Resource, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").unwrap_or_default();
         let fields = query.get("fieldSelector").unwrap_or_default();

@@ -55,7 +55,7 @@ const MAX_MESSAGE: usize = 512 << 20;
 const PAGE: i64 = 2000;
 /// The same while very many keys remain; upstream's largest page.
 const MAX_PAGE: i64 = 10_000;
-/// Of the question whether the store answers; upstream's.
+/// The timeout of status and progress requests. Upstream's health check uses the same.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
@@ -136,17 +136,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Builds the connection; etcd need not be up yet.
+    /// Builds the client. etcd need not be up yet.
     pub async fn connect(
-        config: &Config,
-        catalog: &Catalog,
-        metrics: &daemon::metrics::Metrics,
-    ) -> anyhow::Result<Self> {
-        Self::connect_via(config, catalog, metrics, Dialer::default()).await
-    }
-
-    /// Like [`Store::connect`], reaching etcd with an egress dialer.
-    pub async fn connect_via(
         config: &Config,
         catalog: &Catalog,
         metrics: &daemon::metrics::Metrics,
@@ -195,13 +186,8 @@ impl Store {
         persist(read_error, |_| self.range(&key, Some(options.clone()))).await.map(drop)
     }
 
-    /// Whether the store answers, at the first try.
-    pub async fn probe(&self) -> Result<(), Error> {
-        self.probe_within(PROBE_TIMEOUT).await
-    }
-
-    /// Like [`Store::probe`], with a custom timeout.
-    pub async fn probe_within(&self, timeout: Duration) -> Result<(), Error> {
+    /// Checks that the store responds within `timeout`, without retrying.
+    pub async fn probe(&self, timeout: Duration) -> Result<(), Error> {
         let answer = tokio::time::timeout(timeout, self.ask_revision()).await.map_err(|_| Error::Timeout)?;
         answer.map(drop).map_err(Error::Read)
     }

@@ -6,7 +6,6 @@ use std::str::FromStr;
 ///
 /// The text form is a comma-separated list of `group/resource#url;url`. The last entry for a resource counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Overrides {
     /// The servers that store Events, of both API groups.
     pub events: Option<Vec<String>>,

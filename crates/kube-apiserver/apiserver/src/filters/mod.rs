@@ -132,19 +132,8 @@ fn traced(response: Response<Sent>, span: &Span) -> Response<Sent> {
 }
 
 impl Chain {
-    /// Answers a request of a connection whose client showed this certificate.
-    pub async fn serve(
-        &self,
-        incoming: http::Request<Incoming>,
-        caller: Arc<Caller>,
-        certificate: Certified<'_>,
-    ) -> Response<Sent> {
-        let certificate = ClientCertificate { certified: certificate, host: None };
-        Box::pin(self.serve_with(incoming, caller, certificate, Instant::now())).await
-    }
-
-    /// Like [`Self::serve`], and rejects the certificates of removed hosts. Latency counts from `received`.
-    pub(crate) async fn serve_with(
+    /// Serves a request whose connection presented `certificate`. Latency counts from `received`.
+    pub(crate) async fn serve(
         &self,
         incoming: http::Request<Incoming>,
         caller: Arc<Caller>,

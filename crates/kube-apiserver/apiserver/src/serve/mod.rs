@@ -99,7 +99,7 @@ async fn accept(
     let queues = Arc::new(Queues { reads: Pacer::new(), heartbeats: Heartbeats::default() });
     let open = TaskTracker::new();
     let mut callers = Callers::new(MAX_CONNECTIONS);
-    let keeps_listening = chain.api.options.shutdown_send_retry_after;
+    let keeps_listening = chain.api.config.shutdown_send_retry_after;
     let mut drained = std::pin::pin!(drain(&stop, &open, grace_period));
     for attempt in 1_u64.. {
         if attempt.is_multiple_of(ACCEPT_BATCH) {
@@ -269,7 +269,7 @@ async fn connection(
             if let Some(refusal) = daemon::framing::refusal(&request) {
                 return Ok(refusal.map(reply::at_once));
             }
-            let browser_headers = &chain.api.options.browser_headers;
+            let browser_headers = &chain.api.config.browser_headers;
             let origin = browser_headers.allowed_origin(request.headers());
             if let Some(mut response) = early_response(&request, is_late, origin.is_some()) {
                 browser_headers.add(response.headers_mut(), origin);
@@ -292,7 +292,7 @@ async fn connection(
                 queues.heartbeats.wait().await;
             }
             let certificate = ClientCertificate { certified, host };
-            let mut response = Box::pin(chain.serve_with(request, caller.clone(), certificate, received)).await;
+            let mut response = Box::pin(chain.serve(request, caller.clone(), certificate, received)).await;
             browser_headers.add(response.headers_mut(), origin);
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
                 Box::pin(chain.porch.before_refusing(caller.address)).await;

@@ -1,6 +1,6 @@
 //! Every flag of upstream's kube-apiserver v1.36 is implemented, ignored with a warning, or refused with a reason.
 
-use apiserver::config::CommandLine;
+use apiserver::config::Flags;
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use http::Method;
@@ -11,7 +11,7 @@ use crate::outsider::file;
 
 #[test]
 fn every_upstream_flag_is_known_and_accepts_its_default() {
-    let mut command = CommandLine::command();
+    let mut command = Flags::command();
     for flag in include_str!("flags.txt").split_whitespace() {
         let error = command.try_get_matches_from_mut(["kube-apiserver", &format!("--{flag}")]).expect_err(flag);
         assert_ne!(error.kind(), ErrorKind::UnknownArgument, "{flag}");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use apiserver::config::CommandLine;
+use apiserver::config::Flags;
 use apiserver::server::Server;
 use daemon::CancellationToken;
 use http::{Method, Request};
@@ -204,11 +204,11 @@ impl Harness {
 
     async fn serve(shared: (Arc<TempDir>, Arc<Process>, String), ca: Pair, flags: Vec<String>, extra: &[&str]) -> Self {
         let all = ["kube-apiserver"].into_iter().chain(flags.iter().map(String::as_str)).chain(extra.iter().copied());
-        let settings = CommandLine::read(all).validate().expect("a valid configuration");
+        let config = Flags::read(all).validate().expect("a valid configuration");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         let stop = CancellationToken::new();
-        let server = Box::pin(Server::new(settings, stop.clone())).await.expect("the server builds");
+        let server = Box::pin(Server::new(config, stop.clone())).await.expect("the server builds");
         let (api, server) =
             (server.api().clone(), tokio::spawn(async { server.run(listener).await.expect("it serves") }));
         let ((dir, store, store_url), authority) = (shared, Authority::load(&ca).expect("its own authority"));

@@ -7,7 +7,6 @@ mod apply;
 mod audit;
 mod certificates;
 mod classes;
-mod compat;
 mod conversions;
 mod corrupt_objects;
 mod custom_status;

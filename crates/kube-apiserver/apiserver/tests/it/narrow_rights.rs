@@ -168,3 +168,27 @@ async fn escalate_widens_roles_and_binds_none() {
     let own = binding(IN_DEFAULT.0, "b", "cluster-admin", "jane");
     check(jane.post(&format!("{RBAC}/{}", IN_DEFAULT.1), &own).await, 403, NOT_HELD);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_old_metrics_role_name_grants_the_built_in_role_until_an_add_on_takes_it() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    const OLD: &str = "system:aggregated-metrics-reader";
+    let h = Harness::start().await;
+    let role = |name: &str, resource: &str| {
+        let rule = json!({"apiGroups": ["metrics.k8s.io"], "resources": [resource], "verbs": ["list"]});
+        json!({"metadata": {"name": name}, "rules": [rule]})
+    };
+    let binding = json!({
+        "metadata": {"name": "reader"}, "subjects": [{"kind": "User", "name": "jane"}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": OLD},
+    });
+    for (path, object, is_allowed) in [
+        ("namespaces/default/rolebindings", binding, false),
+        ("clusterroles", role("coxswain:aggregated-metrics-reader", "pods"), true),
+        ("clusterroles", role(OLD, "nodes"), false),
+    ] {
+        assert_eq!(h.admin().post(&format!("{RBAC}/{path}"), &object).await.0, 201);
+        let (code, _) = h.user("jane", None).get("/apis/metrics.k8s.io/v1beta1/namespaces/default/pods").await;
+        assert_eq!(code != 403, is_allowed, "{code} after {object}");
+    }
+}

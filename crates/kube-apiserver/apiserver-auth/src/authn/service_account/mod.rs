@@ -222,15 +222,15 @@ pub struct Authenticated {
 }
 
 impl Tokens {
-    /// Fails on unusable keys; call before anything is served.
-    pub fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
+    /// Loads the key files.
+    fn load(flags: &Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
         let verifying = keys::verifying(&flags.key_files)?;
         let file = flags.signing_key_file.as_deref().context("--service-account-signing-key-file is required")?;
         let signer = Signer::Local(Arc::new(ArcSwap::from_pointee(keys::signing(file, &verifying)?)));
         Ok(Self::new(flags, signer, Arc::new(ArcSwap::from_pointee(KeySet::new(verifying))), caches, metrics))
     }
 
-    /// Like [`Tokens::load`], but reloads the key files when they change. Also supports an external signer, and lowers
+    /// Loads the key files and reloads them when they change, or connects to the external signer and lowers
     /// the lifetimes in `flags` to its limit.
     pub async fn connect(flags: &mut Flags, caches: Arc<Caches>, metrics: &Metrics) -> anyhow::Result<Self> {
         let Some(socket) = &flags.signing_endpoint else {

@@ -14,6 +14,7 @@ use apiserver_admission::plugin::PluginRuntime;
 use apiserver_admission::resource_quota::evaluator::{Charge, QuotaEvaluator, QuotaStorage};
 use apiserver_auth::authz::Authorizer;
 use apiserver_model::catalog::{Catalog, Kind};
+use apiserver_model::egress::Dialer;
 use apiserver_model::http::info::RequestInfo;
 use apiserver_model::http::query::Query;
 use apiserver_model::options::Deletion;
@@ -75,8 +76,9 @@ impl Fixture {
             locks: KeyedMutex::default(),
             flags: flags(admission_flags),
             metrics: (metrics.register(AdmissionMetrics::register), metrics.register(PodSecurityMetrics::register)),
-            dynamic: DynamicConfig::new(listers.caches()).expect("built-in kinds"),
-            authorizer: Authorizer::new(listers.shared_caches(), &flags(&[]), &metrics).expect("built-in kinds"),
+            dynamic: DynamicConfig::new(listers.caches(), Arc::default()).expect("built-in kinds"),
+            authorizer: Authorizer::new(listers.shared_caches(), &flags(&[]), &metrics, Dialer::default())
+                .expect("built-in kinds"),
             quota: QuotaEvaluator::default(),
             clients: Clients::default(),
             mutated: Mutex::default(),
