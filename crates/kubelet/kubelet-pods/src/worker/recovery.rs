@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use podsync::plan::Part;
-use podsync::{Container, Job, Kill, Outcome, Plan, PodRuntime, Probed, pod as spec};
+use podsync::{Container, Job, Kill, Outcome, Part, Plan, PodRuntime, Probed, pod as spec};
 
 use super::{Done, RunningJob, Worker};
 
@@ -12,15 +11,15 @@ impl Worker {
     pub(super) fn restore(mut self) -> Self {
         let mut probes = self.entry.probes.lock();
         // A container that was reported as started is past its hook, even if the checkpoint is older than that report.
-        self.lifecycle.update(|saved| saved.post_starts.retain(|_, id| !probes.contains_key(id)));
-        let saved = self.lifecycle.get();
+        self.checkpoint.update(|saved| saved.post_starts.retain(|_, id| !probes.contains_key(id)));
+        let saved = self.checkpoint.get();
         for (id, results) in saved.probes {
             let known = probes.entry(id).or_default();
             *known = Probed { startup: known.startup.or(results.startup), ..results };
         }
         drop(probes);
         (self.memory.restarting, self.memory.displaced) = (saved.restarting, saved.displaced);
-        (self.memory.stopping_since, self.kill_grace) = saved.grace_period.unzip();
+        (self.memory.stopping_since, self.termination.grace_seconds) = saved.grace_period.unzip();
         self
     }
 
@@ -40,11 +39,12 @@ impl Worker {
             };
             (results != Probed::default()).then(|| (instance.id.clone(), results))
         });
-        self.lifecycle.update(|saved| {
+        self.checkpoint.update(|saved| {
             saved.probes = probes.collect();
             saved.restarting.clone_from(&self.memory.restarting);
             saved.displaced.clone_from(&self.memory.displaced);
-            saved.grace_period = self.memory.stopping_since.zip(self.kill_grace).filter(|_| runtime.any_running());
+            saved.grace_period =
+                self.memory.stopping_since.zip(self.termination.grace_seconds).filter(|_| runtime.any_running());
             // A job can be stopping a container that `runtime` does not list yet.
             if !self.memory.busy {
                 saved.stops.retain(|id, stop| runtime.has(id) && (plan.tears_down || !stop.is_deferred));
@@ -54,17 +54,17 @@ impl Worker {
 
     /// Keeps containers from being probed or reported as started until their postStart hook has succeeded.
     pub(super) fn hold_unstarted(&mut self, runtime: &PodRuntime) {
-        if self.job.is_none() {
+        if self.tasks.job.is_none() {
             self.memory.launching.clear();
         }
-        let saved = self.lifecycle.get();
+        let saved = self.checkpoint.get();
         let unstarted = runtime.containers.iter().filter(|it| it.is_running() && saved.awaits_post_start(&it.id));
         self.memory.launching.extend(unstarted.map(|instance| instance.name.clone()));
     }
 
     /// Returns the stops that have begun. They are completed even if their cause has gone.
     pub(super) fn unfinished_kills(&self, runtime: &PodRuntime) -> Vec<Kill> {
-        let saved = self.lifecycle.get();
+        let saved = self.checkpoint.get();
         let is_unfinished = |instance: &&Container| {
             let belongs_to_job = self.memory.busy && saved.awaits_post_start(&instance.id);
             instance.may_run() && !belongs_to_job && saved.stops.get(&instance.id).is_some_and(|stop| !stop.is_deferred)
@@ -73,7 +73,7 @@ impl Worker {
             id: instance.id.clone(),
             name: instance.name.clone(),
             message: String::new(),
-            grace_seconds: self.kill_grace.unwrap_or(i64::MAX),
+            grace_seconds: self.termination.grace_seconds.unwrap_or(i64::MAX),
             part: Part::Whole,
         };
         runtime.containers.iter().filter(is_unfinished).map(kill).collect()
@@ -81,17 +81,17 @@ impl Worker {
 
     /// Reruns an interrupted postStart hook as the pod's job, so that later containers still wait for it.
     pub(super) fn resume_post_start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime) {
-        let saved = self.lifecycle.get();
+        let saved = self.checkpoint.get();
         let is_interrupted =
             |it: &&Container| it.is_running() && saved.awaits_post_start(&it.id) && !saved.stops.contains_key(&it.id);
         let Some(instance) = runtime.containers.iter().rfind(is_interrupted).cloned() else { return };
         let starter = self.starter(pod, runtime, Job { create_sandbox: None, start: Vec::new() });
-        let lifecycle = self.lifecycle.clone();
-        let task = self.tasks.spawn(async move {
+        let lifecycle = self.checkpoint.clone();
+        let task = self.tasks.running.spawn(async move {
             Box::pin(starter.resume_post_start(&instance, &lifecycle)).await;
             Done::Job
         });
         self.memory.busy = true;
-        self.job = Some(RunningJob { task, pod: pod.clone(), obsolete: self.cancel.child_token() });
+        self.tasks.job = Some(RunningJob { task, pod: pod.clone(), obsolete: self.termination.started.child_token() });
     }
 }

@@ -13,19 +13,21 @@ impl Worker {
         let (pod, record) = (self.entry.desired().pod, &self.entry.sandbox);
         let Some(sandbox) = runtime.current_sandbox(false).filter(|_| !spec::host_network(&pod)).cloned() else {
             record.clear();
-            self.classified = None;
+            self.classified_sandbox = None;
             return Ok(runtime);
         };
-        if self.classified.as_ref() != Some(&sandbox.id) {
+        if self.classified_sandbox.as_ref() != Some(&sandbox.id) {
             let ipam = self.pods.ipam(self.deps.cri()).await?;
             let is_classified = record.track(&sandbox, ipam, self.deps.settings().pod_dir(&self.entry.uid));
-            self.classified = is_classified.then(|| sandbox.id.clone());
+            self.classified_sandbox = is_classified.then(|| sandbox.id.clone());
         }
         if !record.is_stale() {
             return Ok(runtime);
         }
         runtime.sandboxes.iter_mut().for_each(|it| it.ips.clear());
-        if self.ending.is_none() && self.told_stale.replace(sandbox.id.clone()).as_ref() != Some(&sandbox.id) {
+        if !self.lifecycle.is_terminating()
+            && self.reported.stale_sandbox.replace(sandbox.id.clone()).as_ref() != Some(&sandbox.id)
+        {
             let why = restore::address_lost();
             tracing::warn!(pod = spec::full_name(&pod), ips = ?sandbox.ips, "stopping a sandbox that the API has lost");
             self.deps.events().pod(&pod, Type::Warning, &why.reason, &why.message);

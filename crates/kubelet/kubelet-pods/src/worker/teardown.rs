@@ -6,7 +6,8 @@ use kubelet_devices::cpu_manager;
 use kubelet_volumes::volume_manager;
 use podsync::{PodRuntime, pod as spec};
 
-use super::{FINISH_RETRY, Next, REFRESH_RETRY_MOST, Worker};
+use super::lifecycle::Cleanup;
+use super::{FINISH_RETRY, MAX_BACKOFF, Next, Worker};
 use crate::entry::Desired;
 use crate::housekeeping::remove_remains;
 use crate::{clock, pod_state, status_manager};
@@ -24,12 +25,13 @@ impl Worker {
         let is_cleared = !is_evicted
             || remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await;
         // The object stays for as long as a driver has anything of it: that keeps its volumes attached and its devices its own.
-        let is_released = self.released || self.release(pod, status).await;
+        if !self.cleanup.is_released() {
+            self.release(pod, status).await;
+        }
         self.publish(&self.shown(status));
-        if !is_released {
-            let pause = self.release_pause;
-            self.release_pause = (pause * 2).min(REFRESH_RETRY_MOST);
-            return Next::At(Some(clock::now() + pause));
+        if let Cleanup::Pending { backoff } = self.cleanup {
+            self.cleanup = Cleanup::Pending { backoff: (backoff * 2).min(MAX_BACKOFF) };
+            return Next::At(Some(clock::now() + backoff));
         }
         let deleted = pod.metadata.deletion_timestamp.is_some() || desired.removed;
         let again = Next::At(Some(clock::now() + FINISH_RETRY));
@@ -37,12 +39,12 @@ impl Worker {
             return if is_cleared { Next::At(None) } else { again };
         }
         // It may be the API server itself that waits to start again; the mirror is then its successor's affair.
-        if !self.handed_back && !self.pods.is_awaited(&self.entry) {
+        if self.cleanup == Cleanup::Released && !self.pods.is_awaited(&self.entry) {
             if let Err(error) = self.hand_back(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");
                 return again;
             }
-            self.handed_back = true;
+            self.cleanup = Cleanup::Deleted;
         }
         if !remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await {
             return again;
@@ -52,14 +54,14 @@ impl Worker {
         Next::Gone
     }
 
-    async fn release(&mut self, pod: &Pod, status: &PodStatus) -> bool {
-        self.upkeep.stop().await;
+    async fn release(&mut self, pod: &Pod, status: &PodStatus) {
+        self.volumes.refresher.stop().await;
         self.entry.checkpoints.flush();
         // Later retries would recreate the directory that is removed here.
         self.entry.checkpoints.clear();
         match spans::pod("syncTerminatedPod", pod, Box::pin(volume_manager::remove(&*self.deps, spec::uid(pod)))).await
         {
-            Ok(()) => self.released = true,
+            Ok(()) => self.cleanup = Cleanup::Released,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "failed to remove pod volumes; retrying"),
         }
         pod_state::keep_outcome(self.deps.settings(), &self.entry, status);
@@ -67,7 +69,6 @@ impl Worker {
         self.deps.cgroups().remove_pod(&self.entry.uid).await;
         cpu_manager::confine(&*self.deps).await;
         *self.entry.volumes.lock() = None;
-        self.released
     }
 
     async fn hand_back(&mut self, desired: &Desired, status: &PodStatus) -> kube::Result<()> {

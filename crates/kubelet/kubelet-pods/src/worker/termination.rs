@@ -1,17 +1,33 @@
 //! Stops a pod's containers, and ends the work that the pod no longer needs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::recorder::Type;
+use daemon::CancellationToken;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::spans;
 use podsync::plan::is_past_deadline;
 use podsync::{Kill, Plan, PodRuntime, Reason, Stage, pod as spec};
 
+use super::lifecycle::{Cause, Lifecycle};
 use super::{Done, RUNTIME_RETRY, Worker};
 use crate::killer::{self, GracePeriod};
 use crate::{clock, pod_state};
+
+/// The container stops in progress, and the signals that cancel a pod's other work.
+#[derive(Default)]
+pub(super) struct Termination {
+    /// Cancelled when the pod starts to terminate.
+    pub started: CancellationToken,
+    /// Cancelled once no container runs or will run again.
+    pub finished: CancellationToken,
+    /// The grace period of each container that is being stopped, by container ID.
+    pub kills: BTreeMap<String, GracePeriod>,
+    /// The grace period of the whole pod while all its containers are being stopped.
+    pub grace_seconds: Option<i64>,
+}
 
 impl Worker {
     /// Decides whether the pod runs or terminates. A termination is never taken back.
@@ -21,29 +37,22 @@ impl Worker {
         let is_over = pod.metadata.deletion_timestamp.is_some()
             || desired.removed
             || matches!(phase, Some("Failed" | "Succeeded"));
-        if let Some(reason) = &self.rejected {
-            self.ending = Some(Some(reason.clone()));
-        } else if self.ending.is_none() {
-            if let Some((reason, seconds)) = self.entry.eviction() {
-                pod_state::keep_eviction(self.deps.settings(), &self.entry, &reason, seconds);
-                self.ending = Some(Some(reason));
-            } else if is_past_deadline(pod, runtime, now) {
-                let message = "Pod was active on the node longer than the specified deadline";
-                self.deps.events().pod(pod, Type::Normal, "DeadlineExceeded", message);
-                self.ending = Some(Some(Reason::new("DeadlineExceeded", message)));
-            } else if is_over {
-                self.ending = Some(None);
+        let new_cause = match &self.lifecycle {
+            Lifecycle::New | Lifecycle::Admitted => {
+                self.find_failure(pod, runtime, now).map(Cause::Failed).or_else(|| is_over.then_some(Cause::Ended))
             }
-            if let Some(Some(Reason { reason, message: detail })) = &self.ending {
-                let pod = format!("{}/{}", spec::namespace(pod), spec::name(pod));
-                tracing::warn!(pod, reason, detail, uid = self.entry.uid, "terminating pod");
-            }
-        } else if self.ending == Some(None) && !is_over {
+            Lifecycle::Rejected(reason) => Some(Cause::Rejected(reason.clone())),
             // A store restore undid the deletion. The pod has to fail, or its controller would never replace it.
-            self.ending =
-                Some(Some(Reason::new("DeletionReverted", "Pod was stopped for a deletion that was undone.")));
+            Lifecycle::Terminating(Cause::Ended) if !is_over => {
+                Some(Cause::Failed(Reason::new("DeletionReverted", "Pod was stopped for a deletion that was undone.")))
+            }
+            Lifecycle::Terminating(_) => None,
+        };
+        if let Some(cause) = new_cause {
+            self.lifecycle = Lifecycle::Terminating(cause);
         }
-        let Some(failed) = self.ending.clone() else { return Stage::Run };
+        let Lifecycle::Terminating(cause) = &self.lifecycle else { return Stage::Run };
+        let failed = cause.failure().cloned();
         let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
         // A deletion that completes without the kubelet was forced. A pod that just vanished, as after a store restore,
         // keeps its grace period.
@@ -54,14 +63,36 @@ impl Worker {
         Stage::Terminate { grace_seconds, failed }
     }
 
+    /// Returns and records the reason why the kubelet has to fail a running pod: an eviction or its deadline.
+    fn find_failure(&self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Option<Reason> {
+        let failure = if let Some((reason, seconds)) = self.entry.eviction() {
+            pod_state::keep_eviction(self.deps.settings(), &self.entry, &reason, seconds);
+            reason
+        } else if is_past_deadline(pod, runtime, now) {
+            let message = "Pod was active on the node longer than the specified deadline";
+            self.deps.events().pod(pod, Type::Normal, "DeadlineExceeded", message);
+            Reason::new("DeadlineExceeded", message)
+        } else {
+            return None;
+        };
+        let Reason { reason, message: detail } = &failure;
+        let pod = format!("{}/{}", spec::namespace(pod), spec::name(pod));
+        tracing::warn!(pod, reason, detail, uid = self.entry.uid, "terminating pod");
+        Some(failure)
+    }
+
     /// Applies a shorter grace period to the termination under way. No deadline moves later.
     pub(super) fn hurry(&mut self, grace_seconds: i64) {
-        if self.kill_grace.is_some_and(|given| given <= grace_seconds) {
+        if self.termination.grace_seconds.is_some_and(|given| given <= grace_seconds) {
             return;
         }
-        self.kills.values().for_each(|grace| grace.shorten(grace_seconds));
+        self.termination.kills.values().for_each(|grace| grace.shorten(grace_seconds));
         // Sidecars count the new period from now, or from the earlier time that keeps their deadline.
-        let cut = self.kill_grace.replace(grace_seconds).map(|given| SignedDuration::from_secs(given - grace_seconds));
+        let cut = self
+            .termination
+            .grace_seconds
+            .replace(grace_seconds)
+            .map(|given| SignedDuration::from_secs(given - grace_seconds));
         let since = self.memory.stopping_since.zip(cut).and_then(|(since, cut)| since.checked_add(cut).ok());
         self.memory.stopping_since = since.filter(|since| *since < clock::now());
     }
@@ -73,11 +104,11 @@ impl Worker {
         if self.memory.restarting.contains(&kill.id) && !kill.message.is_empty() {
             self.deps.events().log_failure(pod, &kill.name, "Killing", &kill.message);
         }
-        let (deps, pod, lifecycle) = (self.deps.clone(), pod.clone(), self.lifecycle.clone());
+        let (deps, pod, lifecycle) = (self.deps.clone(), pod.clone(), self.checkpoint.clone());
         let grace = GracePeriod::resume(&kill, &lifecycle);
-        self.kills.insert(kill.id.clone(), grace.clone());
-        self.tasks.spawn(async move {
-            let work = Box::pin(killer::run_within(&*deps, &pod, &kill, ip.as_deref(), &grace, &lifecycle));
+        self.termination.kills.insert(kill.id.clone(), grace.clone());
+        self.tasks.running.spawn(async move {
+            let work = Box::pin(killer::run(&*deps, &pod, &kill, ip.as_deref(), &grace, &lifecycle));
             if let Err(error) = spans::pod("syncTerminatingPod", &pod, work).await {
                 tracing::warn!(%error, container = kill.id, "failed to stop container");
                 tokio::time::sleep(RUNTIME_RETRY).await;
@@ -89,9 +120,9 @@ impl Worker {
     /// Interrupts the start of a container whose pod has completed, or whose image has been replaced in the spec.
     pub(super) fn cancel_obsolete_work(&self, pod: &Pod, runtime: &PodRuntime, plan: &Plan) {
         if plan.finished {
-            self.finished.cancel();
+            self.termination.finished.cancel();
         }
-        let Some(job) = &self.job else { return };
+        let Some(job) = &self.tasks.job else { return };
         // A plan also tears down while the job's own sandbox is not ready yet.
         let has_completed = plan.tears_down && runtime.current_sandbox(spec::host_network(pod)).is_some();
         let image = |of: &Pod, name: &str| spec::container(of, name).and_then(|container| container.image);

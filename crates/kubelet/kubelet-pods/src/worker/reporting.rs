@@ -1,0 +1,96 @@
+//! Publishes a pod's status, and records the events and metrics of its changes.
+
+use std::collections::BTreeMap;
+
+use client::recorder::Type;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubelet_devices::dra;
+use podsync::{Plan, PodRuntime, Reason, pod as spec, transitions};
+use tokio::sync::watch;
+
+use super::Worker;
+use crate::{pod_state, status_manager};
+
+/// The last status and events that a worker reported, kept to avoid repeating them.
+pub(super) struct Reported {
+    /// The channel to the task that writes the status to the API server.
+    pub status: watch::Sender<Option<PodStatus>>,
+    /// The UID of the Pod object, or mirror pod, that the status was published for.
+    target_uid: Option<String>,
+    /// The back-off of the last event, by container name.
+    pub back_offs: BTreeMap<String, Reason>,
+    /// The sandbox ID of the last `SandboxChanged` event.
+    lost_sandbox: Option<String>,
+    /// The sandbox ID of the last event about a lost pod IP.
+    pub stale_sandbox: Option<String>,
+}
+
+impl Reported {
+    pub fn new(status: watch::Sender<Option<PodStatus>>) -> Self {
+        Self { status, target_uid: None, back_offs: BTreeMap::new(), lost_sandbox: None, stale_sandbox: None }
+    }
+}
+
+impl Worker {
+    pub(super) fn report_transitions(&self, pod: &Pod, runtime: &PodRuntime, new: &PodStatus, plan: &Plan) {
+        let Some(old) = &pod.status else { return };
+        for (kind, exit) in transitions::terminations(old, new) {
+            let reason = exit.reason.as_deref().unwrap_or_default();
+            self.deps.metrics().terminated(kind, exit.exit_code, reason);
+            let is_failure = reason == "OOMKilled" || (exit.exit_code != 0 && !self.lifecycle.is_terminating());
+            let id = exit.container_id.as_deref().unwrap_or_default();
+            if let Some(container) = runtime.containers.iter().find(|it| is_failure && id.ends_with(&it.id)) {
+                let message = format!("Container exited with code {}", exit.exit_code);
+                self.deps.events().log_failure(pod, &container.name, reason, &message);
+            }
+        }
+        if let Some(event) = transitions::resize_event(pod, old, new).filter(|_| !plan.tears_down) {
+            self.deps.events().pod(pod, Type::Normal, &event.reason, &event.message);
+        }
+    }
+
+    /// That a pod has ended frees its claims for others, so it is not said before their drivers have let go of the devices.
+    pub(super) fn shown(&self, status: &PodStatus) -> PodStatus {
+        let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+        let is_held = has_ended && dra::are_held(self.deps.settings(), &self.entry.uid);
+        let said = is_held.then(|| self.entry.desired().pod.status.as_ref().and_then(|said| said.phase.clone()));
+        PodStatus { phase: said.unwrap_or_else(|| status.phase.clone()), ..status.clone() }
+    }
+
+    pub(super) fn publish(&mut self, status: &PodStatus) {
+        let target = status_manager::shown(&self.entry).and_then(|pod| pod.metadata.uid.clone());
+        let known = self.reported.status.borrow().as_ref() == Some(status) && self.reported.target_uid == target;
+        if !known || status_manager::was_overwritten(&self.entry, status) {
+            if !self.lifecycle.is_terminating() {
+                pod_state::keep_progress(self.deps.settings(), &self.entry, status);
+            }
+            self.reported.target_uid = target;
+            self.reported.status.send_replace(Some(status.clone()));
+        }
+    }
+
+    /// Once per back-off, not once per look at it.
+    pub(super) fn tell_back_off(&mut self, pod: &Pod, name: &str, reason: &Reason) {
+        if self.reported.back_offs.insert(name.to_owned(), reason.clone()).as_ref() == Some(reason) {
+            return;
+        }
+        let events = self.deps.events();
+        if reason.reason == "CrashLoopBackOff" {
+            let text = format!("Back-off restarting failed container {name} in pod {}", spec::full_name(pod));
+            events.container(pod, name, Type::Warning, "BackOff", &text);
+        } else {
+            let image = spec::container(pod, name).and_then(|c| c.image).unwrap_or_default();
+            events.container(pod, name, Type::Normal, "BackOff", &format!("Back-off pulling image {image:?}"));
+            events.container(pod, name, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
+        }
+    }
+
+    /// Once per sandbox.
+    pub(super) fn tell_lost(&mut self, pod: &Pod, id: String) {
+        if self.reported.lost_sandbox.as_ref() != Some(&id) {
+            let text = "Pod sandbox changed, it will be killed and re-created.";
+            self.deps.events().pod(pod, Type::Normal, "SandboxChanged", text);
+            self.reported.lost_sandbox = Some(id);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Keeps the contents of a running pod's volumes up to date.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::recorder::Type;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kubelet_common::interrupt;
+use kubelet_volumes::{volume, volume_manager};
+use podsync::PodRuntime;
+
+use super::{Done, MAX_BACKOFF, Worker};
+use crate::clock;
+use crate::container::config;
+use crate::volume_refresh::VolumeRefresher;
+
+/// The first delay before a failed refresh is retried. It doubles with each failure.
+const REFRESH_RETRY: Duration = Duration::from_secs(5);
+
+pub(super) struct VolumeSync {
+    pub refresher: VolumeRefresher,
+    pub is_refreshing: bool,
+    /// When to retry a failed refresh.
+    retry_at: Option<Timestamp>,
+    backoff: Duration,
+}
+
+impl VolumeSync {
+    pub fn new() -> Self {
+        Self { refresher: VolumeRefresher::default(), is_refreshing: false, retry_at: None, backoff: REFRESH_RETRY }
+    }
+}
+
+impl Worker {
+    pub(super) fn take_volumes(&mut self, volumes: volume::Volumes) {
+        self.volumes.retry_at = None;
+        if volumes.failures.is_empty() {
+            self.volumes.backoff = REFRESH_RETRY;
+        } else {
+            self.retry_volumes(&volumes.failures);
+        }
+        *self.entry.volumes.lock() = Some(volumes);
+    }
+
+    /// Less and less often: what can be watched tells when there is something new.
+    pub(super) fn retry_volumes(&mut self, failures: &[String]) {
+        let pod = self.entry.desired().pod;
+        for message in failures {
+            self.deps.events().pod(&pod, Type::Warning, "FailedMount", message);
+        }
+        self.volumes.retry_at = Some(clock::now() + self.volumes.backoff);
+        self.volumes.backoff = (self.volumes.backoff * 2).min(MAX_BACKOFF);
+    }
+
+    /// Volumes made of API objects follow those; so they must after a restart of the kubelet.
+    pub(super) fn refresh_volumes(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, marked: bool, now: Timestamp) {
+        // A job that was just begun sets them up by itself.
+        if self.volumes.is_refreshing || self.memory.busy {
+            return;
+        }
+        let due = self.refresh_at().is_some_and(|at| at <= now);
+        let stale = match *self.entry.volumes.lock() {
+            Some(_) => marked || due,
+            None => runtime.any_running() && (due || self.volumes.retry_at.is_none()),
+        };
+        if !stale {
+            return;
+        }
+        self.volumes.is_refreshing = true;
+        self.volumes.retry_at = None;
+        let (deps, pod, earlier) = (self.deps.clone(), pod.clone(), self.entry.volumes.lock().clone());
+        let ips = pod.status.as_ref().and_then(|s| s.pod_ips.clone()).unwrap_or_default();
+        let ips: Vec<String> = ips.into_iter().map(|ip| ip.ip).collect();
+        self.tasks.running.spawn(interrupt::scope(self.termination.finished.clone(), async move {
+            let facts = config::facts(&*deps, &ips);
+            Done::Refreshed(
+                volume_manager::setup(&*deps, &pod, &facts, earlier.as_ref()).await.map_err(|lack| lack.message),
+            )
+        }));
+    }
+
+    /// The end of what is under way wakes the worker by itself.
+    pub(super) fn refresh_at(&self) -> Option<Timestamp> {
+        let next = self.volumes.retry_at.or_else(|| self.entry.volumes.lock().as_ref().and_then(|v| v.refresh_at));
+        next.filter(|_| !self.volumes.is_refreshing && !self.memory.busy)
+    }
+}
