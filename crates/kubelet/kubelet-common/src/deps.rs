@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 use crate::node_cache::NodeCache;
 use crate::object_cache::ObjectCache;
 
-/// Declares accessor traits, and implements each for a reference, `Box` or `Arc` of any implementor.
+/// Declares accessor traits, and implements each for an `Arc` of any implementor.
 #[macro_export]
 macro_rules! accessors {
     ($($(#[$doc:meta])* pub trait $name:ident { fn $method:ident(&self) -> $output:ty; })+) => {$(
@@ -27,19 +27,6 @@ macro_rules! accessors {
         }
 
         impl<T: $name> $name for std::sync::Arc<T> {
-            fn $method(&self) -> $output {
-                T::$method(self)
-            }
-        }
-
-        // Released methods took `&Context`, to which `&&Context` and `&Box<Context>` coerce.
-        impl<T: $name> $name for &T {
-            fn $method(&self) -> $output {
-                T::$method(self)
-            }
-        }
-
-        impl<T: $name> $name for Box<T> {
             fn $method(&self) -> $output {
                 T::$method(self)
             }

@@ -2,7 +2,6 @@
 //!
 //! Of the kubelet crates, it may depend on `kubelet-config`. See `docs/design/node.md`.
 
-#[doc(hidden)]
 pub mod blocking;
 pub mod checkpoint;
 pub mod deps;

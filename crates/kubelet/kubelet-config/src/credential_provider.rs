@@ -139,11 +139,6 @@ pub fn read(flags: &Flags) -> anyhow::Result<Vec<Provider>> {
 }
 
 impl Provider {
-    /// None if it fails: the image may be public.
-    pub async fn credentials(&self, image: &str) -> Vec<AuthConfig> {
-        self.credentials_for(image, None).await
-    }
-
     /// Returns the provider's `tokenAttributes`, if it has them and matches the image.
     pub fn token_attributes(&self, image: &str) -> Option<&TokenAttributes> {
         self.token_attributes.as_ref().filter(|_| self.matches(image))
@@ -153,8 +148,9 @@ impl Provider {
         self.match_images.iter().any(|pattern| keyring::is_for(pattern, image))
     }
 
-    /// Like [`Provider::credentials`], on behalf of a pod. Responses are never shared between ServiceAccounts.
-    pub async fn credentials_for(&self, image: &str, workload: Option<&Workload>) -> Vec<AuthConfig> {
+    /// Returns the credentials for an image, or none if the provider fails, since the image may be public.
+    /// Responses are never shared between ServiceAccounts.
+    pub async fn credentials(&self, image: &str, workload: Option<&Workload>) -> Vec<AuthConfig> {
         let needs_workload = self.token_attributes.as_ref().is_some_and(|token| token.require_service_account);
         if !self.matches(image) || (needs_workload && workload.is_none()) {
             return Vec::new();
@@ -233,10 +229,10 @@ mod tests {
             let mut passwords = String::new();
             for (uid, token) in [("a", "1"), ("a", "2"), ("b", "3")] {
                 let pod = Workload { service_account_uid: uid.into(), token: token.into(), annotations: [].into() };
-                passwords += &provider.credentials_for("a.io/x", Some(&pod)).await[0].password;
+                passwords += &provider.credentials("a.io/x", Some(&pod)).await[0].password;
             }
             assert_eq!(passwords, expected);
-            assert!(provider.credentials("a.io/x").await.is_empty());
+            assert!(provider.credentials("a.io/x", None).await.is_empty());
         }
     }
 
@@ -248,9 +244,9 @@ mod tests {
         "matchImages": ["*.example"], "defaultCacheDuration": "1h0m0s", "apiVersion": "v"});
         let provider: Provider = serde_json::from_value(provider).expect("valid");
         for image in ["a.example/x:1", "a.example/y", "b.example/x"] {
-            assert_eq!(provider.credentials(image).await[0].password, "p");
+            assert_eq!(provider.credentials(image, None).await[0].password, "p");
         }
-        assert!(provider.credentials("nginx").await.is_empty());
+        assert!(provider.credentials("nginx", None).await.is_empty());
         let asked = std::fs::read_to_string(asked.path()).expect("written");
         assert!(asked.lines().count() == 2 && asked.contains(r#""a.example/x""#), "{asked}");
     }

@@ -1,6 +1,7 @@
 //! The `KubeletConfiguration` fields of the `MemoryQoS` feature gate.
 //!
-//! They are kept apart from [`crate::fields::KubeletConfiguration`], to which no field can be added compatibly.
+//! They are kept apart from [`crate::fields::KubeletConfiguration`], because their validation depends on
+//! the gate, and `/configz` shows them only while the kubelet manages the cgroup files.
 
 use anyhow::{bail, ensure};
 use podsync::memory_qos::Policy;

@@ -41,6 +41,7 @@ pub struct Settings {
     pub log_max_bytes: u64,
     pub eviction: Thresholds,
     pub shutdown: Vec<Period>,
+    pub memory_qos: Policy,
 }
 
 impl Settings {
@@ -49,16 +50,12 @@ impl Settings {
         self.config.feature_gates.get(gate.name()) == Some(&true)
     }
 
-    pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
-        Ok(Self::load_with_memory_qos(flags)?.0)
-    }
-
-    /// Like [`Settings::load`], and also returns the policy that the `MemoryQoS` fields select.
+    /// Reads and validates the configuration files and flags.
     ///
     /// # Errors
     /// Fails if the configuration is invalid, or forbids the swap that the host has.
-    pub fn load_with_memory_qos(flags: &Flags) -> anyhow::Result<(Settings, Policy)> {
-        let (settings, memory_qos) = Self::with_memory_qos(layers::read(flags)?, flags)?;
+    pub fn load(flags: &Flags) -> anyhow::Result<Settings> {
+        let settings = Self::new(layers::read(flags)?, flags)?;
         if settings.config.fail_swap_on {
             let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
             ensure!(
@@ -66,7 +63,7 @@ impl Settings {
                 "running with swap on is not supported, please disable swap or set failSwapOn to false"
             );
         }
-        Ok((Settings { credential_providers: credential_provider::read(flags)?, ..settings }, memory_qos))
+        Ok(Settings { credential_providers: credential_provider::read(flags)?, ..settings })
     }
 
     /// Validates a `KubeletConfiguration` with the kubelet's flags, and returns the fields that would be ignored.
@@ -74,16 +71,10 @@ impl Settings {
     /// # Errors
     /// Fails as [`Settings::load`] would, except for the host's swap and credential providers.
     pub fn check(document: &serde_json::Value, flags: &Flags) -> anyhow::Result<Vec<String>> {
-        Ok(Self::with_memory_qos(layers::read_document(document, flags)?, flags)?.0.idle)
+        Ok(Self::new(layers::read_document(document, flags)?, flags)?.idle)
     }
 
-    fn with_memory_qos(merged: Merged, flags: &Flags) -> anyhow::Result<(Settings, Policy)> {
-        let mut settings = Self::new((merged.config, merged.idle), flags)?;
-        let policy = memory_qos::parse(&merged.memory_qos, settings.is_on(Gate::MemoryQoS), &mut settings.idle)?;
-        Ok((settings, policy))
-    }
-
-    fn new((mut config, mut idle): (KubeletConfiguration, Vec<String>), flags: &Flags) -> anyhow::Result<Settings> {
+    fn new(Merged { mut config, memory_qos, mut idle }: Merged, flags: &Flags) -> anyhow::Result<Settings> {
         idle.extend(remove_containerfs_thresholds(&mut config));
         let defaults = Features::of(flags.emulated_version());
         for gate in Gate::all().filter(|gate| defaults.is_on(*gate)) {
@@ -120,6 +111,7 @@ impl Settings {
             "containerLogMaxSize: {:?} must be a positive quantity such as 10Mi",
             config.container_log_max_size
         );
+        let is_memory_qos_on = config.feature_gates.get(Gate::MemoryQoS.name()) == Some(&true);
         Ok(Settings {
             node_name: node_name(flags.hostname_override.as_deref())?,
             node_ips,
@@ -127,7 +119,6 @@ impl Settings {
             bootstrap_kubeconfig: flags.bootstrap_kubeconfig.clone(),
             has_cloud: flags.cloud_provider == "external",
             credential_providers: Vec::new(),
-            idle,
             root_dir: std::path::absolute(&flags.root_dir)?,
             kubeconfig: flags.kubeconfig.clone(),
             node_labels: parse_labels(&flags.node_labels)?,
@@ -140,6 +131,8 @@ impl Settings {
                 &config.shutdown_grace_period_by_pod_priority,
             )
             .map_err(|why| anyhow!(why))?,
+            memory_qos: memory_qos::parse(&memory_qos, is_memory_qos_on, &mut idle)?,
+            idle,
             config,
         })
     }

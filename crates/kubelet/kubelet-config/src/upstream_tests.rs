@@ -3,7 +3,6 @@
 use clap::Parser as _;
 use clap::error::ErrorKind;
 use features::Gate;
-use podsync::memory_qos::Policy;
 use serde_json::json;
 
 use crate::fields::{API_VERSION, KIND};
@@ -100,15 +99,11 @@ topologyManagerScope: container
 ";
 
 fn load(fields: &str, flags: &str) -> Result<Settings, String> {
-    Ok(load_with_memory_qos(fields, flags)?.0)
-}
-
-fn load_with_memory_qos(fields: &str, flags: &str) -> Result<(Settings, Policy), String> {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&file, format!("\u{feff}apiVersion: {API_VERSION}\r\nkind: {KIND}\r\n{fields}")).expect("writable");
     let line = format!("kubelet --fail-swap-on=false --config={} {flags}", file.path().display());
     let flags = Flags::try_parse_from(line.split_whitespace()).map_err(|error| error.to_string())?;
-    Settings::load_with_memory_qos(&flags).map_err(|error| format!("{error:#}"))
+    Settings::load(&flags).map_err(|error| format!("{error:#}"))
 }
 
 #[test]
@@ -247,7 +242,7 @@ fn the_emulated_version_sets_gate_defaults_that_files_and_flags_override() {
 #[test]
 fn memory_qos_enforces_only_what_is_configured() {
     let policy = |fields, flags| {
-        let (_, policy) = load_with_memory_qos(fields, flags).expect("valid");
+        let policy = load(fields, flags).expect("valid").memory_qos;
         (policy.reserves, policy.throttling_factor)
     };
     let both = "memoryReservationPolicy: TieredReservation\nmemoryThrottlingFactor: 0.5";

@@ -128,15 +128,6 @@ pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
     checkpoint::remove::<CpuAssignments>(pod_dir, NAME)
 }
 
-/// Assigns exclusive CPUs without aligning them with other resources.
-pub async fn allocate(deps: &dyn CpuManagerDeps, pod: &Pod) -> Result<(), String> {
-    let Some(mut transaction) = Transaction::begin(deps, pod).await else { return Ok(()) };
-    numa::steps(pod).into_iter().try_for_each(|step| transaction.take(step, 0))?;
-    transaction.commit(&deps.settings().pod_dir(spec::uid(pod)))?;
-    confine(deps).await;
-    Ok(())
-}
-
 /// The number of exclusive CPUs of a container in a Guaranteed pod.
 pub(crate) fn count(container: &Container) -> usize {
     cpus::whole(container).unwrap_or(0)

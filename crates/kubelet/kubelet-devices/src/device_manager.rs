@@ -90,15 +90,6 @@ pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
     checkpoint::remove::<Grants>(pod_dir, NAME)
 }
 
-/// All that the pod asks for, or nothing. Resources that no plugin has ever offered are only numbers.
-pub async fn allocate(deps: &dyn DeviceManagerDeps, pod: &Pod) -> Result<(), String> {
-    let Some(mut transaction) = Transaction::begin(deps, pod).await else { return Ok(()) };
-    for step in numa::steps(pod) {
-        transaction.take(step, 0).await?;
-    }
-    transaction.commit(&deps.settings().pod_dir(spec::uid(pod)))
-}
-
 /// The devices of one resource that a pod can use.
 #[derive(Default)]
 struct Stock {

@@ -24,25 +24,6 @@ pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
     deps.pressure().lock().look(&deps.settings().eviction, &levels, transition, Timestamp::now())
 }
 
-/// What of a pod takes up that which runs out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contents {
-    All,
-    /// With the logs.
-    Volumes,
-    /// Those of containers, and of images.
-    Layers,
-}
-
-/// Where images have a disk of their own, only what is on the full one helps by going.
-pub async fn contents(settings: &Settings, cri: &cri::Client, signal: Signal) -> Contents {
-    match Consumers::find(settings, cri, signal).await {
-        Consumers { volumes: false, .. } => Contents::Layers,
-        Consumers { layers: false, .. } => Contents::Volumes,
-        _ => Contents::All,
-    }
-}
-
 /// The kinds of data on the filesystem that an eviction signal measures (KEP-4191).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Consumers {

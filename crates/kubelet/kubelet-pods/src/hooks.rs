@@ -152,7 +152,7 @@ mod tests {
             let target = http::Target::of(&Container::default(), &action, "127.0.0.1").expect("a target");
             let asking = http::RequestOptions {
                 action: &action,
-                user_agent: http::HOOK_AGENT,
+                user_agent: "kube-lifecycle/1.36",
                 timeout: Duration::from_secs(30),
             };
             assert_eq!(http_get(&target, &asking).await.ok(), expected, "{scheme} {answer:?}");

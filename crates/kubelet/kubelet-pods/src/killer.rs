@@ -12,13 +12,13 @@ use kubelet_common::deps::HasSettings;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::disk_reserve;
 use podsync::Kill;
-use podsync::plan::Part;
+use podsync::Part;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock;
 use crate::hooks::{self, HookDeps};
-use crate::lifecycle::{LifecycleStore, Step, Stop};
+use crate::lifecycle_checkpoint::{LifecycleStore, Step, Stop};
 
 dependencies! {
     /// Dependencies of container termination.
@@ -74,12 +74,8 @@ impl GracePeriod {
     }
 }
 
-pub async fn run(deps: &dyn KillerDeps, pod: &Pod, kill: &Kill, pod_ip: Option<&str>) -> cri::Result<()> {
-    run_within(deps, pod, kill, pod_ip, &GracePeriod::start(kill.grace_seconds), &LifecycleStore::default()).await
-}
-
-/// Like [`run`], with a grace period that the caller can shorten. Continues from the step in `lifecycle`.
-pub(crate) async fn run_within(
+/// Runs the preStop hook and stops the container, continuing from the step in `lifecycle`. The caller can shorten `grace`.
+pub(crate) async fn run(
     deps: &dyn KillerDeps,
     pod: &Pod,
     kill: &Kill,

@@ -10,7 +10,7 @@ pub mod entry;
 pub mod hooks;
 pub mod housekeeping;
 pub mod killer;
-mod lifecycle;
+mod lifecycle_checkpoint;
 pub mod log_rotation;
 pub mod manager;
 pub mod memory_qos;

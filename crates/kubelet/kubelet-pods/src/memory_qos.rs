@@ -29,8 +29,8 @@ fn marker(settings: &Settings) -> PathBuf {
 ///
 /// # Errors
 /// Fails if the marker cannot be created.
-pub fn configure(cgroups: Cgroups, settings: &Settings, policy: Policy, allocatable: i64) -> anyhow::Result<Cgroups> {
-    let marker = marker(settings);
+pub fn configure(cgroups: Cgroups, settings: &Settings, allocatable: i64) -> anyhow::Result<Cgroups> {
+    let (marker, policy) = (marker(settings), settings.memory_qos);
     if policy == Policy::default() && !marker.exists() {
         return Ok(cgroups);
     }

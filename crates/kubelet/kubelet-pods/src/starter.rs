@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 
 use crate::container::config::{self, ContainerDeps};
 use crate::killer::{self, GracePeriod, KillerDeps};
-use crate::lifecycle::LifecycleStore;
+use crate::lifecycle_checkpoint::LifecycleStore;
 use crate::manager::Pods;
 use crate::{clock, hooks, sandbox_gate};
 
@@ -88,21 +88,11 @@ pub struct Starter {
 }
 
 impl Starter {
-    pub async fn run(self) {
-        let obsolete = self.cancel.clone();
-        self.run_until(obsolete, Arc::default(), None).await;
-    }
-
-    /// Like [`Starter::run`], but gives up image pulls, volume waits and further steps once `obsolete` is cancelled.
+    /// Runs the job. Gives up image pulls, volume waits and further steps once `obsolete` is cancelled.
     /// `obsolete` must be a child token of `cancel`, which also terminates postStart hooks. No sandbox is created
     /// while one of `pods` has a stale one.
-    pub(crate) async fn run_until(
-        self,
-        obsolete: CancellationToken,
-        lifecycle: Arc<LifecycleStore>,
-        pods: Option<Arc<Pods>>,
-    ) {
-        interrupt::scope(obsolete, self.run_steps(&lifecycle, pods.as_deref())).await;
+    pub(crate) async fn run(self, obsolete: CancellationToken, lifecycle: Arc<LifecycleStore>, pods: Arc<Pods>) {
+        interrupt::scope(obsolete, self.run_steps(&lifecycle, &pods)).await;
     }
 
     /// Runs the postStart hook of a running container again, in place of the job.
@@ -149,12 +139,12 @@ impl Starter {
             name: name.clone(),
             message: "FailedPostStartHook".into(),
             grace_seconds: spec::grace_period(pod),
-            part: podsync::plan::Part::Whole,
+            part: podsync::Part::Whole,
         };
         // The worker completes a stop that it has begun, or that fails here.
         if !lifecycle.get().stops.contains_key(id) {
             let grace = GracePeriod::start(kill.grace_seconds);
-            let _ = Box::pin(killer::run_within(deps, pod, &kill, ip, &grace, lifecycle)).await;
+            let _ = Box::pin(killer::run(deps, pod, &kill, ip, &grace, lifecycle)).await;
         }
         Err(Reason::new("PostStartHookError", message))
     }
@@ -185,7 +175,7 @@ impl Starter {
         }
     }
 
-    async fn run_steps(&self, lifecycle: &LifecycleStore, pods: Option<&Pods>) {
+    async fn run_steps(&self, lifecycle: &LifecycleStore, pods: &Pods) {
         let is_new_writer = self.job.create_sandbox.is_some() && is_stateful(&self.pod);
         if is_new_writer && interruptible(self.await_predecessor()).await.is_err() {
             return;
@@ -230,7 +220,7 @@ impl Starter {
         &self,
         mut volumes: Volumes,
         lifecycle: &LifecycleStore,
-        pods: Option<&Pods>,
+        pods: &Pods,
     ) -> Result<usize, (&'static str, String)> {
         Box::pin(allocation::prepare(&*self.deps, &self.pod, self.job.create_sandbox.is_some())).await?;
         self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
@@ -243,7 +233,7 @@ impl Starter {
                 self.check_network().await.map_err(|why| ("NetworkNotReady", why))?;
                 sandbox::check_hostname(self.deps.settings(), &self.pod).map_err(failed)?;
                 let handler = self.runtime_handler().await.map_err(failed)?;
-                if let Some((api, pods)) = self.deps.api().zip(pods) {
+                if let Some(api) = self.deps.api() {
                     let node = &self.deps.settings().node_name;
                     let checked = interruptible(sandbox_gate::check(api, self.deps.cri(), node, pods, &self.pod)).await;
                     checked.and_then(|outcome| outcome).map_err(failed)?;

@@ -15,7 +15,6 @@ const LOCAL_PLUGINS: [&str; 5] = ["flannel", "cilium-cni", "aws-cni", "weave-net
 
 /// Where a CNI plugin records its address allocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[non_exhaustive]
 pub enum Ipam {
     /// Outside the API, so a restore leaves them alone.
     Local,

@@ -190,13 +190,8 @@ fn containers(running: &[Running]) -> impl Iterator<Item = (&Running, &Sample)> 
     running.iter().flat_map(|pod| pod.containers.iter().map(move |sample| (pod, sample)))
 }
 
-/// A page of the runtime's statistics: `summary` as JSON, or `resource` or `cadvisor` in the Prometheus text format.
-pub async fn usage(deps: &Arc<dyn StatsDeps>, pods: &Pods, name: &str, query: &str) -> Response<Body> {
-    usage_for(&HeaderMap::new(), deps, pods, name, query).await
-}
-
-/// [`usage`], in the format that the request's headers choose.
-pub(crate) async fn usage_for(
+/// Serves container statistics: `summary` as JSON, or the `resource` or `cadvisor` metrics in the negotiated format.
+pub(crate) async fn usage(
     headers: &HeaderMap,
     deps: &Arc<dyn StatsDeps>,
     pods: &Pods,
@@ -344,13 +339,8 @@ fn quoted(value: &str) -> String {
     format!("\"{}\"", daemon::metrics::escaped(value))
 }
 
-/// `/metrics` in the Prometheus text format: the daemon's registry, and its pods, certificates and volumes.
-pub async fn own(deps: &Arc<dyn StatsDeps>, pods: &Pods, health: &Health) -> Response<Body> {
-    own_for(&HeaderMap::new(), deps, pods, health).await
-}
-
-/// [`own`], in the format that the request's headers choose.
-pub(crate) async fn own_for(
+/// Serves `/metrics`: the daemon's registry, and metrics of its pods, certificates and volumes.
+pub(crate) async fn own(
     headers: &HeaderMap,
     deps: &Arc<dyn StatsDeps>,
     pods: &Pods,
@@ -398,13 +388,8 @@ pub(crate) async fn own_for(
     Page(own.0 + &health.metrics().encode()).respond(headers)
 }
 
-/// `/metrics/probes` in the Prometheus text format.
-pub fn probes(pods: &Pods) -> Response<Body> {
-    probes_for(&HeaderMap::new(), pods)
-}
-
-/// [`probes`], in the format that the request's headers choose.
-pub(crate) fn probes_for(headers: &HeaderMap, pods: &Pods) -> Response<Body> {
+/// Serves `/metrics/probes`.
+pub(crate) fn probes(headers: &HeaderMap, pods: &Pods) -> Response<Body> {
     let (mut page, mut samples) = (Page::default(), Vec::new());
     for entry in pods.all() {
         let (pod, uid) = (entry.desired().pod, &entry.uid);

@@ -50,16 +50,17 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(deps: Arc<dyn StatsDeps>, pods: Arc<Pods>, health: Health, authenticator: Authenticator) -> Server {
+    /// With `tracing`, the server records a span for each authorized request, continuing the caller's trace.
+    pub fn new(
+        deps: Arc<dyn StatsDeps>,
+        pods: Arc<Pods>,
+        health: Health,
+        authenticator: Authenticator,
+        tracing: Option<Provider>,
+    ) -> Server {
         let z_pages = Health::new();
         daemon::z_pages::register(&z_pages, "kubelet", Flags::command);
-        Server { deps, pods, health, z_pages, authenticator, tracing: None, preauth: Budget::new() }
-    }
-
-    /// Records a span for each authorized request, continuing the caller's trace.
-    #[must_use]
-    pub fn traced(self, tracing: Option<Provider>) -> Server {
-        Server { tracing, ..self }
+        Server { deps, pods, health, z_pages, authenticator, tracing, preauth: Budget::new() }
     }
 
     pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
@@ -188,12 +189,12 @@ impl Server {
             }
             ["stats", name @ "summary"] | ["metrics", name @ ("resource" | "cadvisor")] if read => {
                 let query = request.uri().query().unwrap_or_default();
-                Box::pin(metrics::usage_for(request.headers(), &self.deps, &self.pods, name, query)).await
+                Box::pin(metrics::usage(request.headers(), &self.deps, &self.pods, name, query)).await
             }
             ["metrics"] if read => {
-                Box::pin(metrics::own_for(request.headers(), &self.deps, &self.pods, &self.health)).await
+                Box::pin(metrics::own(request.headers(), &self.deps, &self.pods, &self.health)).await
             }
-            ["metrics", "probes"] if read => metrics::probes_for(request.headers(), &self.pods),
+            ["metrics", "probes"] if read => metrics::probes(request.headers(), &self.pods),
             ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] | ["flagz" | "statusz"] if read => {
                 let pages = if matches!(parts[0], "flagz" | "statusz") { &self.z_pages } else { &self.health };
                 let answer = pages.respond(&path, request.uri().query().unwrap_or_default());

@@ -45,18 +45,9 @@ pub(crate) fn current_set(dir: &Path) -> PathBuf {
     dir.join(DATA)
 }
 
-/// True when something had to be written.
-pub fn write(dir: &Path, files: &Files, fs_group: Option<i64>) -> io::Result<bool> {
-    write_with_mounts(dir, files, fs_group, &[])
-}
-
-/// Like [`write`], for a volume in which containers mount other volumes at the relative paths `points`.
-pub(crate) fn write_with_mounts(
-    dir: &Path,
-    files: &Files,
-    fs_group: Option<i64>,
-    points: &[String],
-) -> io::Result<bool> {
+/// Updates the files of a volume, and returns whether any changed. `points` are the relative paths in it at which
+/// containers mount other volumes.
+pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[String]) -> io::Result<bool> {
     let files = &files.iter().map(|(path, file)| Ok((cleaned(path)?, file.clone()))).collect::<io::Result<Files>>()?;
     std::fs::create_dir_all(dir)?;
     let points = points.iter().map(|point| cleaned(point).map(PathBuf::from)).collect::<io::Result<BTreeSet<_>>>()?;
@@ -307,10 +298,10 @@ pub(crate) mod tests {
     fn publishes_updates_and_forgets() {
         let temp = tempfile::tempdir().expect("a temporary directory");
         let dir = temp.path().join("v");
-        assert!(write(&dir, &files(&[("a", "1"), ("d/b", "2")]), None).expect("written"));
+        assert!(write(&dir, &files(&[("a", "1"), ("d/b", "2")]), None, &[]).expect("written"));
         assert_eq!(std::fs::read_to_string(dir.join("d/b")).expect("there"), "2");
-        assert!(!write(&dir, &files(&[("a", "1"), ("d/b", "2")]), None).expect("unchanged"));
-        assert!(write(&dir, &files(&[("a", "3"), ("c", "4")]), None).expect("written"));
+        assert!(!write(&dir, &files(&[("a", "1"), ("d/b", "2")]), None, &[]).expect("unchanged"));
+        assert!(write(&dir, &files(&[("a", "3"), ("c", "4")]), None, &[]).expect("written"));
         assert_eq!(std::fs::read_to_string(dir.join("a")).expect("there"), "3");
         let left = names(&dir);
         assert_eq!(left.len(), 4, "..data, one set, a and c: {left:?}");
@@ -323,7 +314,7 @@ pub(crate) mod tests {
         let check = |fs_group: Option<i64>, expected: [u32; 4]| {
             let dir = temp.path().join(format!("{fs_group:?}"));
             let file = File { data: Vec::new(), mode: 0o400, uid: None };
-            write(&dir, &[("d/f".to_owned(), file)].into(), fs_group).expect("written");
+            write(&dir, &[("d/f".to_owned(), file)].into(), fs_group, &[]).expect("written");
             let found = ["", "..data", "d", "d/f"]
                 .map(|path| std::fs::metadata(dir.join(path)).expect("there").permissions().mode() & 0o7777);
             assert_eq!(found, expected, "{fs_group:?}");
@@ -336,7 +327,7 @@ pub(crate) mod tests {
     fn refuses_to_leave_the_volume() {
         let temp = tempfile::tempdir().expect("a temporary directory");
         for path in ["../x", "/etc/passwd", "a/../../x", "..data", "./..data", ".", ""] {
-            assert!(write(temp.path(), &files(&[(path, "x")]), None).is_err(), "{path:?}");
+            assert!(write(temp.path(), &files(&[(path, "x")]), None, &[]).is_err(), "{path:?}");
         }
     }
 
@@ -344,15 +335,15 @@ pub(crate) mod tests {
     fn a_path_may_begin_with_a_dot_and_a_mount_point_outlasts_an_update() {
         let temp = tempfile::tempdir().expect("a temporary directory");
         make_mount_point(temp.path(), "tls").expect("made");
-        write(temp.path(), &files(&[("./a", "1")]), None).expect("written");
+        write(temp.path(), &files(&[("./a", "1")]), None, &[]).expect("written");
         assert!(temp.path().join("a").is_file() && temp.path().join("tls").is_dir());
     }
 
     #[test]
     fn a_file_that_a_container_has_leased_is_replaced_not_waited_for() {
         let (dir, same) = (tempfile::tempdir().expect("a temporary directory"), files(&[("a", "1")]));
-        write(dir.path(), &same, None).expect("written");
+        write(dir.path(), &same, None, &[]).expect("written");
         let _held = crate::file_lease::leased(&dir.path().join("a"));
-        assert!(write(dir.path(), &same, None).expect("written"));
+        assert!(write(dir.path(), &same, None, &[]).expect("written"));
     }
 }

@@ -102,8 +102,7 @@ impl Fixture {
             published: &atomic_writer::current_set(self.dir.path()),
         };
         let (objects, facts) = (ObjectCache::new(None), DownwardValues::default());
-        let payload =
-            projection::payload_with(&objects, &self.tokens, &pod, "v", &volume, &facts, Some(&setup)).await?;
+        let payload = projection::payload(&objects, &self.tokens, &pod, "v", &volume, &facts, Some(&setup)).await?;
         atomic_writer::write(self.dir.path(), &payload.files, None).expect("writable");
         Ok(payload.files.into_iter().map(|(path, file)| (path, String::from_utf8(file.data).expect("text"))).collect())
     }

@@ -55,13 +55,9 @@ pub struct EmptyDirOptions {
     pub memory_bytes: Option<i64>,
 }
 
-/// Made once in the life of its pod: mode and owner are the containers' to change from then on. `meta` remembers that.
-pub fn empty_dir(source: &EmptyDirVolumeSource, path: &Path, meta: &Path, fresh: &EmptyDirOptions) -> Result<()> {
-    empty_dir_with_mode(source, path, meta, fresh, None)
-}
-
-/// Like [`empty_dir`]. `mode` replaces 0777, and `fsGroup` adds its permissions to it.
-pub(crate) fn empty_dir_with_mode(
+/// Creates an emptyDir once per pod, because containers may change its mode and owner afterwards. A marker in `meta`
+/// records the creation. `mode` replaces 0777, and `fsGroup` adds its permissions to it.
+pub(crate) fn empty_dir(
     source: &EmptyDirVolumeSource,
     path: &Path,
     meta: &Path,
@@ -157,7 +153,7 @@ mod tests {
         let (path, meta) = (dir.path().join("volume"), dir.path().join("meta"));
         let setup = || {
             let fresh = EmptyDirOptions { fs_group: None, memory_bytes: None };
-            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh).expect("set up");
+            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh, None).expect("set up");
             std::fs::metadata(&path).expect("there").permissions().mode() & 0o7777
         };
         assert_eq!(setup(), 0o777);
@@ -206,7 +202,7 @@ mod tests {
             // A kubelet that restarts with the gate off changes nothing.
             for mode in [Some(mode), None] {
                 let fresh = EmptyDirOptions { fs_group, memory_bytes: None };
-                empty_dir_with_mode(&EmptyDirVolumeSource::default(), &path, &meta, &fresh, mode).expect("set up");
+                empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh, mode).expect("set up");
                 assert_eq!(path.metadata().expect("there").permissions().mode() & 0o7777, expected);
             }
         }

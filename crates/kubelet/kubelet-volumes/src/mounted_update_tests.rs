@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::PathBuf;
 
 use crate::atomic_writer::tests::{files, names};
-use crate::atomic_writer::{Files, write_with_mounts};
+use crate::atomic_writer::{Files, write};
 use crate::mount_table::Scratch;
 
 fn text(path: PathBuf) -> String {
@@ -19,7 +19,7 @@ async fn as_root_a_sub_path_keeps_its_files_until_it_is_mounted_again() {
         if in_memory {
             crate::directory::tmpfs(&dir, None).expect("the test runs as root");
         }
-        let update = |data| write_with_mounts(&dir, &files(&[("d/a", data)]), None, &points).expect("written");
+        let update = |data| write(&dir, &files(&[("d/a", data)]), None, &points).expect("written");
         let sets = || names(&dir).iter().filter(|name| name.starts_with("..2")).count();
         update("1");
         let part = crate::sub_path::bind(&dir, "d", parts.join("0")).await.expect("mounted");
@@ -42,15 +42,15 @@ fn as_root_a_file_mounted_over_a_published_file_survives_updates() {
     for first in [&points[..], &[]] {
         let scratch = Scratch::new();
         let (dir, all) = (scratch.dir("v"), |data| files(&[("a", data), ("d/b", data), ("d/c", data)]));
-        write_with_mounts(&dir, &all("1"), None, first).expect("written");
+        write(&dir, &all("1"), None, first).expect("written");
         let script = "printf x >../x; mount --bind ../x a; mount --bind ../x d/b; echo; cat - a d/b d/c";
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-ec", script]).current_dir(&dir);
         let mut container = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started");
         container.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the test runs as root");
-        write_with_mounts(&dir, &Files::new(), None, &points).expect("written");
+        write(&dir, &Files::new(), None, &points).expect("written");
         assert_eq!((text(dir.join("a")), names(&dir.join("d"))), (String::new(), vec!["b".to_owned()]));
-        write_with_mounts(&dir, &all("2"), None, &points).expect("written");
+        write(&dir, &all("2"), None, &points).expect("written");
         assert_eq!(container.wait_with_output().expect("exited").stdout, b"xx2");
         assert_eq!(["a", "d/b", "d/c"].map(|path| text(dir.join(path))), ["2"; 3]);
     }
@@ -61,10 +61,10 @@ async fn as_root_an_update_leaves_a_propagated_mount_alone() {
     let scratch = Scratch::new();
     let (dir, other, points) = (scratch.dir("v"), scratch.dir("other"), ["a".to_owned()]);
     std::fs::write(other.join("data"), "kept").expect("writable");
-    write_with_mounts(&dir, &files(&[("a", "1"), ("d/b", "1")]), None, &points).expect("written");
+    write(&dir, &files(&[("a", "1"), ("d/b", "1")]), None, &points).expect("written");
     for (sub, point) in [("data", "a"), (".", "d/nested")] {
         crate::sub_path::bind(&other, sub, dir.join(point)).await.expect("the test runs as root");
     }
-    write_with_mounts(&dir, &files(&[("a", "2")]), None, &points).expect("written");
+    write(&dir, &files(&[("a", "2")]), None, &points).expect("written");
     assert_eq!(text(other.join("data")), "kept");
 }

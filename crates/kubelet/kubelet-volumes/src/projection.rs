@@ -60,19 +60,8 @@ pub fn of(volume: &Volume) -> Option<Projection> {
     Some(Projection { plugin: "projected", sources, default_mode: mode(s.default_mode), in_memory: true })
 }
 
-/// Computes the files of a volume. Fails for `clusterTrustBundle` and `podCertificate` sources.
-pub async fn payload(
-    objects: &ObjectCache,
-    tokens: &Tokens,
-    pod: &Pod,
-    volume: &str,
-    projection: &Projection,
-    facts: &DownwardValues,
-) -> Result<Payload> {
-    payload_with(objects, tokens, pod, volume, projection, facts, None).await
-}
-
-pub(crate) async fn payload_with(
+/// Computes the files of a volume. Without `certificates`, `clusterTrustBundle` and `podCertificate` sources fail.
+pub(crate) async fn payload(
     objects: &ObjectCache,
     tokens: &Tokens,
     pod: &Pod,

@@ -384,14 +384,6 @@ pub async fn reclaim(deps: &dyn CsiDeps) {
     Box::pin(Reclaimer { settings, client, events }.run(deps.node())).await;
 }
 
-/// Does one round of [`reclaim`], without recording Events.
-pub async fn sweep(settings: &Settings, api: Option<&kube::Client>) {
-    let Some(client) = api else { return };
-    if let Err(error) = Box::pin(Reclaimer { settings, client, events: &Events::new(None) }.run_once()).await {
-        tracing::warn!(error, "failed to reclaim local volumes");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -190,7 +190,7 @@ async fn one(
         let is_on = deps.settings().is_on(Gate::EmptyDirVolumeMode);
         let mode = if is_on { podsync::newer_fields::empty_dir_mode(pod, &volume.name)? } else { None };
         let options = directory::EmptyDirOptions { fs_group, memory_bytes };
-        directory::empty_dir_with_mode(source, &path, &meta, &options, mode)?;
+        directory::empty_dir(source, &path, &meta, &options, mode)?;
         return Ok(((path, false), None));
     }
     if let Some(source) = &volume.host_path {
@@ -218,12 +218,12 @@ async fn one(
         published: &atomic_writer::current_set(&path),
     };
     let payload =
-        projection::payload_with(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts, Some(&setup));
+        projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts, Some(&setup));
     let payload = interruptible(payload).await??;
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
     }
-    atomic_writer::write_with_mounts(&path, &payload.files, fs_group, &nested(pod, &volume.name, false))
+    atomic_writer::write(&path, &payload.files, fs_group, &nested(pod, &volume.name, false))
         .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
     // A part that is mounted by itself is of one set anyway.
     for point in nested(pod, &volume.name, true) {
@@ -325,7 +325,7 @@ mod tests {
         let path = place(dir.path(), "configmap", &files);
         std::fs::create_dir_all(&path).expect("writable");
         assert_eq!(standing(&files, dir.path()), None, "a directory, but nothing in it");
-        atomic_writer::write(&path, &atomic_writer::Files::new(), None).expect("written");
+        atomic_writer::write(&path, &atomic_writer::Files::new(), None, &[]).expect("written");
         assert_eq!(standing(&files, dir.path()), Some((path, true)), "without a memory of it");
     }
 

@@ -31,7 +31,6 @@ use kubelet_server::auth::Authenticator;
 use kubelet_server::{pod_resources, pods_api, server, tls};
 use kubelet_volumes::token::Tokens;
 use kubelet_volumes::{directory, propagation};
-use podsync::memory_qos::Policy;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::task::TaskTracker;
 
@@ -58,20 +57,11 @@ fn start_tracing(settings: &Settings) -> anyhow::Result<Option<traces::Provider>
     Ok(Some(provider))
 }
 
-/// Everything that can fail does so here, before anything runs.
-pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
-    build_with_memory_qos(settings, Policy::default(), token).await
-}
-
-/// Like [`build`], with the policy from [`Settings::load_with_memory_qos`].
+/// Builds every part of the kubelet. All startup steps that can fail run here, before any task starts.
 ///
 /// # Errors
 /// Fails if the node's directories, sockets or credentials cannot be set up.
-pub async fn build_with_memory_qos(
-    settings: Settings,
-    policy: Policy,
-    token: &CancellationToken,
-) -> anyhow::Result<App> {
+pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
         directory::seclude(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
@@ -93,7 +83,7 @@ pub async fn build_with_memory_qos(
     let milli = |name: &str| bound.get(name).map_or(0, podsync::quantity::milli);
     let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
     let allocatable_memory = machine.allocatable.get("memory").map_or(0, podsync::quantity::value);
-    let cgroups = memory_qos::configure(cgroups, &settings, policy, allocatable_memory)?;
+    let cgroups = memory_qos::configure(cgroups, &settings, allocatable_memory)?;
     let api = bootstrap::connect(&settings).await?;
     let recorder = api.clone().map(|api| Recorder::new(api, "kubelet", Some(&settings.node_name)));
     let events = Events::new(recorder);
@@ -110,7 +100,7 @@ pub async fn build_with_memory_qos(
         Informer::builder(services, watcher::Config::default()).start(token.clone())
     });
     let ctx = Arc::new(Context {
-        images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings).with_api(api.clone()),
+        images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings, api.clone()),
         tokens: Tokens::new(api.clone()),
         node: Default::default(),
         plugins,
@@ -163,8 +153,14 @@ impl App {
             tasks.spawn(token.clone().run_until_cancelled_owned(crate::firewall::run()));
         }
         let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
-        let server = server::Server::new(self.ctx.clone(), self.pods.clone(), self.health.clone(), authenticator);
-        tasks.spawn(server.traced(self.tracing.clone()).run(self.api_listener, self.tls, token.clone()));
+        let server = server::Server::new(
+            self.ctx.clone(),
+            self.pods.clone(),
+            self.health.clone(),
+            authenticator,
+            self.tracing.clone(),
+        );
+        tasks.spawn(server.run(self.api_listener, self.tls, token.clone()));
         start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
         // First: a mirror whose static pod is not known is removed.
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {

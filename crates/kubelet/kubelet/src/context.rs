@@ -11,6 +11,7 @@ use kubelet_common::deps::{
 };
 use kubelet_common::events::Events;
 use kubelet_common::keyed_mutex::KeyedMutex;
+use kubelet_common::machine::Machine;
 use kubelet_common::metrics::Metrics;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_common::object_cache::ObjectCache;
@@ -25,8 +26,6 @@ use kubelet_runtime::images::{HasImages, Images};
 use kubelet_server::stats::{HasCpuRate, Rate};
 use kubelet_volumes::token::{HasTokens, Tokens};
 use parking_lot::Mutex;
-
-pub use kubelet_common::machine::Machine;
 
 /// The state that startup creates. Layers see it only through their own dependency traits.
 pub struct Context {

@@ -4,8 +4,5 @@
 //! depend on all of them. See `docs/design/node.md`.
 
 pub mod app;
-mod compat;
 pub mod context;
 pub mod firewall;
-
-pub use compat::*;

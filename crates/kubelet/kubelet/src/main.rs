@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use kubelet_config::flags::Flags;
 use kubelet_config::settings::Settings;
 use nix::sys::stat::{Mode, umask};
-use podsync::memory_qos::Policy;
 use zeroizing_alloc::ZeroAlloc;
 
 // Secrets and tokens pass through it: docs/design/security.md.
@@ -20,10 +19,8 @@ fn main() -> ExitCode {
     // Containers of any user must get through the directories of their volumes.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let flags: Flags = daemon::empty_flags::parse_overrides();
-    let settings = Settings::load_with_memory_qos(&flags);
-    daemon::telemetry::init(
-        &settings.as_ref().map_or_else(|_| flags.log.clone(), |(settings, _)| settings.log(&flags.log)),
-    );
+    let settings = Settings::load(&flags);
+    daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
     daemon::core_dump::omit_memory();
     daemon::emulation::report(flags.emulated_version());
     match settings.and_then(run) {
@@ -35,7 +32,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run((settings, memory_qos): (Settings, Policy)) -> anyhow::Result<()> {
+fn run(settings: Settings) -> anyhow::Result<()> {
     settings.idle.iter().for_each(|field| tracing::warn!(field, "ignoring unsupported KubeletConfiguration field"));
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", settings.config.oom_score_adj.to_string()) {
         tracing::info!(%error, "failed to apply oomScoreAdj to the kubelet process");
@@ -44,7 +41,7 @@ fn run((settings, memory_qos): (Settings, Policy)) -> anyhow::Result<()> {
     let ran = runtime.block_on(async {
         let token = daemon::shutdown::token()?;
         // A node may wait long for its first certificate.
-        let building = Box::pin(kubelet::app::build_with_memory_qos(settings, memory_qos, &token));
+        let building = Box::pin(kubelet::app::build(settings, &token));
         if let Some(app) = token.run_until_cancelled(building).await {
             app?.run(token).await;
             client::recorder::flush().await;

@@ -10,8 +10,8 @@ use scheduling::taints::{self, Effect};
 use scheduling::{NodeInfo, PodInfo};
 
 use crate::eviction::Pressure;
-use crate::plan::Reason;
 use crate::qos::Qos;
+use crate::reason::Reason;
 use crate::victim::{EVICTED, may_end};
 use crate::{newer_fields, pod as spec, qos, quantity, resources, sysctl, vanished};
 

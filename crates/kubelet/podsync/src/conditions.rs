@@ -6,8 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::memory::Memory;
 use crate::phase::Phase;
-use crate::plan::Reason;
 use crate::pod;
+use crate::reason::Reason;
 
 struct Verdict {
     status: bool,

@@ -68,27 +68,9 @@ pub fn is_exclusive(of: &Pod) -> bool {
     counts(of).iter().any(Option::is_some)
 }
 
-/// By container; those that come after an init container has ended get its processors. `None`: there are too few.
-pub fn assign(of: &Pod, free: &Set, topology: &Topology) -> Option<BTreeMap<String, Set>> {
-    let init = pod::init_containers(of).iter().map(|init| (init, !pod::is_sidecar(init)));
-    let (mut free, mut spare, mut given) = (free.clone(), Set::new(), BTreeMap::new());
-    for (container, is_passing) in init.chain(pod::containers(of).iter().map(|main| (main, false))) {
-        let Some(count) = whole(container) else { continue };
-        let again = take(count.min(spare.len()), &spare, topology)?;
-        let set = &again | &take(count - again.len(), &free, topology)?;
-        free = &free - &set;
-        spare = if is_passing { &spare | &set } else { &spare - &set };
-        given.insert(container.name.clone(), set);
-    }
-    Some(given)
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::testing::pod_of;
 
     /// Two sockets of two cores, whose second threads are 4 to 7.
     fn machine() -> Topology {
@@ -102,15 +84,5 @@ mod tests {
         assert_eq!(taken(1, "1-7").as_deref(), Some("4"));
         assert_eq!(taken(4, "1-7").as_deref(), Some("2,3,6,7"));
         assert_eq!((taken(8, "1-7"), parse("3-1"), parse("0-99999999")), (None, None, None));
-    }
-
-    #[test]
-    fn an_init_container_passes_its_processors_on() {
-        let asks = |name: &str, cpu: &str| json!({"name": name, "resources": {"requests": {"cpu": cpu}}});
-        let pod = pod_of(
-            json!({"initContainers": [asks("i", "2")], "containers": [asks("a", "1"), asks("b", "1"), asks("c", "1500m")]}),
-        );
-        let given = assign(&pod, &[1, 5].into(), &machine()).expect("enough");
-        assert_eq!(given.values().map(format).collect::<Vec<_>>(), ["1", "5", "1,5"]);
     }
 }

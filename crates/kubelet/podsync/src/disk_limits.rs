@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, Volume};
 
-use crate::plan::Reason;
+use crate::reason::Reason;
 use crate::victim::EVICTED;
 use crate::{pod, quantity, resources};
 

@@ -3,6 +3,7 @@
 //! `(pod, runtime state, probe results, memory, now) -> plan and status`. Nothing here reads a
 //! clock, a file or a socket; the kubelet's pod worker observes, asks, and carries out.
 
+mod actions;
 pub mod admit;
 pub mod backoff;
 pub mod conditions;
@@ -24,6 +25,7 @@ pub mod pod;
 pub mod probe;
 pub mod qos;
 pub mod quantity;
+mod reason;
 pub mod resize;
 pub mod resources;
 pub mod restart;
@@ -38,10 +40,12 @@ mod vanished;
 pub mod victim;
 pub mod volume_pressure;
 
+pub use actions::{Job, Kill, Part, Plan, Start};
 pub use backoff::Backoff;
 pub use memory::Memory;
-pub use plan::{Input, Job, Kill, Plan, Reason, Stage, Start, plan};
+pub use plan::{Input, Stage, plan};
 pub use probe::{Outcome, Probed};
+pub use reason::Reason;
 pub use resize::{Group, Resize};
 pub use runtime::{Container, Exit, PodRuntime, Sandbox, State};
 pub use status::status;

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
 
+use crate::actions::{Plan, Start};
 use crate::backoff::Backoff;
-use crate::plan::{Plan, Reason, Start};
+use crate::reason::Reason;
 use crate::resize::Group;
-use crate::runtime::{PodRuntime, State};
+use crate::runtime::{Container, PodRuntime, State};
 use crate::{pod, vanished};
 
 /// The pause after a failure with no back-off of its own; sources that change wake the worker sooner.
@@ -19,7 +20,7 @@ const RETRY: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
     /// The newest instance of each container, by name, also when the runtime has lost it.
-    pub seen: BTreeMap<String, crate::Container>,
+    pub seen: BTreeMap<String, Container>,
     pub crashes: Backoff,
     pub pulls: Backoff,
     /// The last failure to start each container, until it is started.
@@ -61,13 +62,11 @@ pub struct Memory {
 impl Memory {
     /// Before each plan. Returns the news that the next kubelet needs in [`Memory::seen`], should the runtime lose them: ends and rounds.
     /// Of the rest the pod's status tells enough.
-    pub fn record_instances(&mut self, of: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<crate::Container> {
-        let is_missing =
-            |seen: &crate::Container| vanished::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
+    pub fn record_instances(&mut self, of: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<Container> {
+        let is_missing = |seen: &Container| vanished::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
         let lost = self.seen.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
-        let mut news = Vec::from_iter(
-            lost.map(|seen| crate::Container { state: vanished::end_of(of, seen, now), ..seen.clone() }),
-        );
+        let mut news =
+            Vec::from_iter(lost.map(|seen| Container { state: vanished::end_of(of, seen, now), ..seen.clone() }));
         let newest =
             runtime.containers.iter().filter(|one| runtime.latest(&one.name).is_some_and(|it| it.id == one.id));
         news.extend(
@@ -122,7 +121,7 @@ impl Memory {
 
     /// Another image gets a try at once, and so do other resources.
     pub fn record_specs(&mut self, of: &Pod) {
-        for Container { name, image, resources, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
+        for Spec { name, image, resources, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
             if self.images.get(name) != Some(image) {
                 self.images.insert(name.clone(), image.clone());
                 self.crashes.reset(name);

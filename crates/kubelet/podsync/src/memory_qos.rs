@@ -8,7 +8,6 @@ use crate::resources::{memory_request, pod_limit_milli, pod_request_milli, reque
 
 /// What a node enforces. The default enforces nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Policy {
     /// Whether requested memory is protected from reclaim (`memoryReservationPolicy: TieredReservation`).
     pub reserves: bool,
@@ -18,7 +17,6 @@ pub struct Policy {
 
 /// The settings of one cgroup in bytes. The default is the kernel's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Values {
     /// Memory that is never reclaimed.
     pub min: u64,

@@ -4,7 +4,7 @@ use features::{Gate, carry, fields};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
-use crate::plan::Reason;
+use crate::reason::Reason;
 
 /// The gate and declared feature of `bindMountOptions`, which is not implemented.
 const BIND_MOUNT_OPTIONS: &str = "VolumeBindMountOptions";

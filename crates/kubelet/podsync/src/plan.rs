@@ -9,30 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Spec, ContainerStatus, Pod};
 
+use crate::actions::{Job, Kill, Part, Plan, Start};
 use crate::duration;
 use crate::memory::Memory;
 use crate::pod::{self, RestartPolicy};
 use crate::probe::{Outcome, Probed};
-use crate::resize::{self, Group, Resize};
+use crate::reason::Reason;
+use crate::resize::{self, Group};
 use crate::restart::{self, Cut};
 use crate::runtime::{Container, PodRuntime, Sandbox, State};
 use crate::vanished;
 
 /// When to look again whether the node has room for a larger pod.
 const DEFERRED: SignedDuration = SignedDuration::from_secs(10);
-
-/// Why a container waits or a pod failed, in upstream's words.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Reason {
-    pub reason: String,
-    pub message: String,
-}
-
-impl Reason {
-    pub fn new(reason: impl Into<String>, message: impl Into<String>) -> Reason {
-        Reason { reason: reason.into(), message: message.into() }
-    }
-}
 
 /// How far along its life the pod is asked to be.
 #[derive(Debug, Clone, PartialEq)]
@@ -55,88 +44,31 @@ pub struct Input<'a> {
     pub now: Timestamp,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Start {
-    pub name: String,
-    pub restart_count: u32,
-    /// When the instance before ended: what its back-off is counted from.
-    pub crashed_at: Option<Timestamp>,
-    /// For [`Container::round`].
-    pub round: Option<Timestamp>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job {
-    /// The attempt number of a sandbox to make first.
-    pub create_sandbox: Option<u32>,
-    pub start: Vec<Start>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kill {
-    pub id: String,
-    pub name: String,
-    pub message: String,
-    pub grace_seconds: i64,
-    pub part: Part,
-}
-
-/// A sidecar's preStop hook runs when those of all others do, and its signal comes when they have ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    Whole,
-    Hook,
-    Signal,
-}
-
-#[derive(Debug, Default, PartialEq)]
-pub struct Plan {
-    pub kills: Vec<Kill>,
-    /// Those of them that are to start again, for [`Memory::restarting`].
-    pub restarting: Vec<String>,
-    /// All that runs is to stop, within one grace period.
-    pub tears_down: bool,
-    /// Containers that run on with other resources.
-    pub resizes: Vec<Resize>,
-    /// The pod's own cgroup is not as it should be.
-    pub regroup: bool,
-    pub stop_sandboxes: Vec<String>,
-    /// The newest sandbox when it cannot be used any more and another is to take its place.
-    pub lost_sandbox: Option<String>,
-    /// What runs in lost sandboxes, for [`Memory::displaced`].
-    pub displaced: BTreeMap<String, Option<Timestamp>>,
-    pub job: Option<Job>,
-    pub remove_containers: Vec<String>,
-    pub remove_sandboxes: Vec<String>,
-    /// Containers that wait, beyond what [`Memory::failures`] tells.
-    pub waiting: BTreeMap<String, Reason>,
-    /// Back-offs that hold something up right now, for events: container and reason.
-    pub held_back: Vec<(String, Reason)>,
-    pub wake_at: Option<Timestamp>,
-    /// Nothing runs and nothing ever will again: its volumes may go.
-    pub finished: bool,
-}
-
-impl Plan {
-    fn wake(&mut self, at: Timestamp) {
-        self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
-    }
-}
-
 pub fn plan(input: &Input) -> Plan {
-    let input = &Input { runtime: &vanished::restored(input), ..*input };
+    let input =
+        &Input { runtime: &vanished::restored(input.pod, input.runtime, &input.memory.seen, input.now), ..*input };
     let mut plan = Plan::default();
     match input.stage {
         Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds, ""),
         Stage::Run => run(input, &mut plan),
     }
-    if resize::awaiting_restart(input).any(Container::is_running) {
+    if awaiting_restart(input).any(Container::is_running) {
         // The pod's cgroup cannot shrink below a container that still has its old limits.
         plan.resizes.clear();
         plan.regroup = false;
     }
     collect_garbage(input, &mut plan);
     plan
+}
+
+/// Returns the container instances that have to be replaced before a resize is complete.
+pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a Container> {
+    let sidecars = pod::init_containers(input.pod).iter().filter(|spec| pod::is_sidecar(spec));
+    sidecars.chain(pod::containers(input.pod)).filter(|spec| spec.resize_policy.is_some()).filter_map(|spec| {
+        let latest = input.runtime.latest(&spec.name)?;
+        let will_run = latest.is_running() || input.memory.restarting.contains(&latest.id);
+        (will_run && resize::needs_restart(spec, latest)).then_some(latest)
+    })
 }
 
 /// When `activeDeadlineSeconds` ends the pod, unless it has ended.
@@ -560,5 +492,4 @@ fn collect_garbage(input: &Input, plan: &mut Plan) {
 }
 
 #[cfg(test)]
-#[path = "plan_tests.rs"]
 mod tests;

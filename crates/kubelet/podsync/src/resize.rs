@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Spec, Pod, PodStatus, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::plan::{Input, Reason};
+use crate::reason::Reason;
 use crate::resources::{Limits, container_limits, pod_limits, pod_request_milli};
 use crate::runtime::Container;
 use crate::{admit, cpus, pod, qos, quantity};
@@ -131,16 +131,6 @@ pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
         |name| container.resources.iter().any(|before| amounts(before, name) != amounts(&resize.resources, name));
     let policies = spec.resize_policy.iter().flatten();
     policies.into_iter().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
-}
-
-/// Returns the container instances that have to be replaced before a resize is complete.
-pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a Container> {
-    let sidecars = pod::init_containers(input.pod).iter().filter(|spec| pod::is_sidecar(spec));
-    sidecars.chain(pod::containers(input.pod)).filter(|spec| spec.resize_policy.is_some()).filter_map(|spec| {
-        let latest = input.runtime.latest(&spec.name)?;
-        let will_run = latest.is_running() || input.memory.restarting.contains(&latest.id);
-        (will_run && needs_restart(spec, latest)).then_some(latest)
-    })
 }
 
 /// Removes the pod-level limits from the status of each container that declares no limits.

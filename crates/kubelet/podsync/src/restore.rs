@@ -6,9 +6,9 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 
-use crate::plan::Reason;
 use crate::pod::{self, RestartPolicy};
-use crate::runtime::{PodRuntime, Sandbox};
+use crate::reason::Reason;
+use crate::runtime::{Container, PodRuntime, Sandbox};
 
 /// The reason of the event, and of the failure of a pod that cannot restart.
 pub const ADDRESS_LOST: &str = "PodIPLost";
@@ -61,7 +61,7 @@ fn calico_sandbox(pod: &Pod) -> Option<&String> {
 pub fn cannot_restart(pod: &Pod, runtime: &PodRuntime) -> bool {
     let is_interrupted = |spec: &k8s_openapi::api::core::v1::Container| {
         crate::restart::policy(pod, spec) == RestartPolicy::Never
-            && runtime.latest(&spec.name).is_some_and(crate::Container::may_run)
+            && runtime.latest(&spec.name).is_some_and(Container::may_run)
     };
     pod::containers(pod).iter().any(is_interrupted)
 }

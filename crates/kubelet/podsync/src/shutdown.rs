@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Reason;
+use crate::reason::Reason;
 
 pub const TERMINATED: &str = "Terminated";
 /// From here on a pod is critical.

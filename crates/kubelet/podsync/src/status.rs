@@ -6,13 +6,15 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::actions::Plan;
 use crate::conditions;
 use crate::phase::{Phase, phase};
 use crate::plan::{
-    Input, Plan, Reason, Stage, has_failed_to_initialize, is_beginning_again, is_recalled, is_started, is_void,
+    Input, Stage, awaiting_restart, has_failed_to_initialize, is_beginning_again, is_recalled, is_started, is_void,
 };
 use crate::pod;
 use crate::probe::Outcome;
+use crate::reason::Reason;
 use crate::restart::{self, Cut};
 use crate::runtime::{Container, Exit, State};
 use crate::{qos, resize, resources, shutdown, vanished};
@@ -27,20 +29,15 @@ const STRANDED: &str =
 /// The node's addresses, IPv4 or the preferred family first.
 pub type HostIps<'a> = &'a [String];
 
-/// Returns [`for_runtime`] for a pod that runs on containerd.
-pub fn status(input: &Input, plan: &Plan, host_ips: HostIps) -> PodStatus {
-    for_runtime(input, plan, host_ips, "containerd")
-}
-
 /// Computes a pod's status. `runtime_name` comes from CRI's `Version` call, and is the scheme of container IDs.
-pub fn for_runtime(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str) -> PodStatus {
+pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str) -> PodStatus {
     let pod = input.pod;
     let mut old = pod.status.clone().unwrap_or_default();
     // What a pod that has ended left here may be gone; its report stays.
     if matches!(old.phase.as_deref(), Some("Failed" | "Succeeded")) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
-    let input = &Input { runtime: &vanished::restored(input), ..*input };
+    let input = &Input { runtime: &vanished::restored(pod, input.runtime, &input.memory.seen, input.now), ..*input };
     let view = View { input, plan, runtime_name };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
@@ -89,7 +86,7 @@ pub fn for_runtime(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: 
     let sandbox_ready = input.runtime.current_sandbox(pod::host_network(pod)).is_some();
     let mut conditions = conditions::all(pod, phase, sandbox_ready, &init, &main, input.now);
     let group = input.memory.group.as_ref();
-    let restarts = !plan.tears_down && resize::awaiting_restart(input).next().is_some();
+    let restarts = !plan.tears_down && awaiting_restart(input).next().is_some();
     let resizes = restarts || !plan.resizes.is_empty() || (plan.regroup && group.is_some());
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
     conditions.extend(conditions::resizes(pod, input.memory, resizes, input.now));
@@ -478,5 +475,4 @@ fn terminated(runtime_name: &str, spec: &Spec, container: &Container, exit: &Exi
 }
 
 #[cfg(test)]
-#[path = "status_tests.rs"]
 mod tests;

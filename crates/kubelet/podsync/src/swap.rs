@@ -3,9 +3,10 @@
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::qos::{self, Qos};
+use crate::reason::Reason;
 use crate::resize::Wish;
 use crate::resources::{container_limits, memory_request};
-use crate::{Reason, pod, victim};
+use crate::{pod, victim};
 
 /// Only containers of non-critical Burstable pods swap, and only if their memory request differs from their limit.
 fn may_swap(pod: &Pod, container: &Container) -> bool {

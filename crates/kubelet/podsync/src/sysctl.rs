@@ -6,7 +6,7 @@
 use features::Version;
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::plan::Reason;
+use crate::reason::Reason;
 
 /// Upstream's list: namespaced, isolated, and no harm to the node.
 const SAFE: [&str; 12] = [

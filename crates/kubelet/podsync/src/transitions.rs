@@ -3,7 +3,8 @@
 use k8s_openapi::api::core::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodStatus};
 use serde_json::{Value, json};
 
-use crate::{Reason, pod};
+use crate::pod;
+use crate::reason::Reason;
 
 /// Returns the terminations in a container's status, newest first.
 fn exits(status: &ContainerStatus) -> impl Iterator<Item = &ContainerStateTerminated> {

@@ -2,12 +2,12 @@
 //! reported last, so that all other rules see a container that has ended: as it was seen to, or as if it had been killed.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::plan::Input;
 use crate::runtime::{Container, Exit, PodRuntime, Sandbox, State};
 
 pub(crate) const REASON: &str = "ContainerStatusUnknown";
@@ -45,17 +45,22 @@ pub(crate) fn is_missing(runtime: &PodRuntime, name: &str, id: &str, restart_cou
 }
 
 /// What the runtime has, and the newest instance of each container if it has lost that.
-pub(crate) fn restored<'r>(input: &Input<'r>) -> Cow<'r, PodRuntime> {
-    let mut all = Cow::Borrowed(input.runtime);
-    for seen in input.memory.seen.values() {
+pub(crate) fn restored<'r>(
+    pod: &Pod,
+    runtime: &'r PodRuntime,
+    last_seen: &BTreeMap<String, Container>,
+    now: Timestamp,
+) -> Cow<'r, PodRuntime> {
+    let mut all = Cow::Borrowed(runtime);
+    for seen in last_seen.values() {
         if seen.exit().is_some() && is_missing(&all, &seen.name, &seen.id, seen.restart_count) {
             all.to_mut().containers.insert(0, seen.clone());
         }
     }
-    for said in reports(input.pod) {
+    for said in reports(pod) {
         let has_been = said.container_id.is_some() || reported_end(said).is_some();
         if has_been && is_missing(&all, &said.name, id(said), said.restart_count.unsigned_abs()) {
-            all.to_mut().containers.insert(0, instance(said, input.runtime, input.now));
+            all.to_mut().containers.insert(0, instance(said, runtime, now));
         }
     }
     all

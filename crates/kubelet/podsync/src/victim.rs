@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::eviction::{Crossed, Signal};
-use crate::plan::Reason;
+use crate::reason::Reason;
 use crate::{pod, quantity, resources};
 
 /// `system-cluster-critical` and above.

@@ -7,8 +7,8 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::eviction::{Level, Signal, Thresholds};
-use crate::plan::Reason;
 use crate::pod;
+use crate::reason::Reason;
 use crate::victim::{EVICTED, LOW, bytes, may_end};
 
 /// Bytes and inodes, in this order.

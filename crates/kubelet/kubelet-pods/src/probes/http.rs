@@ -23,10 +23,6 @@ const MAX_HEADERS: usize = 1000;
 const MAX_REQUESTS: usize = 10;
 const ESCAPED: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
-/// The user agent of probes at 1.36.
-pub const PROBE_AGENT: &str = "kube-probe/1.36";
-/// The user agent of lifecycle hooks at 1.36.
-pub const HOOK_AGENT: &str = "kube-lifecycle/1.36";
 
 /// Returns the user agent of probes in the emulated version.
 pub(crate) fn probe_agent() -> String {
@@ -321,7 +317,8 @@ pub(crate) mod tests {
     async fn ask(https: bool, answers: &[&str]) -> Result<(u16, String), String> {
         let target = target(https, "127.0.0.1", serve(answers).await, "/");
         let action = HTTPGetAction::default();
-        let asking = RequestOptions { action: &action, user_agent: PROBE_AGENT, timeout: Duration::from_secs(30) };
+        let asking =
+            RequestOptions { action: &action, user_agent: "kube-probe/1.36", timeout: Duration::from_secs(30) };
         get(&target, &asking).await.map(|answer| (answer.status, answer.body))
     }
 

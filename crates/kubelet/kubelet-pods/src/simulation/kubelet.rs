@@ -110,7 +110,7 @@ impl Deps {
                 memory_bytes: MEMORY_BYTES,
             },
             cgroups: Cgroups::new(&settings.config, cri.clone(), NODE_MILLI_CPU, MEMORY_BYTES),
-            images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings),
+            images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings, None),
             tokens: Tokens::new(None),
             node: NodeCache::default(),
             locks: KeyedMutex::default(),

@@ -76,7 +76,13 @@ impl From<Image> for LocalImage {
 }
 
 impl Images {
-    pub fn new(cri: cri::Client, events: Events, objects: ObjectCache, settings: &Settings) -> Images {
+    pub fn new(
+        cri: cri::Client,
+        events: Events,
+        objects: ObjectCache,
+        settings: &Settings,
+        api: Option<kube::Client>,
+    ) -> Images {
         let (root_dir, providers) = (settings.root_dir.clone(), settings.credential_providers.clone());
         let pulls = PullRecords {
             dir: root_dir.join("image_manager"),
@@ -85,7 +91,7 @@ impl Images {
             writing: Default::default(),
         };
         Images {
-            api: None,
+            api,
             pulls,
             backoff: Default::default(),
             cri,
@@ -270,7 +276,7 @@ impl Images {
         let mut found = keyring::matching(&keyring::of_node(&self.root_dir), image);
         for provider in &self.providers {
             if provider.token_attributes(image).and(service_account::name(pod)).is_none() {
-                found.extend(Box::pin(provider.credentials(image)).await);
+                found.extend(Box::pin(provider.credentials(image, None)).await);
             }
         }
         found

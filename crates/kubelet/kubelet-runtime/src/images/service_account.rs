@@ -25,12 +25,6 @@ fn logged<T>(pod: &Pod, result: kube::Result<T>) -> Option<T> {
 }
 
 impl Images {
-    /// Enables credential providers with `tokenAttributes`.
-    #[must_use]
-    pub fn with_api(self, api: Option<kube::Client>) -> Self {
-        Self { api, ..self }
-    }
-
     fn service_accounts(&self, pod: &Pod) -> Option<Api<ServiceAccount>> {
         Some(Api::namespaced(self.api.clone()?, spec::namespace(pod)))
     }
@@ -48,7 +42,7 @@ impl Images {
         for provider in &self.providers {
             let Some(attributes) = provider.token_attributes(image) else { continue };
             let Some(workload) = self.workload(pod, attributes).await else { continue };
-            for login in provider.credentials_for(image, Some(&workload)).await {
+            for login in provider.credentials(image, Some(&workload)).await {
                 attempts.push((Some(login), vec![proof(&workload.service_account_uid)]));
             }
         }

@@ -37,7 +37,6 @@ const FAREWELL: Duration = Duration::from_secs(10);
 
 /// How the target compares its files with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Pass {
     /// By size and modification time.
     Quick,

@@ -3,7 +3,6 @@
 
 mod api;
 mod client;
-mod compat;
 mod env;
 mod firewall;
 mod image;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use podsync::plan::Part;
+use podsync::Part;
 use podsync::{
     Container, Exit, Group, Input, Job, Kill, Memory, Plan, PodRuntime, Probed, Reason, Sandbox, Stage, Start, State,
     pod as spec,
@@ -140,7 +140,7 @@ impl Node {
         let Node { pod, runtime, memory, probes, now, .. } = &*self;
         let input = Input { pod, stage: &stage, runtime, memory, probes, now: *now };
         let plan = podsync::plan(&input);
-        let status = podsync::status(&input, &plan, &["192.168.0.1".to_owned()]);
+        let status = podsync::status(&input, &plan, &["192.168.0.1".to_owned()], "containerd");
         self.is_finished = plan.finished;
         self.report(status)?;
         let wake_at = plan.wake_at;

@@ -42,7 +42,7 @@ impl Case {
             probes: &probes,
             now: at(100),
         };
-        for_runtime(&input, &plan(&input), &["192.168.0.1".to_owned()], runtime_name)
+        status(&input, &plan(&input), &["192.168.0.1".to_owned()], runtime_name)
     }
 }
 
@@ -191,13 +191,13 @@ fn addresses_and_ids() {
 /// A container of another kubelet is not resized, so its status must not say what the spec asks for.
 #[test]
 fn resources_are_said_when_they_are_known() {
-    let resources = |container: crate::Container| {
+    let resources = |container: Container| {
         let statuses = case(one("Always"), vec![container]).status().container_statuses;
         statuses.expect("one status").remove(0).resources
     };
     assert_eq!(resources(running("a", 0)), None);
     let known = Some(k8s_openapi::api::core::v1::ResourceRequirements::default());
-    assert_eq!(resources(crate::Container { resources: known.clone(), ..running("a", 0) }), known);
+    assert_eq!(resources(Container { resources: known.clone(), ..running("a", 0) }), known);
 }
 
 #[test]

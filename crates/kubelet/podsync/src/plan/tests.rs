@@ -469,7 +469,7 @@ fn sidecars_stop_in_turn_whatever_their_probes_say_until_the_time_is_up() {
 
 #[test]
 fn another_image_is_started_whatever_the_policy() {
-    let old = crate::Container { hash: "of another image".into(), ..running("a", 0) };
+    let old = Container { hash: "of another image".into(), ..running("a", 0) };
     let restarting = case(with_policy("Never")).with(vec![old]).plan().restarting;
     let mut killed = case(with_policy("Never")).with(vec![exited("a", 0, 143, 95)]);
     killed.memory.restarting.extend(restarting);

@@ -19,7 +19,7 @@ const NAME: &str = "pod";
 
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Lifecycle {
+pub(crate) struct LifecycleCheckpoint {
     saved_at: Timestamp,
     /// The ID of the instance whose postStart hook has not succeeded, by container name.
     pub post_starts: BTreeMap<String, String>,
@@ -35,11 +35,11 @@ pub(crate) struct Lifecycle {
     pub grace_period: Option<(Timestamp, i64)>,
 }
 
-impl Checkpoint for Lifecycle {
+impl Checkpoint for LifecycleCheckpoint {
     const FOLDER: &str = "lifecycle";
 }
 
-impl Lifecycle {
+impl LifecycleCheckpoint {
     pub fn awaits_post_start(&self, id: &str) -> bool {
         self.post_starts.values().any(|pending| pending == id)
     }
@@ -76,36 +76,36 @@ impl Stop {
     }
 }
 
-/// A pod's [`Lifecycle`], shared by its worker and the worker's tasks. The default value is kept in memory only.
-#[derive(Default)]
+/// A pod's [`LifecycleCheckpoint`], shared by its worker and the worker's tasks.
 pub(crate) struct LifecycleStore {
-    state: Mutex<Lifecycle>,
-    disk: Option<(PathBuf, Arc<CheckpointWriter>)>,
+    state: Mutex<LifecycleCheckpoint>,
+    pod_dir: PathBuf,
+    writer: Arc<CheckpointWriter>,
 }
 
 impl LifecycleStore {
     pub fn open(pod_dir: PathBuf, writer: Arc<CheckpointWriter>) -> Self {
-        let mut state: Lifecycle = checkpoint::read(&pod_dir, NAME).unwrap_or_default();
+        let mut state: LifecycleCheckpoint = checkpoint::read(&pod_dir, NAME).unwrap_or_default();
         // Sidecars that wait for their signal lose no grace to the outage either.
         if let Some((since, _)) = &mut state.grace_period {
             *since = since.checked_add(clock::now().duration_since(state.saved_at)).unwrap_or(*since);
         }
-        Self { state: Mutex::new(state), disk: Some((pod_dir, writer)) }
+        Self { state: Mutex::new(state), pod_dir, writer }
     }
 
-    pub fn get(&self) -> Lifecycle {
+    pub fn get(&self) -> LifecycleCheckpoint {
         self.state.lock().clone()
     }
 
     /// Applies `change`, and writes the checkpoint if that made a difference.
-    pub fn update<T>(&self, change: impl FnOnce(&mut Lifecycle) -> T) -> T {
+    pub fn update<T>(&self, change: impl FnOnce(&mut LifecycleCheckpoint) -> T) -> T {
         let mut state = self.state.lock();
         let before = state.clone();
         let output = change(&mut state);
-        if let Some((dir, writer)) = self.disk.as_ref().filter(|_| *state != before) {
-            let (dir, record) = (dir.clone(), Lifecycle { saved_at: clock::now(), ..state.clone() });
+        if *state != before {
+            let (dir, record) = (self.pod_dir.clone(), LifecycleCheckpoint { saved_at: clock::now(), ..state.clone() });
             // Hooks and stops do not outlive a power loss, so the write is not synced.
-            writer.write(Lifecycle::FOLDER, move || checkpoint::jot(&dir, NAME, &record));
+            self.writer.write(LifecycleCheckpoint::FOLDER, move || checkpoint::jot(&dir, NAME, &record));
         }
         output
     }

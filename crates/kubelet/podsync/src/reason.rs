@@ -1,0 +1,14 @@
+//! The `reason` and `message` pair of statuses and events.
+
+/// Why a container waits or a pod failed, in upstream's words.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Reason {
+    pub reason: String,
+    pub message: String,
+}
+
+impl Reason {
+    pub fn new(reason: impl Into<String>, message: impl Into<String>) -> Reason {
+        Reason { reason: reason.into(), message: message.into() }
+    }
+}
