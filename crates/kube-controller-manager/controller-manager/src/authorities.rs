@@ -1,4 +1,4 @@
-//! Who signs for each of the cluster's own signers. Requests to a signer that has no authority are left to somebody else.
+//! The CAs of the built-in CSR signers. CSRs for a signer without a CA are left to an external signer.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -7,13 +7,13 @@ use std::sync::Arc;
 use anyhow::Context;
 use parking_lot::Mutex;
 
-/// By the name of the signer.
+/// CAs by signer name.
 pub type Authorities = HashMap<&'static str, Arc<Authority>>;
 
-/// Its files are read for each signature, so they can be replaced at any time.
+/// A CA whose files are read for each signature, so that they can be replaced at any time.
 #[derive(Debug)]
 pub struct Authority {
-    /// Certificate and key.
+    /// The paths of the certificate and the key.
     files: Option<(PathBuf, PathBuf)>,
     last: Mutex<Arc<pki::Authority>>,
 }
@@ -29,7 +29,8 @@ impl Authority {
         Ok(Self { files: Some((cert.to_owned(), key.to_owned())), ..load(cert, key)?.into() })
     }
 
-    /// While the files do not belong together, what they held last.
+    /// Reloads the CA. If that fails, for example because only one file has been replaced so far, returns the previous
+    /// one.
     pub fn current(&self) -> Arc<pki::Authority> {
         let mut last = self.last.lock();
         match self.files.as_ref().map(|(cert, key)| load(cert, key)) {

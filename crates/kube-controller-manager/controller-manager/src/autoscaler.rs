@@ -1,5 +1,5 @@
-//! Reads what autoscalers decide on, and writes the scale. An autoscaler is looked at again after every period, for metrics tell
-//! nobody when they change.
+//! The IO of the HorizontalPodAutoscaler controller: fetches metrics and updates the target's scale. Metrics cannot be
+//! watched, so each HPA is synced periodically.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -49,13 +49,13 @@ pub struct Autoscalers {
     pub known: Mutex<HashMap<Key, Known>>,
 }
 
-/// Of one autoscaler, since the last look at it.
+/// The state of one HPA that is kept between syncs.
 pub struct Known {
     memory: Memory,
     selector: Selector,
 }
 
-/// Its own status wakes nobody: the metrics would be the same, and pods that were just asked for be asked for again.
+/// Queues an HPA unless only its status changed. The metrics would be the same, and the scale-up would be repeated.
 pub fn watch(informers: &mut Informers, work: &Work) {
     let work = work.clone();
     informers.autoscalers.on_change(move |change| {
@@ -94,7 +94,7 @@ impl Autoscalers {
         Outcome::After(plan.requeue_after.filter(|_| !failed).map_or(self.period, |after| after.min(self.period)))
     }
 
-    /// Scales. Returns what is left to tell, and what was done; `None` if the scale has changed since it was read.
+    /// Plans and updates the scale. Returns the plan for the status and the `action` label, or `None` after a conflict.
     async fn decide(
         &self,
         key: &Key,
@@ -144,9 +144,9 @@ impl Autoscalers {
         })
     }
 
-    /// Its pods, the autoscalers that select any of them, and what it remembers.
+    /// Returns the HPA's pods, all HPAs that select any of them, and its recommendation history.
     fn select(&self, key: &Key, selector: &str) -> (Vec<Arc<Pod>>, Vec<String>, Memory) {
-        // One that selects nothing selects no pods here.
+        // An empty or invalid selector matches no pods.
         let selector =
             Selector::parse(selector).ok().filter(|_| !selector.is_empty()).unwrap_or_else(Selector::nothing);
         let selects = |selector: &Selector, pod: &Pod| selector.matches_opt(pod.meta().labels.as_ref());
@@ -176,14 +176,14 @@ impl Autoscalers {
         self.executor.client().request::<Value>(request).await.map(drop)
     }
 
-    /// What is scaled, and its scale. The error is in words for people.
+    /// Returns the scale target and its `scale` subresource, or an error message.
     async fn scaled(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
         let CrossVersionObjectReference { api_version, kind, name } = &hpa.spec.scale_target_ref;
         let kind = scale::find(self.executor.client(), api_version.as_deref().unwrap_or("v1"), kind).await?;
         scale::read(self.executor.client(), hpa.namespace(), kind, name).await
     }
 
-    /// All of its metrics, and how long each took.
+    /// Fetches all metrics of an HPA, and returns how long each took.
     async fn read(&self, hpa: &HorizontalPodAutoscaler, pods: &str) -> (Result<Usage, String>, Custom, Vec<Duration>) {
         let (namespace, mut usage, mut custom, mut took) = (hpa.namespace(), None, Custom::new(), Vec::new());
         for (at, metric) in hpa.spec.metrics.iter().flatten().enumerate() {
@@ -218,7 +218,7 @@ impl Autoscalers {
     ) -> Result<Values, String> {
         let version = object.api_version.as_deref().unwrap_or("v1").trim_start_matches('/');
         let (name, only) = (request::escaped(&metric.name), selector(metric)?);
-        // Whichever namespace is named, it is the autoscaler's own: others are none of its business.
+        // Always use the HPA's own namespace, so that it cannot read the metrics of another.
         let path = if object.kind == "Namespace" && !version.contains('/') {
             format!("{}/metrics/{name}", self.custom_metrics(namespace).await?)
         } else {
@@ -236,7 +236,7 @@ impl Autoscalers {
         Ok(Values::One(self.list(&path).await?.iter().map(|(_, value)| *value).fold(0, i64::saturating_add)))
     }
 
-    /// Where metrics of a namespace's objects are, in the version that whoever serves them prefers.
+    /// Returns the path of a namespace in the preferred version of the custom metrics API.
     async fn custom_metrics(&self, namespace: &str) -> Result<String, String> {
         let group = self.get(CUSTOM_METRICS).await.map_err(|error| match error {
             kube::Error::Api(status) if status.code == 404 => {
@@ -248,7 +248,7 @@ impl Autoscalers {
         Ok(format!("{CUSTOM_METRICS}/{version}/namespaces/{namespace}"))
     }
 
-    /// Items and their values in thousandths; there is at least one.
+    /// Returns the items with their values in milli-units. An empty list is an error.
     async fn list(&self, path: &str) -> Result<Vec<(Value, i64)>, String> {
         let api = if path.starts_with(EXTERNAL_METRICS) { "external" } else { "custom" };
         let mut list = self.get(path).await.map_err(|error| unfetched(api, &words(&error)))?;
@@ -280,13 +280,13 @@ fn encoded(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
-/// Which series of a metric count.
+/// Returns a metric's label selector, URL-encoded.
 fn selector(metric: &MetricIdentifier) -> Result<String, String> {
     let Some(selector) = &metric.selector else { return Ok(String::new()) };
     Selector::from_label_selector(Some(selector)).map(|s| encoded(&s.to_string())).map_err(|error| error.to_string())
 }
 
-/// By pod and container.
+/// Parses a PodMetricsList.
 fn readings(list: &Value) -> Usage {
     let mut usage = Usage::new();
     for pod in list["items"].as_array().into_iter().flatten() {

@@ -1,7 +1,6 @@
-//! How many objects of a resource each namespace has, for resources that a quota limits by their number alone.
+//! Object counts per namespace, for ResourceQuotas that limit only the number of objects of a resource.
 //!
-//! Of these only the metadata is watched, from the first question on and for as long as the resource is served. Where no
-//! quota asks, nothing is watched.
+//! A metadata-only watch starts when a quota first needs the count, and runs as long as the resource is served.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -21,13 +20,13 @@ use crate::discovery::Discovered;
 use crate::request;
 
 type Meta = PartialObjectMeta<DynamicObject>;
-/// Told a resource, and the namespace in which fewer of its objects are left; all of them when it is empty.
+/// Called with a resource and the namespace in which its count may have dropped. An empty namespace means all.
 type Handler = Box<dyn Fn(&str, &str) + Send + Sync>;
 
 pub struct Counted {
     client: Client,
     token: CancellationToken,
-    /// Rung when a resource is asked for that is not known.
+    /// Notified when a quota needs a resource that is not in discovery.
     rediscover: Arc<Notify>,
     handler: OnceLock<Handler>,
     state: Mutex<State>,
@@ -36,7 +35,7 @@ pub struct Counted {
 #[derive(Default)]
 struct State {
     served: HashMap<String, Kind>,
-    /// By resource; `None` while it is not served.
+    /// The watches by resource, or `None` while the resource is not served.
     asked: HashMap<String, Option<Watched>>,
 }
 
@@ -51,14 +50,14 @@ impl Counted {
         Self { client, token, rediscover, handler: OnceLock::new(), state: Mutex::default() }
     }
 
-    /// There is one handler.
+    /// Sets the handler. Call it only once.
     pub fn on_fewer(&self, handler: impl Fn(&str, &str) + Send + Sync + 'static) {
         if self.handler.set(Box::new(handler)).is_err() {
             tracing::error!("internal error: ResourceQuota object count handler registered twice");
         }
     }
 
-    /// `None` until the objects have been listed; the handler is told when they have.
+    /// Returns `None` until the objects have been listed. The handler is called at that point.
     pub fn count(self: &Arc<Self>, resource: &str, namespace: &str) -> Option<usize> {
         let mut state = self.state.lock();
         if let Some(watched) = state.asked.get(resource) {
@@ -73,7 +72,7 @@ impl Counted {
         None
     }
 
-    /// Takes up what is served by now, and lets go of what no longer is.
+    /// Starts and stops watches according to a discovery result.
     pub fn follow(self: &Arc<Self>, discovered: &Discovered) {
         let namespaced = discovered.kinds.values().filter(|served| served.namespaced && served.can(&["list", "watch"]));
         let mut state = self.state.lock();
@@ -86,7 +85,7 @@ impl Counted {
                     old.token.cancel();
                     *watched = Some(self.watch(resource, kind));
                 }
-                // A group that did not answer may be back soon.
+                // Keep the watch after a discovery error, which may be temporary.
                 (None, Some(gone)) if discovered.errors.is_empty() => {
                     gone.token.cancel();
                     *watched = None;
@@ -125,7 +124,7 @@ impl Counted {
     }
 }
 
-/// As quotas name it: `secrets`, `deployments.apps`.
+/// Returns the resource name as quotas write it: `secrets`, `deployments.apps`.
 fn resource_name(kind: &Kind) -> String {
     if kind.group.is_empty() { kind.plural.to_string() } else { format!("{}.{}", kind.plural, kind.group) }
 }

@@ -1,4 +1,4 @@
-//! What the API server serves: the kinds, for garbage collection, namespace deletion and the informers.
+//! API discovery, for garbage collection, namespace deletion and the informers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use client::kube::core::discovery::v2::APIVersionDiscovery;
 use client::kube::{self, Client};
 use controllers::Kind;
 
-/// A kind in the version to use it in.
+/// A served kind in its preferred version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Served {
     pub kind: Kind,
@@ -20,12 +20,12 @@ impl Served {
     }
 }
 
-/// All kinds by `plural.group`, and what could not be found out.
+/// All served kinds by `plural.group`, and the discovery errors.
 #[derive(Clone, Debug, Default)]
 pub struct Discovered {
     pub kinds: BTreeMap<String, Served>,
     pub errors: Vec<String>,
-    /// The groups of these.
+    /// The groups for which discovery failed.
     pub unknown: BTreeSet<String>,
 }
 
@@ -34,7 +34,7 @@ impl Discovered {
         self.kinds.get(&name(kind)).is_some_and(|served| served.can(&["list", "watch"]))
     }
 
-    /// What was known of the groups that did not answer now: that they are silent does not mean that they are gone.
+    /// Keeps the previous kinds of the groups for which discovery failed, because they probably still exist.
     #[must_use]
     pub fn recalling(mut self, before: &Self) -> Self {
         let silent = before.kinds.iter().filter(|(_, served)| self.unknown.contains(&*served.kind.group));
@@ -45,19 +45,19 @@ impl Discovered {
         self
     }
 
-    /// The kind an owner reference names, as it is spelt or in lower case.
+    /// Finds the kind of an owner reference, which may be in lower case.
     pub fn by_kind(&self, group: &str, kind: &str) -> Option<&Served> {
         let is_meant = |spelt: &str| spelt == kind || spelt.to_lowercase() == kind;
         self.kinds.values().find(|served| served.kind.group == group && is_meant(&served.kind.kind))
     }
 }
 
-/// `deployments.apps`, `pods.`: as upstream prints a group resource in messages about what remains.
+/// Returns `plural.group`, such as `deployments.apps` or `pods.`, as upstream prints it in namespace conditions.
 pub fn name(kind: &Kind) -> String {
     format!("{}.{}", kind.plural, kind.group)
 }
 
-/// Asks for everything at once. A group version that does not answer is reported, not fatal.
+/// Runs aggregated discovery. A stale group version is recorded in the result instead of failing the call.
 pub async fn discover(client: &Client) -> Result<Discovered, kube::Error> {
     let (core, groups) =
         futures::try_join!(client.list_core_api_versions_aggregated(), client.list_api_groups_aggregated())?;
@@ -72,7 +72,7 @@ pub async fn discover(client: &Client) -> Result<Discovered, kube::Error> {
 }
 
 impl Discovered {
-    /// Of the versions of a group the preferred one comes first.
+    /// The first version of a kind wins, because discovery lists the preferred one first.
     fn add(&mut self, group: &str, found: APIVersionDiscovery) {
         let version = found.version.unwrap_or_default();
         if found.freshness.as_deref() == Some("Stale") {

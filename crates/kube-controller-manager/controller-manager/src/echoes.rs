@@ -1,4 +1,4 @@
-//! Updates that have been made and would be made again, because a webhook changes each of them ([`Op::unless_repeated`]).
+//! Suppresses updates that would repeat endlessly because a webhook changes each of them ([`Op::unless_repeated`]).
 //!
 //! An update is remembered until the next plan for its key, and beyond that only while plans repeat it.
 
@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::expectations::Written;
 
-/// A key that is woken later than this tries again: the webhook may have gone.
+/// After this time, the next sync sends the update again, in case the webhook has been removed.
 const FADED: Duration = Duration::from_secs(30);
 
-/// The version that an update has brought about, and its intent.
+/// The resourceVersion that an update produced, and the hash of the update.
 type Echo = (u64, u64);
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Echoes {
     }
 }
 
-/// The echo of which this would be a repetition.
+/// Returns the earlier update that `op` would repeat.
 fn repeated(op: &Op) -> Option<Echo> {
     let (intent, Verb::Update { object, .. }) = (op.intent?, &op.verb) else { return None };
     Some((api::meta::resource_version(object).parse().ok()?, intent))

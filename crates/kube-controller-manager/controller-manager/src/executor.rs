@@ -1,13 +1,15 @@
-//! Carries out plans: the one place from which controllers write.
+//! Executes plans. All controller writes go through here.
 //!
-//! Neighbouring creates go out in batches of 1, 2, 4, ...: when every create fails, as with a quota, one request finds
-//! out. Neighbouring deletes go side by side, everything else in order. The first group with a failure ends its strand of the plan;
-//! what is left is planned anew from the state found then. A status that lost to a newer version of its object may be
-//! excepted: others who write to an object must not keep its controller from acting on it. So may a write that
-//! stands aside: a webhook that protects one pod must not hold up what is due for all others.
+//! Consecutive creates are sent in slow-start batches of 1, 2, 4, ..., so that a failure of all creates, as with an
+//! exhausted quota, costs one request. Consecutive deletes run concurrently, and everything else in order. The first
+//! group with a failure ends its sequence of the plan, and the rest is planned again from the new state.
 //!
-//! A create whose answer is lost, or is an error of the server's, may have gone through. Names that are to be generated are
-//! chosen here, so that asking again finds out, and never makes a second object.
+//! There are two exceptions. A status update may tolerate a conflict, so that other writers of an object cannot block
+//! its controller. An independent write may be rejected, so that a webhook that protects one pod does not block the
+//! writes to all others.
+//!
+//! A create that gets no response, or a server error, may still have succeeded. The executor therefore resolves
+//! `generateName` itself, so that a retry finds the object instead of creating a second one.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -36,16 +38,17 @@ use crate::request;
 
 /// Longer than the API server's default `--request-timeout`, all of which webhooks can use.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
-/// Requests of one plan under way at a time.
+/// The maximum number of concurrent requests per plan.
 const PARALLEL: usize = 16;
-/// Of all plans of a controller. The queues of its default priority level hold 300 of one namespace, and refuse more.
+/// The maximum number of concurrent writes per controller. The queues of its default priority level hold 300 requests
+/// per namespace, and reject more.
 const SHARED_WRITES: usize = 204;
-/// Besides, for each namespace: those whose webhooks hang may hold all that are shared.
+/// Additional concurrent writes per namespace, because namespaces with hanging webhooks can use up the shared ones.
 const OWN_WRITES: usize = 4;
-/// Tried for one object, as the API server would.
+/// How many generated names are tried for one object, as in the API server.
 const NAMES: usize = 8;
 const FIRST_BATCH: usize = 1;
-/// How long to ask again whether a create went through; an API server that starts anew is back by then.
+/// How long to retry a create with an unknown outcome. A restarting API server is back by then.
 const UNSURE: Duration = Duration::from_secs(60);
 const LEAST_ATTEMPTS: u32 = 4;
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -53,7 +56,7 @@ const ASK_AGAIN_MOST: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Somebody else was faster; the caches will tell.
+    /// The object changed concurrently. The informer will deliver the change.
     #[error("{what}: conflict with a concurrent change")]
     Conflict { what: String, exists: bool },
     #[error("{what}: {message}")]
@@ -77,7 +80,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// What the next plan should know about it.
+    /// Returns the failure that the next plan reports in a condition.
     pub fn failure(&self) -> Option<Failure> {
         match self {
             Self::Refused { message, create: true, .. } => {
@@ -90,7 +93,7 @@ impl Error {
         }
     }
 
-    /// Of HTTP.
+    /// Returns the HTTP status code.
     pub fn code(&self) -> u16 {
         match self {
             Self::Refused { code, .. } => *code,
@@ -99,7 +102,8 @@ impl Error {
         }
     }
 
-    /// A webhook that is down denies by a 500. Only words tell that from a store that fails, after which the write may have been done.
+    /// Includes 500, which an unreachable webhook causes. Only the message distinguishes that from a storage error,
+    /// after which the write may have succeeded.
     fn is_denial(&self) -> bool {
         matches!(self, Self::Refused { code: 400 | 403 | 422 | 500, .. })
     }
@@ -108,22 +112,22 @@ impl Error {
         matches!(self, Self::Timeout { .. } | Self::Transport { .. })
     }
 
-    /// In a namespace that is going away nothing can be created any more; trying again is pointless.
+    /// Whether retrying is useless, because leadership is lost or the namespace is terminating.
     pub fn is_pointless(&self) -> bool {
         matches!(self, Self::Resigned)
             || matches!(self, Self::Refused { causes, .. } if causes.iter().any(|cause| cause == "NamespaceTerminating"))
     }
 }
 
-/// The writes that went through, also when a later one did not.
+/// The result of executing a plan, including the writes that succeeded before a failure.
 #[derive(Default)]
 pub struct Done {
     pub written: Vec<Written>,
     pub samples: Vec<Sample>,
     pub error: Option<Error>,
-    /// What did not hold up the rest, and is to be planned again all the same.
+    /// An error that did not stop the plan, but still requires a retry.
     stale: Option<Error>,
-    /// Objects that the rest of the plan leaves alone.
+    /// Objects whose remaining writes are skipped.
     spared: HashSet<Target>,
 }
 
@@ -147,12 +151,12 @@ impl Done {
 #[derive(Clone)]
 pub struct Executor {
     client: Client,
-    /// The manager's own, which may list everything: many a controller may not read what it creates.
+    /// The manager's own client, which may list everything. Many controllers' roles cannot read what they create.
     lister: Client,
     recorder: Recorder,
     rate: Option<Arc<Rate>>,
     slots: Arc<Semaphore>,
-    /// By namespace; each lasts while a write holds or awaits it.
+    /// The per-namespace semaphores. Each exists while a write holds or awaits it.
     shares: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
     term: CancellationToken,
     tenure: Tenure,
@@ -172,7 +176,7 @@ impl Executor {
         }
     }
 
-    /// No write begins after either has ended, however much is left of a plan.
+    /// Stops sending writes, even in the middle of a plan, once `term` is cancelled or `tenure` has lapsed.
     #[must_use]
     pub fn until(self, term: CancellationToken, tenure: Tenure) -> Self {
         Self { term, tenure, ..self }
@@ -232,7 +236,7 @@ impl Executor {
         }
     }
 
-    /// A new pod needs what is made beside it, as a StatefulSet's does its claims.
+    /// Creates pods after the rest of the batch, because a StatefulSet's pod needs its PVCs.
     async fn run_pods_last(&self, batch: &[&Op], done: &mut Done) {
         let (pods, others): (Vec<&Op>, Vec<&Op>) =
             batch.iter().copied().partition(|op| op.is_create() && op.target.kind == Kind::of::<Pod>());
@@ -248,7 +252,7 @@ impl Executor {
         for op in batch {
             match results.next().await.expect("one result for each request") {
                 Ok(written) => {
-                    // What was there already, or gone already, was counted before.
+                    // A write without effect, because the object already existed or was gone, has been counted before.
                     done.samples.extend(op.samples.iter().filter(|_| written.is_some()).cloned());
                     done.written.extend(written);
                 }
@@ -328,7 +332,7 @@ impl Executor {
         result
     }
 
-    /// If somebody else has the name that was chosen for an object, it gets another.
+    /// Creates an object, retrying with another generated name if the first is taken.
     async fn create(&self, op: &Op) -> Result<Option<Written>, Error> {
         let mut tried = 0;
         loop {
@@ -342,13 +346,14 @@ impl Executor {
         }
     }
 
-    /// Who planned on without knowing whether it is there would make another, or attach a disk to a second node.
+    /// Retries until the outcome is known. Otherwise the next plan could create a duplicate, or attach a disk to a
+    /// second node.
     async fn create_once(&self, op: &Op) -> Result<Option<Written>, Error> {
         let (started, mut wait, mut attempt) = (Instant::now(), ASK_AGAIN, 0);
         loop {
             attempt += 1;
             let mut outcome = self.send(op).await;
-            // A second attempt may be refused for what the first has made: a quota is full now.
+            // A retry may be rejected because the first attempt succeeded, for example if that exhausted a quota.
             let is_doubtful = match &outcome {
                 Err(Error::Refused { code: 500.., .. }) => true,
                 Err(Error::Refused { .. } | Error::Conflict { .. }) => attempt > 1,
@@ -387,7 +392,7 @@ impl Executor {
             delete: op.is_delete(),
         })?;
         if self.tenure.has_lapsed() {
-            // Should a renewal still come through, nobody would take this plan up again.
+            // End the term, because this plan would not be retried if a late Lease renewal succeeded.
             self.term.cancel();
             return Err(Error::Resigned);
         }
@@ -415,7 +420,7 @@ impl Executor {
     }
 }
 
-/// The operation with a name, if it creates an object whose name is to be generated.
+/// For a create with `generateName`, returns a copy with a generated name.
 fn named(op: &Op) -> Option<Op> {
     let Verb::Create(object) = &op.verb else { return None };
     if !op.target.name.is_empty() {
@@ -455,7 +460,7 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
     let gone = request::is_gone(status) && !op.is_create();
     let exists = status.code == 409 && status.reason == "AlreadyExists";
     match status.code {
-        // What is gone need not be deleted or changed; a uid that does not fit means the same.
+        // A missing object needs no deletion or update. A failed precondition of a deletion is treated the same.
         _ if gone => Ok(None),
         409 if op.is_delete() => Ok(None),
         code if code == 409 || client::is_replaced(status) => Err(Error::Conflict { what, exists }),
@@ -475,7 +480,7 @@ fn refused(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<
     }
 }
 
-/// The answer to a write is the object, or a Status for a deletion that was carried out at once.
+/// The response to a write: the object, or a Status for an immediate deletion.
 #[derive(Default, Deserialize)]
 struct Answer {
     metadata: Option<Identity>,

@@ -1,9 +1,9 @@
-//! What a controller wrote and its caches have not shown yet.
+//! Tracks a controller's writes until they appear in its informer caches.
 //!
-//! A key is not planned again before every write of its last plan is visible: planning from a cache that lags behind
-//! one's own writes would create the same pods twice. Visible means: the cache holds that version or a later one, or
-//! has moved past it without the object. This needs no counting, so a write whose answer was lost cannot leave a
-//! count behind; what never shows up is given up after a while.
+//! A key is not planned again until every write of its last plan is visible, because a stale cache would cause
+//! duplicate pods. A write is visible once the cache holds that version or a later one, or has moved past it without
+//! the object. Unlike upstream's counters, this cannot be thrown off by a lost response. A write that never appears
+//! expires.
 //!
 //! This relies on `resourceVersion` values of one resource being comparable, which Kubernetes guarantees since v1.35.
 
@@ -15,10 +15,10 @@ use controllers::Kind;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// As upstream's expectations.
+/// How long to wait for a write to appear, the same as upstream's expectations timeout.
 pub const GIVE_UP: Duration = Duration::from_secs(5 * 60);
 
-/// An object as a cache shows it.
+/// The state of an object in the cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub uid: String,
@@ -37,7 +37,8 @@ pub struct Written {
 }
 
 impl Written {
-    /// `found` is the object under the same key; `newest` the latest version the cache has heard of.
+    /// `found` is the cached object with the same key, and `newest` the highest resourceVersion that the cache has
+    /// received.
     pub fn is_visible(&self, found: Option<&Seen>, newest: u64) -> bool {
         match found {
             Some(seen) if self.deleted => seen.deleting || seen.uid != self.uid,
@@ -59,12 +60,12 @@ impl Expectations {
         }
     }
 
-    /// Of the first write that has not been seen.
+    /// Returns the kind of the first write that is not visible yet.
     pub fn awaited(&self, key: &Key) -> Option<Kind> {
         Some(self.pending.lock().get(key)?.1.first()?.kind.clone())
     }
 
-    /// Whether everything written for `key` is visible; forgets what is.
+    /// Whether all writes for `key` are visible or have expired. Forgets the visible ones.
     pub fn satisfied(&self, key: &Key, visible: impl Fn(&Written) -> bool) -> bool {
         let mut pending = self.pending.lock();
         let Some((since, writes)) = pending.get_mut(key) else { return true };

@@ -19,7 +19,7 @@ use crate::authorities::{self, Authorities};
 use crate::controllers::{ABSENT, GATED, ONLY_BY_NAME};
 use crate::signer::Signer;
 
-/// No cloud is told the cluster's name, there are no FlexVolumes, and nothing is polled or synced again by the clock.
+/// Upstream flags without effect: there are no cloud providers, no FlexVolumes, and no polling or periodic resyncs.
 const SETTLED: &[(&str, &[&str])] = &[
     ("allow-untagged-cloud", &["true", "false"]),
     ("attach-detach-reconcile-sync-period", &[]),
@@ -293,7 +293,7 @@ pub struct Args {
     pub log: LogArgs,
 }
 
-/// Flags with what follows from them.
+/// The validated flags, with the node CIDR pools and the keys and certificates that they name.
 #[derive(Debug)]
 pub struct Flags {
     args: Args,
@@ -356,14 +356,15 @@ impl Flags {
         Ok(Self { args, pools, root_ca, signer, authorities })
     }
 
-    /// Without an authority in its namespace no pod that has a token could start.
+    /// Defaults the root CA bundle to `certificates`. Without a bundle, no pod that mounts a ServiceAccount token could
+    /// start.
     #[must_use]
     pub fn or_trusting(self, certificates: &[impl AsRef<[u8]>]) -> Self {
         let bundle: String = certificates.iter().map(|der| pki::request::in_pem(der.as_ref())).collect();
         Self { root_ca: self.root_ca.or(Some(bundle)), ..self }
     }
 
-    /// The last mention of a controller wins over `*`.
+    /// Whether `--controllers` enables a controller. Its first explicit mention wins over `*`.
     pub fn enables(&self, name: &str, alias: &str) -> bool {
         let mut enabled = false;
         for entry in &self.args.controllers {

@@ -1,8 +1,9 @@
-//! Collects garbage: watches the metadata of everything that can be deleted, and does what the ownership graph says.
+//! The garbage collector: watches the metadata of all deletable resources, and executes the plans of the ownership
+//! graph.
 //!
-//! Work starts once every kind known at that time has been listed, so that an owner is not taken for absent because
-//! its list was late. An owner the graph does not know is looked up live, by uid. So is one that the graph has as
-//! deleted, because a restore can bring it back.
+//! Work starts once every known kind has been listed, so that an owner is not considered absent because its list was
+//! slow. An owner that is not in the graph is read from the API server and compared by UID. So is one that the graph
+//! has as deleted, because a restore can bring it back.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -30,11 +31,11 @@ use crate::ownership::Ownership;
 use crate::request;
 use crate::work::Work;
 
-/// Neither owned nor owners, and many.
+/// Events are numerous, and are neither owners nor dependents.
 const IGNORED: [&str; 2] = ["events.", "events.events.k8s.io"];
-/// A live look that found the owner there is trusted this long: its deletion would be heard of later.
+/// When to check again after a live read found an owner that is not in the graph.
 const LATER: Duration = Duration::from_secs(30);
-/// With the first lists, as upstream.
+/// How long to wait for the initial lists, as upstream.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Collector {
@@ -47,14 +48,14 @@ pub struct Collector {
     shared: Mutex<Vec<Kind>>,
     /// Whether an informer reports the Leases of nodes, so that only other Leases need a watch here.
     shares_node_leases: AtomicBool,
-    /// Rung when kinds may have come or gone.
+    /// Notified when resources may have been added or removed.
     rediscover: Arc<Notify>,
     namespaces: Option<Wake>,
 }
 
-/// The watch ends with it.
+/// The metadata watch of one resource. Dropping it ends the watch.
 struct Watched {
-    /// In the version that is to be asked for: the first one may be retired some day.
+    /// The kind to watch. Its version changes when discovery prefers another one.
     kind: watch::Sender<Kind>,
     synced: watch::Receiver<bool>,
 }
@@ -106,7 +107,7 @@ impl Collector {
         });
     }
 
-    /// Watches kinds that are new in discovery, and no longer those that are gone from it.
+    /// Starts and stops watches according to a discovery result.
     pub fn follow(self: &Arc<Self>, discovered: Discovered, token: &CancellationToken) {
         let collectable: Vec<_> = discovered
             .kinds
@@ -134,7 +135,7 @@ impl Collector {
         *self.discovered.write() = discovered;
     }
 
-    /// Waits until every kind watched now has been listed, but not for ever: one may be broken.
+    /// Waits until every watched kind has been listed, with a timeout in case one is broken.
     pub async fn synced(self: Arc<Self>) {
         let receivers = Vec::from_iter(self.watched.lock().iter().map(|(name, it)| (name.clone(), it.synced.clone())));
         let deadline = tokio::time::Instant::now() + PATIENCE;
@@ -149,7 +150,8 @@ impl Collector {
         }
     }
 
-    /// From one version to the next its objects stay in the graph: their owners would else be let go too soon.
+    /// Watches a resource across version changes. Its objects stay in the graph meanwhile, or their owners would be
+    /// finalized too early.
     async fn watch(self: Arc<Self>, mut versions: watch::Receiver<Kind>, synced: watch::Sender<bool>) {
         let mut seen = Seen::default();
         loop {
@@ -192,7 +194,7 @@ impl Collector {
 
     fn step(&self, kind: &Kind, event: watcher::Event<Ownership>, seen: &mut Seen) -> bool {
         if matches!(&*kind.kind, "CustomResourceDefinition" | "APIService") {
-            // Kinds come and go with these, and with their conditions.
+            // Changes of these, including their conditions, can add or remove resources.
             self.rediscover.notify_one();
         }
         match event {
@@ -341,7 +343,7 @@ fn is_settled(graph: &Graph, node: &Node) -> bool {
     !node.deleting && node.target.namespace.is_some() && node.owners.iter().all(is_present)
 }
 
-/// Uids of one kind, to find out after a re-list what went meanwhile.
+/// The UIDs of one kind, to detect after a relist which objects were deleted meanwhile.
 #[derive(Default)]
 struct Seen {
     all: HashSet<Uid>,

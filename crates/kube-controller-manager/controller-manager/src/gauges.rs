@@ -1,4 +1,5 @@
-//! What is counted in the caches when somebody asks. Only the leader says it, so that sums over all managers are right.
+//! Computes gauges from the informer caches on each scrape. Only the leader exports them, so that sums over all
+//! instances are correct.
 
 use std::sync::{Arc, Weak};
 
@@ -25,7 +26,7 @@ impl Gauges {
         this
     }
 
-    /// For as long as what is returned is kept.
+    /// Exports the gauges until the returned value is dropped.
     pub fn show(&self, caches: &Caches) -> Arc<Caches> {
         let shown = Arc::new(caches.clone());
         *self.caches.lock() = Arc::downgrade(&shown);

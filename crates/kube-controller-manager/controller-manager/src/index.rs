@@ -1,6 +1,7 @@
-//! Indexes beside the caches: objects by the controller that owns them, orphans by namespace, pods by node.
+//! Secondary indexes over the informer caches.
 //!
-//! Each is kept by a handler that runs before the controllers' own, so whoever is woken by a change finds it here.
+//! Each is updated by an event handler that runs before the controllers' handlers, so a sync always finds the change
+//! that queued it.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::label_index::LabelIndex;
 
 type Bucket<K> = HashSet<Cached<K>>;
 
-/// Objects in buckets by names derived from each.
+/// Cached objects, grouped by keys that are derived from each object.
 pub struct Index<K> {
     buckets: Arc<RwLock<HashMap<String, Bucket<K>>>>,
 }
@@ -31,7 +32,7 @@ impl<K> Clone for Index<K> {
 }
 
 impl<K: Object> Index<K> {
-    /// Before the handlers that count on it are hung on the feed.
+    /// Creates an index of a feed. Call it before registering the handlers that read the index.
     pub fn follow<I: IntoIterator<Item = String>>(
         feed: &mut Feed<K>,
         bucket: impl Fn(&K) -> I + Send + Sync + 'static,
@@ -80,7 +81,7 @@ impl<K: Object> Index<K> {
     }
 }
 
-/// What a controller may claim: its own and nobody's.
+/// Objects by their controller's UID, and orphans by namespace.
 pub struct Owned<K> {
     by_owner: Index<K>,
     orphans: Index<K>,
@@ -116,7 +117,7 @@ pub struct Indexes {
     pub pods: Owned<Pod>,
     pub pods_by_node: Index<Pod>,
     pub labels: LabelIndex,
-    /// By `namespace/name` of their claims for volumes.
+    /// Pods by `namespace/name` of their PVCs.
     pub pods_by_claim: Index<Pod>,
     pub replica_sets: Owned<ReplicaSet>,
     pub revisions: Owned<ControllerRevision>,

@@ -40,7 +40,7 @@ use serde::de::DeserializeOwned;
 
 use crate::expectations::{Seen, Written};
 
-/// Other Leases are elections and change all the time.
+/// The only namespace whose Leases are cached. Others are used for leader election, and change constantly.
 pub const NODE_LEASES: &str = "kube-node-lease";
 
 /// Kinds that are watched only while their gate is on. No controller waits for them, because the API server may stop
@@ -69,7 +69,7 @@ const POD_FIELDS: Fields = {
     ])
 };
 
-/// What every kind here is.
+/// The trait bounds of a cached kind.
 pub trait Object:
     k8s_openapi::Resource
     + k8s_openapi::Metadata<Ty = ObjectMeta>
@@ -107,7 +107,7 @@ struct Inner<K> {
     source: OnceLock<(Api<K>, CancellationToken)>,
     /// The highest resourceVersion any event carried.
     newest: AtomicU64,
-    /// The only name that its objects have.
+    /// The object name to which the informer is restricted, if any.
     name: Option<&'static str>,
 }
 
@@ -189,13 +189,13 @@ fn version<K: Meta>(object: &K) -> u64 {
     object.meta().resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-/// Where a kind's changes come from.
+/// An informer that has not started yet: its configuration, event handlers and cache.
 pub struct Feed<K> {
     pub cache: Cache<K>,
     handlers: Vec<Handler<K>>,
     api: fn(&Client) -> Api<K>,
     config: watcher::Config,
-    /// Takes away what no controller reads.
+    /// Removes the fields that no controller reads.
     trim: fn(&mut K),
     fields: Fields,
     is_packed: bool,
@@ -214,7 +214,8 @@ impl<K: Object> Feed<K> {
         }
     }
 
-    /// For numerous, large objects. Listing them decodes them, so controllers should use an index instead.
+    /// Stores objects compressed, for numerous, large ones. Listing them decodes them, so controllers should use an
+    /// index instead.
     fn packed() -> Self {
         Self { is_packed: true, ..Self::new() }
     }
@@ -238,7 +239,7 @@ impl<K: Object> Feed<K> {
     }
 }
 
-/// A feed whose kind is forgotten, so that all can be started alike.
+/// A type-erased [`Feed`].
 trait Startable: Send + Sync {
     fn kind(&self) -> Kind;
     fn start(self: Box<Self>, client: &Client, token: &CancellationToken);
@@ -261,7 +262,7 @@ impl<K: Object> Startable for Feed<K> {
         cache.inner.source.get_or_init(|| (api(client), token.clone()));
         let told = cache.clone();
         let tell = move |change: &Change<K>| {
-            // Handlers read the cache, which gets its informer a moment after that has started.
+            // Handlers read the cache, whose informer is set only just after it has started.
             told.inner.informer.wait();
             told.inner.newest.fetch_max(version(change.object().as_ref()), Ordering::AcqRel);
             handlers.iter().for_each(|handler| handler(change));
@@ -277,7 +278,7 @@ macro_rules! informers {
             $(pub $field: Feed<$kind>,)*
         }
 
-        /// The caches, for whoever reads.
+        /// Read access to all informer caches.
         #[derive(Clone)]
         pub struct Caches {
             $(pub $field: Cache<$kind>,)*
@@ -300,8 +301,9 @@ macro_rules! informers {
         }
 
         impl Caches {
-            /// Waits until all but the Secret caches are listed. `revision` is 0, or [`client::informer::LATEST`] to
-            /// include all completed writes: resources in different stores share no other.
+            /// Waits until all but the Secret and gated caches are listed. `revision` is 0, or
+            /// [`client::informer::LATEST`] to include all completed writes. Other revisions are not comparable between
+            /// resources in different stores.
             pub async fn catch_up(&self, revision: u64) {
                 self.catch_up_kinds(revision, |kind| kind != "Secret" && GATED.iter().all(|gated| gated.0 != kind)).await;
             }
@@ -317,7 +319,7 @@ macro_rules! informers {
                 join_all(wanted).await;
             }
 
-            /// Whether plans would see a write. So they do where there is no cache.
+            /// Whether a write is visible in the caches. True for a kind that is not cached.
             pub fn show(&self, write: &Written) -> bool {
                 let kind = &write.kind;
                 $(if kind.kind == <$kind as k8s_openapi::Resource>::KIND
@@ -390,7 +392,7 @@ fn look<K: Object>(cache: &Cache<K>, write: &Written) -> Option<bool> {
         |object: Arc<K>| Seen { uid: object.uid().to_owned(), version: version(&*object), deleting: object.deleting() };
     let is_visible =
         || write.is_visible(cache.get(&write.key).map(seen).as_ref(), cache.inner.newest.load(Ordering::Acquire));
-    // Plans read indexes, which are a moment behind the cache; and a list is not in the order of versions.
+    // Wait until the informer is idle: indexes lag behind the cache, and a list is not ordered by resourceVersion.
     Some(informer.settled(is_visible).unwrap_or(false))
 }
 
@@ -406,7 +408,7 @@ impl Pending {
         self
     }
 
-    /// Fills the caches of the kinds that are served.
+    /// Starts the informers of the kinds that are served.
     pub fn start_served(&mut self, served: impl Fn(&Kind) -> bool, client: &Client, token: &CancellationToken) {
         for feed in self.feeds.extract_if(.., |feed| served(&feed.kind())) {
             feed.start(client, token);

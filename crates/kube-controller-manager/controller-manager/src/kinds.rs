@@ -1,4 +1,4 @@
-//! Follows discovery: what is served is watched, counted for quotas and collected.
+//! Repeats API discovery, and passes the result to the informers, the quota object counts and the garbage collector.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::garbage::Collector;
 use crate::informers::Pending;
 use crate::samples::Samples;
 
-/// Discovery is asked again after this, doubling while nothing changes; a new CustomResourceDefinition asks at once.
+/// The initial discovery interval, which doubles while nothing changes. A CRD change triggers discovery at once.
 const FIRST_RECHECK: Duration = Duration::from_secs(10);
 const SHORTEST_RECHECK: Duration = Duration::from_secs(1);
 const LONGEST_RECHECK: Duration = Duration::from_secs(300);
@@ -31,7 +31,7 @@ pub struct Kinds {
 }
 
 impl Kinds {
-    /// Returns when the first watches have been started, and goes on by itself.
+    /// Returns once the first watches have started, and continues in the background.
     pub async fn start(mut self) {
         let known = self.first().await;
         self.follow(&known);
@@ -39,8 +39,8 @@ impl Kinds {
         tokio::spawn(self.watching.clone().run_until_cancelled_owned(self.recheck(known)));
     }
 
-    /// The API server may not be there yet, or not answer for a group of ours: with an empty cache in place of it,
-    /// everything would be taken for gone.
+    /// Retries discovery until it succeeds for all groups with an informer. An empty cache would make controllers treat
+    /// all its objects as deleted.
     async fn first(&self) -> Discovered {
         let (ours, mut wait) = (self.pending.groups(), Duration::from_millis(100));
         loop {

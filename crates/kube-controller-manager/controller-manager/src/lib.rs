@@ -1,7 +1,7 @@
-//! `kube-controller-manager`: informers in, one executor out.
+//! `kube-controller-manager`: runs the pure controllers of the `controllers` crate.
 //!
-//! The decisions are in the `controllers` crate. Here is what surrounds them: one informer per kind, queues of keys,
-//! the executor that turns plans into requests, leader election, and the two controllers that need discovery.
+//! This crate has their IO: one informer per kind, work queues, the executor that turns plans into requests, and leader
+//! election. It also has the controllers that need discovery or other APIs, such as the garbage collector.
 
 pub mod authorities;
 mod autoscaler;
@@ -42,10 +42,10 @@ use crate::flags::{Args, Flags};
 use crate::manager::Manager;
 
 const NAME: &str = "kube-controller-manager";
-/// Where the controllers' service accounts are.
+/// The namespace of the controllers' ServiceAccounts.
 const ACCOUNTS: &str = "kube-system";
 
-/// Runs until the token is cancelled. Who loses the lease begins anew, with nothing that it knew, when it has it again.
+/// Runs until the token is cancelled. After losing the Lease, it discards its state and becomes a standby again.
 pub async fn run(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let limit = args.controller_shutdown_timeout;
     let overdue = async {
@@ -99,7 +99,7 @@ async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result
         let work = |leading| standby.take_over(leading);
         leader::run_with(client.clone(), election.clone(), candidate.solo_lease_duration, standby.term(), work).await;
         if token.is_cancelled() {
-            // To free every object of a large cluster takes longer than all else in a stop.
+            // Freeing the caches of a large cluster would take longer than the rest of the shutdown.
             std::mem::forget(standby);
         }
     }

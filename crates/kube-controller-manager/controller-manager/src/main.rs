@@ -1,12 +1,12 @@
-//! `kube-controller-manager`: informers in, one executor out.
+//! The `kube-controller-manager` binary.
 
 use controller_manager::flags::Args;
 use daemon::flags::Validatable;
 use tikv_jemallocator::Jemalloc;
 use zeroizing_alloc::ZeroAlloc;
 
-// Every event of a watch is decoded into many small parts: docs/design/build.md.
-// Any of them may be of a Secret: docs/design/security.md.
+// jemalloc, because decoding watch events makes many small allocations (docs/design/build.md). Freed memory is zeroed,
+// because it may have held a Secret (docs/design/security.md).
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
@@ -22,6 +22,6 @@ async fn main() -> anyhow::Result<()> {
     let token = daemon::shutdown::token()?;
     Box::pin(controller_manager::run(args, token)).await?;
     client::recorder::flush().await;
-    // The runtime would first free what every task holds.
+    // Exit directly, because dropping the runtime would first free the data of every task.
     std::process::exit(0)
 }

@@ -1,6 +1,6 @@
 //! Builds the controllers, starts the informers, and runs everything until leadership ends.
 //!
-//! A standby does all that a leader does but take keys from its queues (docs/design/controllers.md).
+//! A standby keeps its caches and queues current, but runs no workers (docs/design/controllers.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +40,7 @@ use crate::work::{Clock, Metrics, Runner, Work};
 const SPARE_KEYS: usize = 100_000;
 const COUNT_KEYS: Duration = Duration::from_secs(60);
 
-/// The client of a service account, by its name.
+/// Returns the client of a ServiceAccount, given its name.
 type Accounts = Box<dyn Fn(&str) -> Client + Send + Sync>;
 
 pub struct Manager {
@@ -50,11 +50,11 @@ pub struct Manager {
     samples: Samples,
     gauges: Gauges,
     clock: Clock,
-    /// Its caches have been full once.
+    /// Whether the caches have synced at least once.
     has_synced: Arc<AtomicBool>,
-    /// Whom the controllers write as, if not as the manager itself.
+    /// The controllers' ServiceAccount clients. Without them, all use the manager's client.
     accounts: Option<Accounts>,
-    /// For its election to extend.
+    /// How long leadership is valid. Leader election extends it.
     pub tenure: Tenure,
 }
 
@@ -65,7 +65,7 @@ pub struct Standby<'a> {
     crews: Vec<Crew>,
     /// Workers of the controllers that read Secrets.
     secret_crews: Vec<Crew>,
-    /// Ends the work, or the wait for it.
+    /// Cancelled to stop leading, or to stop waiting for leadership.
     term: CancellationToken,
     watching: CancellationToken,
 }
@@ -101,26 +101,26 @@ impl Manager {
         }
     }
 
-    /// Has each controller write as a service account of its own.
+    /// Makes each controller use its own ServiceAccount.
     #[must_use]
     pub fn with_accounts(self, accounts: Option<impl Fn(&str) -> Client + Send + Sync + 'static>) -> Self {
         Self { accounts: accounts.map(|of| Box::new(of) as Accounts), ..self }
     }
 
-    /// What the controllers take for the time; a simulation has its own.
+    /// Replaces the system clock, for simulations.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// Works until the token is cancelled, with no leader before it; requests that are under way are completed.
+    /// Runs the controllers without leader election, until the token is cancelled. Requests in flight are completed.
     pub async fn run(&self, token: CancellationToken) {
         if let Some(standby) = self.stand_by(&token).await {
             standby.work(0).await;
         }
     }
 
-    /// Begins to fill the caches. `None` if the token is cancelled first.
+    /// Starts the informers. Returns `None` if the token is cancelled first.
     pub async fn stand_by(&self, token: &CancellationToken) -> Option<Standby<'_>> {
         self.samples.mute(true);
         let (mut informers, term, watching) = (Informers::default(), token.child_token(), CancellationToken::new());
@@ -166,12 +166,13 @@ impl Manager {
 }
 
 impl Standby<'_> {
-    /// Cancelled when this one is of no more use.
+    /// Returns a token that is cancelled when this standby must be replaced.
     pub fn term(&self) -> CancellationToken {
         self.term.clone()
     }
 
-    /// As [`Manager::run`], once the caches have all that the last leader has written: else pods would be made twice.
+    /// Like [`Manager::run`], but first waits until the caches have the previous leader's writes, to avoid duplicate
+    /// pods.
     pub async fn take_over(&self, leading: CancellationToken) {
         let end = self.term.run_until_cancelled(leading.cancelled()).map(|_| self.term.cancel());
         tokio::join!(self.work(LATEST), end);
@@ -311,7 +312,7 @@ impl Drop for Standby<'_> {
     }
 }
 
-/// Ends the term of a standby that has too many [`SPARE_KEYS`]. Returns soon once it works.
+/// Ends the term of a standby whose queues have grown beyond [`SPARE_KEYS`]. Returns soon after its workers start.
 async fn wear_out(queues: Metrics, term: CancellationToken) {
     let mut first = None;
     loop {

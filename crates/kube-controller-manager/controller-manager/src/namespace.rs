@@ -1,4 +1,4 @@
-//! Empties namespaces that are being deleted, kind by kind as discovery lists them, and lets them go.
+//! Deletes the contents of terminating namespaces, for each resource in discovery, and then finalizes them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +24,12 @@ use crate::work::{Clock, Work};
 /// As upstream, a deleted namespace keeps its contents this long. `kubectl delete -f` relies on that: it deletes a
 /// manifest's Namespace first, and fails if the other objects are gone before it reaches them.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// While something remains the namespace is looked at again: often at first, then every so often.
+/// The bounds of the interval at which a namespace with remaining content is synced. It grows with the time since the
+/// deletion.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
-/// Where it is told of what goes: for kinds that cannot be watched.
+/// The upper bound if the garbage collector reports deletions. Polling is then needed only for kinds that cannot be
+/// watched.
 const LONGEST_REST: Duration = Duration::from_secs(300);
 /// The Accept header that asks for metadata only.
 const PARTIAL: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -36,11 +38,11 @@ pub struct Namespaces {
     pub executor: Executor,
     pub caches: Caches,
     pub clock: Clock,
-    /// Whether the garbage collector runs, which tells of every object that goes.
+    /// Whether the garbage collector runs. It reports every deleted object to this controller.
     pub is_told: bool,
 }
 
-/// Only what the findings need of a list.
+/// The parts of a list response that are needed here.
 #[derive(Deserialize)]
 struct Listed {
     items: Option<Vec<Item>>,
@@ -60,7 +62,7 @@ struct ItemMeta {
     finalizers: Vec<String>,
 }
 
-/// Namespaces wake themselves; the end of a pod wakes its namespace, which may have waited for it.
+/// Queues a terminating namespace when it changes, or when one of its pods is deleted.
 pub fn watch(informers: &mut Informers, caches: &Caches, work: &Work, clock: Clock) {
     let waker = work.clone();
     informers.namespaces.on_change(move |change| {
@@ -76,14 +78,14 @@ pub fn watch(informers: &mut Informers, caches: &Caches, work: &Work, clock: Clo
     });
 }
 
-/// To be told the namespace of an object that has gone.
+/// A callback that receives the namespace of each deleted object.
 pub type Wake = Box<dyn Fn(&str) + Send + Sync>;
 
 pub fn waking(caches: &Caches, work: &Work, clock: Clock) -> Wake {
     let (namespaces, work) = (caches.namespaces.clone(), work.clone());
     Box::new(move |name| {
         let key = Key::new("", name);
-        // Many that go one after the other share a search.
+        // The delay batches consecutive deletions into one sync.
         if let Some(namespace) = namespaces.get(&key).filter(|namespace| namespace.deleting()) {
             work.add_after(key, wait(&namespace, clock()).min(LONGEST_WAIT));
         }
@@ -139,7 +141,8 @@ impl Namespaces {
         let (pods, others): (Vec<&Served>, Vec<&Served>) =
             discovered.kinds.values().filter(wanted).partition(|served| is_pod(served));
         let mut failures = self.empty_kinds(namespace, &pods, &mut findings).await;
-        // While pods run, what protects them must stay (KEP-5080).
+        // Pods are deleted first, so that objects that protect them, such as NetworkPolicies, stay while they run
+        // (KEP-5080).
         if failures.is_empty() && findings.remaining.is_empty() {
             failures = self.empty_kinds(namespace, &others, &mut findings).await;
         }
@@ -149,7 +152,7 @@ impl Namespaces {
         findings
     }
 
-    /// What went wrong, kind by kind.
+    /// Deletes all objects of these kinds, and returns the error messages.
     async fn empty_kinds(&self, namespace: &Namespace, kinds: &[&Served], findings: &mut Findings) -> Vec<String> {
         let mut failures = Vec::new();
         for served in kinds {
@@ -160,7 +163,8 @@ impl Namespaces {
         failures
     }
 
-    /// Looks first: most kinds have nothing here, and a list that finds nothing costs less than a deletion.
+    /// Lists before deleting, because most kinds have no objects in a namespace and an empty list costs less than a
+    /// deletion.
     async fn empty_kind(
         &self,
         namespace: &Namespace,
@@ -194,7 +198,7 @@ fn undiscovered(errors: &[String]) -> Option<String> {
     (!errors.is_empty()).then(|| format!("Discovery failed for some groups, {} failing: {why}", errors.len()))
 }
 
-/// One by one also where discovery has promised more than its server keeps.
+/// Uses `deletecollection` if `at_once`. Falls back to single deletions if the server rejects it despite discovery.
 async fn delete_found(
     client: &Client,
     collection: &Target,
@@ -230,7 +234,7 @@ async fn list(client: &Client, collection: &Target) -> Result<Vec<Item>, kube::E
         .map_err(kube::Error::HttpError)?;
     match client.request::<Listed>(request).await {
         Ok(listed) => Ok(listed.items.unwrap_or_default()),
-        // Gone since it was discovered.
+        // The resource was removed after discovery.
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => Ok(Vec::new()),
         Err(error) => Err(error),
     }

@@ -1,4 +1,4 @@
-//! Operations of a plan as HTTP requests.
+//! Builds the HTTP requests for a plan's operations.
 
 use client::kube::api::{Api, ApiResource};
 use client::kube::{Client, Resource};
@@ -8,7 +8,7 @@ use http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::{Value, json};
 
-/// Names of roles may have nearly anything in them.
+/// The characters to escape in a name. RBAC names can contain almost anything.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
 
 /// The path of an object, or of its collection when the target has no name.
@@ -19,7 +19,6 @@ pub fn path(target: &Target, subresource: Option<&str>) -> String {
     } else {
         format!("/apis/{}/{}", kind.group, kind.version)
     };
-    // A Namespace names itself; everything else lives inside one or none.
     if let Some(namespace) = target.namespace.as_deref().filter(|namespace| !namespace.is_empty()) {
         path.push_str(&format!("/namespaces/{namespace}"));
     }
@@ -32,7 +31,7 @@ pub fn path(target: &Target, subresource: Option<&str>) -> String {
     path
 }
 
-/// As one segment of a path.
+/// Escapes a name for use as one path segment.
 pub fn escaped(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, ESCAPED)
 }
@@ -95,12 +94,13 @@ pub async fn read(client: &Client, path: &str) -> Result<Value, client::kube::Er
     client.request(request.map_err(client::kube::Error::HttpError)?).await
 }
 
-/// Whether a refusal says that the object is not there. A version that is served no more is a 404, too, but names no object.
+/// Whether an error means that the object does not exist. A version that is no longer served also gives a 404, but
+/// without an object name.
 pub fn is_gone(status: &client::kube::core::Status) -> bool {
     status.code == 404 && status.details.as_ref().is_some_and(|details| !details.name.is_empty())
 }
 
-/// Of all objects of a kind.
+/// Returns the API for all objects of a kind, across namespaces.
 pub fn metadata<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &Kind) -> Api<K> {
     let resource = ApiResource {
         group: kind.group.to_string(),
@@ -112,7 +112,7 @@ pub fn metadata<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &
     Api::all_with(client.clone(), &resource)
 }
 
-/// For people.
+/// Returns the message to show to users.
 pub fn words(error: &client::kube::Error) -> String {
     match error {
         client::kube::Error::Api(status) => status.message.clone(),

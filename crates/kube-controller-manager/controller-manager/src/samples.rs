@@ -1,4 +1,4 @@
-//! Where the samples of the single controllers end: one family for each of [`controllers::metrics::ALL`].
+//! Records the controllers' samples in Prometheus metrics: one family for each of [`controllers::metrics::ALL`].
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -91,12 +91,13 @@ impl Samples {
         Self { families: Arc::new(all.collect()), is_muted: Arc::default() }
     }
 
-    /// A standby sees what the leader counts; a sum over both would have it twice.
+    /// A standby drops its samples. It sees the same changes as the leader, so sums over all instances would count them
+    /// twice.
     pub fn mute(&self, is_muted: bool) {
         self.is_muted.store(is_muted, Ordering::Relaxed);
     }
 
-    /// Takes what `count` makes of each change of an object: as it was, and as it is.
+    /// On each change of an object, records the samples that `count` returns for its old and new state.
     pub fn follow<K: Object>(
         &self,
         feed: &mut Feed<K>,
@@ -113,7 +114,8 @@ impl Samples {
         });
     }
 
-    /// Times what others do to an object: for as long as `pending` has a sample for it. It is taken if the object `is_done` then.
+    /// Measures an operation of another component, which lasts while `pending` returns a sample for the object. The
+    /// sample is recorded if the object then `is_done`.
     pub fn time<K: Object>(
         &self,
         feed: &mut Feed<K>,

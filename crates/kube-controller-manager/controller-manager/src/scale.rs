@@ -1,4 +1,4 @@
-//! The `scale` of an object of any kind, which autoscalers and budgets go by. Errors are in words for people.
+//! Reads the `scale` subresource of any kind, for HPAs and PDBs. Errors are messages for users.
 
 use client::kube::Client;
 use controllers::Kind;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::request::{self, words};
 
-/// Which need not be looked up.
+/// Built-in scalable kinds, which need no discovery.
 const KNOWN: [(&str, &str, &str); 4] = [
     ("apps/v1", "Deployment", "deployments"),
     ("apps/v1", "ReplicaSet", "replicasets"),
@@ -16,14 +16,14 @@ const KNOWN: [(&str, &str, &str); 4] = [
     ("v1", "ReplicationController", "replicationcontrollers"),
 ];
 
-/// Where the object is, and its scale.
+/// Returns the object's address and its scale.
 pub async fn read(client: &Client, namespace: &str, kind: Kind, name: &str) -> Result<(Target, Value), String> {
     let target = Target { kind, namespace: Some(namespace.to_owned()), name: name.to_owned() };
     let scale = request::read(client, &request::path(&target, Some("scale"))).await.map_err(|error| words(&error))?;
     Ok((target, scale))
 }
 
-/// The scale of an owner; `None` if it is only that the object is not there.
+/// Returns the scale of an owner, or `None` if it does not exist.
 pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) -> Result<Option<Value>, String> {
     let kind = exact(client, &owner.api_version, &owner.kind).await?;
     let target = Target { kind, namespace: Some(namespace.to_owned()), name: owner.name.clone() };
@@ -41,7 +41,8 @@ pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) 
     if matches!(&error, client::kube::Error::Api(status) if status.code == 404) { Ok(None) } else { Err(words(&error)) }
 }
 
-/// In this version, or else in another of its group: a reference outlives the version that it was written for.
+/// Resolves a kind in this version, or else in another version of its group, because the referenced one may no longer
+/// be served.
 pub async fn find(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
     let Some((group, _)) = version.split_once('/').filter(|(group, _)| !group.is_empty()) else {
         return exact(client, "v1", kind).await;
@@ -69,7 +70,7 @@ async fn exact(client: &Client, version: &str, kind: &str) -> Result<Kind, Strin
 }
 
 async fn plural(client: &Client, version: &str, kind: &str) -> Result<String, String> {
-    // Upstream knows each kind in lower case, too.
+    // Upstream also accepts kinds in lower case.
     let is_meant = |named: &str| named == kind || named.to_lowercase() == kind;
     if let Some((.., plural)) = KNOWN.iter().find(|(known, named, _)| *known == version && is_meant(named)) {
         return Ok((*plural).to_owned());

@@ -1,4 +1,4 @@
-//! Signs the tokens of Secrets with the key that the API server checks service account tokens with.
+//! Signs the tokens in ServiceAccount token Secrets.
 
 use jsonwebtoken::errors::ErrorKind;
 use pki::jws;
@@ -23,7 +23,7 @@ impl std::panic::UnwindSafe for Signer {}
 impl std::panic::RefUnwindSafe for Signer {}
 
 impl Signer {
-    /// Fails on a key that cannot sign, so that no Secret waits in vain.
+    /// Signs once as a test, so that an unusable key fails at startup.
     pub fn load(pem: &[u8]) -> Result<Self, Error> {
         let signer = Self { key: jws::SigningKey::from_pem(pem).ok_or(Error::Key)? };
         signer.sign(&json!({})).map(|_| signer)

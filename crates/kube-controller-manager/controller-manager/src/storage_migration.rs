@@ -61,7 +61,7 @@ enum Error {
     Permanent(String),
 }
 
-/// The controller's own status writes do not queue a resource, so that they do not cut a back-off short.
+/// The controller's own status writes do not queue a resource, so that they do not cut a backoff short.
 pub fn watch(informers: &mut Informers, work: &Work) {
     let work = work.clone();
     informers.migrations.on_change(move |change| {

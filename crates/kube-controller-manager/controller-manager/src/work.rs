@@ -30,28 +30,28 @@ use crate::expectations::Expectations;
 use crate::informers::{Caches, Feed, Object};
 use crate::samples::Samples;
 
-/// How soon to look again whether the caches caught up; their events usually are sooner.
+/// When to retry a key whose writes are not in the caches yet. Their watch events usually queue it sooner.
 const CATCH_UP: Duration = Duration::from_secs(1);
 const LONGEST_LIST: Duration = Duration::from_secs(60);
-/// Workers for namespaces that have none while all others are busy.
+/// Extra workers for namespaces that have none while all regular workers are busy.
 const SPARE_WORKERS: usize = 16;
 /// Replacements for blocked workers. Writes can hang in this many namespaces without stalling the others.
 const TEMPORARY_WORKERS: usize = 256;
 
-/// Where the time comes from.
+/// Returns the current time.
 pub type Clock = fn() -> Timestamp;
 
-/// A controller whose work is a pure plan.
+/// A controller that decides with a pure `plan` function.
 pub trait Controller: Send + Sync + 'static {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan;
 
-    /// Reads what the next plan for a key needs and no cache has.
+    /// Fetches the uncached data that the next plan for a key needs.
     fn look_up<'a>(&'a self, _key: &'a Key, _client: &'a Client) -> Option<BoxFuture<'a, ()>> {
         None
     }
 
-    /// Before a write that cannot be taken back, and that counts on nothing being missing from a cache: whether the API server
-    /// agrees.
+    /// Confirms a plan with the API server. Use it before an irreversible write that would be wrong if a cache lacked
+    /// an object.
     fn confirm(&self, _key: &Key, _plan: &Plan, _client: &Client) -> Option<BoxFuture<'static, bool>> {
         None
     }
@@ -66,15 +66,15 @@ pub trait Controller: Send + Sync + 'static {
         false
     }
 
-    /// After a plan: whether all of its writes went through.
+    /// Called after a plan was executed, with whether all its writes succeeded.
     fn executed(&self, _key: &Key, _is_done: bool) {}
 
-    /// What counts the plans that are put off because a cache lags.
+    /// Returns the counter of syncs that are skipped because a cache is stale.
     fn skips(&self) -> Option<&'static Metric> {
         None
     }
 
-    /// What there is to count about a plan that has been carried out; `code` is 200, or that of its failure.
+    /// Returns the metric samples for an executed plan. `code` is 200, or the HTTP status of its failure.
     fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, _took: Duration) -> Vec<Sample> {
         Vec::new()
     }
@@ -123,13 +123,13 @@ impl Metrics {
         this
     }
 
-    /// Of all queues, while none is worked on.
+    /// Returns the number of keys in all queues, or `None` once workers have started.
     pub fn held_keys(&self) -> Option<usize> {
         self.queues.0.lock().values().map(Queue::held_keys).sum()
     }
 }
 
-/// They are looked at when somebody asks.
+/// The work queues by name. Their gauges are computed on each scrape.
 #[derive(Clone, Debug, Default)]
 struct Queues(Arc<Mutex<BTreeMap<&'static str, Queue<Key>>>>);
 
@@ -157,7 +157,7 @@ impl Collector for Queues {
     }
 }
 
-/// A queue in which namespaces take turns, with its metrics; cheap to clone.
+/// A work queue that is fair between namespaces, with its metrics. Cheap to clone.
 #[derive(Clone)]
 pub struct Work {
     pub queue: Queue<Key>,
@@ -195,8 +195,8 @@ impl Work {
         self.queue.add_after(key, delay);
     }
 
-    /// Works until the token is cancelled. Namespaces share `workers` tasks; while all are busy, one that has none gets a spare
-    /// one. A single worker stays alone: its controller may count on that.
+    /// Runs workers until the token is cancelled. Namespaces share `workers` tasks, and one that has none while all are
+    /// busy gets a spare. With `workers` of 1 there are no spares, because the controller may rely on serial syncs.
     pub async fn run<F, Fut>(&self, workers: usize, token: &CancellationToken, sync: F)
     where
         F: Fn(Key) -> Fut + Clone + Send + Sync + 'static,
@@ -221,13 +221,13 @@ impl Work {
         self.queue.run(if workers > 1 { workers + SPARE_WORKERS } else { workers }, token, timed).await;
     }
 
-    /// Every change of an object wakes the object itself.
+    /// Queues an object whenever it changes.
     pub fn on_self<K: Object>(&self, feed: &mut Feed<K>) {
         let work = self.clone();
         feed.on_change(move |change| work.add(Key::of(change.object().as_ref())));
     }
 
-    /// Changes of what an `O` controls wake that `O`; when it changes hands, both.
+    /// Queues the controller, of kind `O`, of a changed object. If the controller changed, queues the old one too.
     pub fn on_owned<O: Object, K: Object>(&self, feed: &mut Feed<K>) {
         let work = self.clone();
         feed.on_change(move |change| {
@@ -242,7 +242,7 @@ impl Work {
         });
     }
 
-    /// An object without a controller wakes everyone who might adopt it.
+    /// Queues the possible adopters of an orphan that is new, or whose labels or owners changed.
     pub fn on_orphan<K: Object>(&self, feed: &mut Feed<K>, adopters: impl Fn(&K) -> Vec<Key> + Send + Sync + 'static) {
         let work = self.clone();
         feed.on_change(move |change| {
@@ -261,7 +261,7 @@ impl Work {
     }
 }
 
-/// For [`Controller::confirm`]: whether none of these objects has a use for something.
+/// Lists objects from the API server, and returns whether `uses` is false for all. For [`Controller::confirm`].
 pub async fn is_unused<K: Object>(all: Api<K>, mut uses: impl FnMut(&K) -> bool) -> bool {
     let mut page = ListParams::default().limit(500);
     while let Ok(list) = all.list(&page).await.inspect_err(
@@ -321,7 +321,8 @@ impl Runner {
         let tally = self.controller.tally(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
         done.samples.iter().chain(&tally).for_each(|sample| self.samples.take(sample));
         let creates = plan.ops.iter().any(Op::is_create);
-        // What is written and deleted between two lists wakes nobody. A write that a webhook has undone is shown at once.
+        // An object that is created and deleted between two lists causes no event, so sync again. A write that a
+        // webhook has undone is visible at once, and causes no requeue.
         if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.show(write)) {
             plan.requeue(CATCH_UP);
         }
@@ -352,7 +353,7 @@ impl Runner {
             return Outcome::Done;
         }
         match error {
-            // Nothing is amiss with who may not do what is asked for; somebody may be allowed to later.
+            // These are expected. A requester that lacks a permission may get it later.
             Error::Conflict { .. } | Error::OwnerGone { .. } | Error::OwnerBack { .. } | Error::NotPermitted { .. } => {
                 tracing::debug!(controller = self.name, %key, %error, "controller sync failed; will retry");
             }

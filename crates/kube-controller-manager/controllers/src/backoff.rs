@@ -1,4 +1,4 @@
-//! Exponential back-off per key as plain data: who keeps it decides how long it is remembered.
+//! Per-key exponential backoff as plain data. The caller keeps it between syncs.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl Backoff {
         Duration::try_from(entry.until.duration_since(now)).ok().filter(|left| !left.is_zero())
     }
 
-    /// Doubles the delay of `key` and starts it now; an entry that was quiet for twice the maximum starts afresh.
+    /// Doubles the delay of `key` and starts it now. An entry is reset after twice the maximum delay without a failure.
     pub fn next(&mut self, key: &str, now: jiff::Timestamp) {
         let max = self.max;
         self.entries.retain(|_, entry| now.duration_since(entry.until).as_secs_f64() < 2.0 * max.as_secs_f64());

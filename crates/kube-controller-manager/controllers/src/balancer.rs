@@ -1,5 +1,4 @@
-//! Services of type LoadBalancer: each gets an address out of a pool, and one node answers for it on the network, as
-//! MetalLB's layer 2 has it.
+//! LoadBalancer Services: each gets an IP from a pool, and one node announces that IP, as in MetalLB's layer 2 mode.
 
 pub mod external;
 pub mod finalizer;
@@ -62,7 +61,7 @@ impl Range {
     }
 }
 
-/// Addresses handed out but perhaps not yet seen in the cache, by the service's uid.
+/// IPs that were assigned but may not be in the informer cache yet, by Service UID.
 pub type Reserved = BTreeMap<String, Vec<IpAddr>>;
 
 pub struct Observed<'a> {
@@ -71,20 +70,20 @@ pub struct Observed<'a> {
     pub pool: &'a [Range],
 }
 
-/// The addresses that a service is shown under.
+/// Returns the IPs in `status.loadBalancer.ingress`.
 pub fn ingress(service: &Service) -> Vec<IpAddr> {
     let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let ingress = balancer.and_then(|balancer| balancer.ingress.as_ref()).into_iter().flatten();
     ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect()
 }
 
-/// Whether a service waits for an address, if nobody else is named to give it one.
+/// Whether this controller handles the Service: it is a LoadBalancer without a class, and is not being deleted.
 pub fn is_balanced(service: &Service) -> bool {
     let is_balancer = service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("LoadBalancer");
     is_balancer && !has_class(service) && !service.deleting()
 }
 
-/// Whether an address that becomes free may be of use to it.
+/// Whether the Service lacks its requested IP or an IP of one family, so that a freed IP could help it.
 pub fn is_waiting(service: &Service) -> bool {
     let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_balanced(service)), ingress(service)) else {
         return false;
@@ -146,7 +145,8 @@ fn asked_for(service: &Service) -> Option<IpAddr> {
     service.spec.as_ref()?.load_balancer_ip.as_ref()?.parse().ok()
 }
 
-/// Who waits for another address keeps its old one, unless somebody waits for that: two that swap would wait for ever.
+/// A Service that waits for its requested IP keeps its old one, unless another Service requests that. Otherwise two
+/// Services that swap IPs would deadlock.
 fn give_way(Observed { service, services, .. }: &Observed) -> Option<Op> {
     let asked = asked_for(service)?;
     let is_awaited = |own: &IpAddr| services.iter().any(|other| is_balanced(other) && asked_for(other) == Some(*own));
@@ -165,18 +165,18 @@ fn show(service: &Service, addresses: &[IpAddr]) -> Op {
     };
     let balancer = shown.status.get_or_insert_default().load_balancer.get_or_insert_default();
     balancer.ingress = (!addresses.is_empty()).then(|| addresses.iter().map(ingress).collect());
-    // The cache holds only part of the list. Without the field, the API server keeps all of it.
+    // The cache holds only part of `managedFields`. If the field is omitted, the API server keeps all of it.
     shown.metadata.managed_fields = None;
     Op::update_status(&shown)
 }
 
-/// One for each family of the service that the pool has addresses of.
+/// Chooses one IP for each of the Service's IP families that the pool can serve.
 fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, String> {
     let Observed { service, services, pool } = observed;
     let spec = service.spec.as_ref();
     let others = services.iter().filter(|other| other.uid() != service.uid());
     let pending = reserved.iter().filter(|(uid, _)| *uid != service.uid()).flat_map(|(_, addresses)| addresses);
-    // Whoever serves another class does not drive a service off its address by showing the same.
+    // A Service keeps its IP even if a Service of another load balancer class has the same one.
     let shown = &ingress(service);
     let theirs =
         others.flat_map(|other| ingress(other).into_iter().filter(|it| !(has_class(other) && shown.contains(it))));
@@ -208,8 +208,8 @@ fn granted(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -
     }
 }
 
-/// The node that answers for an address of a service. Each node finds out by itself, and another one is found for few
-/// addresses only when one comes or goes.
+/// Returns the node that announces a Service's IP. Rendezvous hashing lets each node compute this independently, and
+/// moves few IPs when a node joins or leaves.
 pub fn answering<'a>(
     service: &Service,
     address: &IpAddr,
@@ -224,7 +224,7 @@ pub fn answering<'a>(
     able.max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
 }
 
-/// Whether a node may answer for addresses at all.
+/// Whether a node may announce load balancer IPs.
 pub fn is_able(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let is = |kind: &str| conditions.into_iter().flatten().any(|c| c.type_ == kind && c.status == "True");
@@ -240,7 +240,7 @@ fn of_service(slice: &EndpointSlice, service: &Service) -> bool {
     slice.namespace() == service.namespace() && slice.label(SERVICE_NAME) == Some(service.name())
 }
 
-/// One that is shutting down still has connections to finish.
+/// A terminating endpoint counts while it is serving, because it still has connections to finish.
 fn has_serving_endpoint(slice: &EndpointSlice, node: &str) -> bool {
     slice.endpoints.iter().flatten().any(|endpoint| {
         let serves = endpoint.conditions.as_ref().is_none_or(|is| is.ready != Some(false) || is.serving == Some(true));

@@ -1,5 +1,4 @@
-//! Bootstrap tokens: Secrets by which new nodes and a cluster come to know each other. The public `cluster-info` is signed with
-//! each of them, and those that have expired go.
+//! Bootstrap tokens: signs the public `cluster-info` ConfigMap with each token, and deletes expired tokens.
 //! https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/
 
 use std::collections::BTreeMap;
@@ -23,7 +22,7 @@ fn text<'a>(secret: &'a Secret, key: &str) -> &'a str {
     value.and_then(|value| std::str::from_utf8(&value.0).ok()).unwrap_or_default()
 }
 
-/// When it ends; what cannot be read has ended.
+/// Returns the token's expiry. A malformed one counts as expired.
 fn ends(secret: &Secret) -> Option<Timestamp> {
     let given = text(secret, "expiration");
     (!given.is_empty()).then(|| api::meta::deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
@@ -40,7 +39,7 @@ pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
     plan
 }
 
-/// Signs the kubeconfig in `cluster-info` with every token that is for it, and takes back the signatures of others.
+/// Signs the kubeconfig in `cluster-info` with every valid signing token, and removes all other signatures.
 pub fn sign(info: &ConfigMap, tokens: &[Arc<Secret>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(kubeconfig) = info.data.as_ref().and_then(|data| data.get(KUBECONFIG)) else { return plan };

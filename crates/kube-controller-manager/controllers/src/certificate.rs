@@ -1,5 +1,5 @@
-//! CertificateSigningRequests: kubelets' are approved, what is approved is signed as its signer's rules allow, and what is
-//! done is cleared away.
+//! CertificateSigningRequests: approves kubelet client CSRs, signs approved CSRs by their signer's rules, and deletes
+//! old ones.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
@@ -15,20 +15,20 @@ use crate::plan::{Guard, Op, Plan};
 const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
-/// Shorter ones are not made.
+/// The shortest certificate lifetime.
 const LEAST: SignedDuration = SignedDuration::from_mins(10);
 const KEPT_DONE: SignedDuration = SignedDuration::from_hours(1);
 const KEPT_PENDING: SignedDuration = SignedDuration::from_hours(24);
 
-/// Who holds the authority's key.
+/// A CA that parses and signs requests.
 pub trait Signer {
     fn subject(&self, request: &str) -> Result<Subject, String>;
     fn sign(&self, request: &str, usages: &[String], lifetime: SignedDuration) -> Result<String, String>;
-    /// How long certificates live that ask for nothing else, and at most.
+    /// The default and maximum certificate lifetime.
     fn lifetime(&self) -> SignedDuration;
 }
 
-/// The signers that the cluster itself is, each with what it demands.
+/// Validates a request for one of the built-in signers. Returns the violation, if any.
 type Rule = fn(&Subject, &[String]) -> Option<String>;
 const SIGNERS: [(&str, Rule); 4] = [
     ("kubernetes.io/kube-apiserver-client", client),
@@ -37,7 +37,7 @@ const SIGNERS: [(&str, Rule); 4] = [
     ("kubernetes.io/legacy-unknown", |_, _| None),
 ];
 
-/// A usage that goes beyond the needed one and those of the key.
+/// Returns a usage other than `needed`, "digital signature" and "key encipherment".
 fn stray<'a>(usages: &'a [String], needed: &str) -> Option<&'a String> {
     usages.iter().find(|usage| !["digital signature", "key encipherment", needed].contains(&usage.as_str()))
 }
@@ -55,7 +55,7 @@ fn client(_: &Subject, usages: &[String]) -> Option<String> {
     }
 }
 
-/// `names` is what is wrong with its alternative names.
+/// Validates a kubelet's CSR. `names` is the error in its subject alternative names, if any.
 fn kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &str) -> Option<String> {
     let group = (subject.organizations != [NODES]).then_some("subject organization is not system:nodes");
     let user =
@@ -93,7 +93,7 @@ fn is_issued(request: &CertificateSigningRequest) -> bool {
     request.status.as_ref().and_then(|status| status.certificate.as_ref()).is_some_and(|made| !made.0.is_empty())
 }
 
-/// Approves what a kubelet asks for to talk to the API server, if who asks may have it without anybody's looking.
+/// Approves a kubelet's client CSR if a SubjectAccessReview allows automatic approval for the requester.
 pub fn approve(request: &CertificateSigningRequest, signer: &dyn Signer, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let CertificateSigningRequestSpec { signer_name, usages, username, .. } = &request.spec;
@@ -102,7 +102,7 @@ pub fn approve(request: &CertificateSigningRequest, signer: &dyn Signer, now: Ti
     if signer_name != KUBELET_CLIENT || decided || is_issued(request) {
         return plan;
     }
-    // What cannot be read is nobody's to approve; whoever decides about it will see.
+    // A request that cannot be parsed is left pending, for manual review.
     let Ok(subject) = signer.subject(&text) else { return plan };
     if kubelet_client(&subject, usages.as_deref().unwrap_or_default()).is_some() {
         return plan;
@@ -124,7 +124,7 @@ pub fn approve(request: &CertificateSigningRequest, signer: &dyn Signer, now: Ti
     plan
 }
 
-/// Whether who has made a request may create this subresource of requests, which exists to be asked for only.
+/// Builds a review of whether the requester may create this CSR subresource, which exists only for authorization.
 fn may_create(of: &CertificateSigningRequestSpec, subresource: &str) -> SubjectAccessReviewSpec {
     SubjectAccessReviewSpec {
         user: of.username.clone(),
@@ -183,13 +183,14 @@ fn expiry(request: &CertificateSigningRequest) -> Option<Timestamp> {
     pki::inspect::facts(&pem).ok().map(|facts| facts.not_after)
 }
 
-/// Requests are kept for a while after they are done, and longer while nobody has decided.
+/// Deletes a CSR an hour after it was issued, denied or failed, after a day if it is pending, or when its certificate
+/// expires.
 pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let since = |condition: &CertificateSigningRequestCondition| condition.last_update_time.as_ref().map(|at| at.0);
     let decided = ["Approved", "Denied", "Failed"].into_iter().filter_map(|kind| condition(request, kind)).next_back();
     let due = match decided {
-        // Its signer may be slow.
+        // An approved CSR counts as pending, because its signer may be slow.
         Some(decided) if decided.type_ == "Approved" && !is_issued(request) => {
             since(decided).unwrap_or_else(|| request.created()) + KEPT_PENDING
         }

@@ -1,5 +1,5 @@
-//! Which objects belong to a controller: those it owns, those it adopts because its selector matches and nobody owns
-//! them, minus those it releases because the selector no longer matches.
+//! Adoption and release of objects, like upstream's `ControllerRefManager`. A controller adopts orphans that match its
+//! selector, and releases objects that no longer do.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::meta::{Meta, controller_reference};
 use crate::plan::{Guard, Op, PatchType, Target};
 use crate::selector::Labels;
 
-/// What a claim found: the objects to count, and the patches that make it so.
+/// The objects that belong to the owner, and the patches that adopt or release objects.
 pub struct Claim<T> {
     pub mine: Vec<Arc<T>>,
     pub ops: Vec<Op>,
@@ -50,7 +50,7 @@ where
 {
     let mut patch = json!({"metadata": {"uid": object.meta().uid, "ownerReferences": [controller_reference(owner)]}});
     if O::KIND == "Job" {
-        // Said twice, by a cache that lags, it would have a pod counted twice.
+        // With a stale cache, a repeated adoption would add the finalizer again, and the pod would be counted twice.
         patch["metadata"]["resourceVersion"] = json!(object.meta().resource_version);
         patch["metadata"]["finalizers"] = json!([TRACKING_FINALIZER]);
     }
@@ -68,7 +68,7 @@ where
         "ownerReferences": [{"$patch": "delete", "uid": owner.uid()}],
     }});
     if object.meta().finalizers.iter().flatten().any(|finalizer| finalizer == TRACKING_FINALIZER) {
-        // A pod that is no Job's any more is waited for by none.
+        // No Job will count a released pod, so nothing else would remove the finalizer.
         patch["metadata"]["$deleteFromPrimitiveList/finalizers"] = json!([TRACKING_FINALIZER]);
     }
     Op::patch(Target::of(object), PatchType::Strategic, patch)

@@ -1,6 +1,6 @@
-//! CronJob: starts a Job at each of its times, at most once per time.
+//! CronJob: starts at most one Job for each scheduled time.
 //!
-//! The Job of a time is named after the time, so a second attempt, whoever makes it, collides with the first.
+//! A Job's name contains its scheduled time, so a second attempt, even by another leader, fails with a name conflict.
 
 use std::sync::Arc;
 
@@ -17,14 +17,14 @@ use crate::plan::{Guard, Op, Plan, Propagation, normal, reference, warning};
 use crate::schedule::{Schedule, time_zone};
 
 const SCHEDULED_TIMESTAMP: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// More missed starts than this are reported; only the latest is made up for in any case.
+/// More missed starts than this cause a warning. In any case, only the latest one is started.
 const TOO_MANY_MISSED: u32 = 100;
 
 pub struct Observed<'a> {
     pub cron_job: &'a CronJob,
-    /// Jobs it owns.
+    /// The Jobs that the CronJob owns.
     pub jobs: &'a [Arc<Job>],
-    /// The manager's own, for a schedule that names none.
+    /// The controller manager's time zone, used if the CronJob sets none.
     pub local_zone: &'a TimeZone,
 }
 
@@ -52,9 +52,10 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     };
     view.note_jobs();
     view.warn();
-    // Until the status says so, a Job is the only proof that its time has been served. The next plan goes on.
+    // Until `lastScheduleTime` is stored, the Job is the only record of its run, so cleanup and scheduling wait for the
+    // next sync.
     let recorded = observed.cron_job.status.as_ref().and_then(|status| status.last_schedule_time.as_ref());
-    // That one has ended is written first, too: the next may be refused.
+    // A finished Job is also recorded first, because the creation of the next one may be rejected.
     let active = |status: &CronJobStatus| status.active.as_ref().map_or(0, Vec::len);
     let has_ended = active(&view.status) < observed.cron_job.status.as_ref().map_or(0, active);
     if recorded == view.status.last_schedule_time.as_ref() && !has_ended {
@@ -68,20 +69,21 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     view.plan
 }
 
-/// One that somebody has started by hand neither holds a run back nor is replaced by it. One of the CronJob's own does,
-/// also before the status lists it.
+/// A manually created Job neither blocks a run nor is replaced by one. A scheduled Job does, even before the status
+/// lists it.
 fn is_active(cron_job: &CronJob, job: &Job) -> bool {
     let mut listed = cron_job.status.iter().flat_map(|status| status.active.iter().flatten());
     finished_condition(job).is_none()
         && (scheduled_for(cron_job, job).is_some() || listed.any(|entry| entry.uid.as_deref() == Some(job.uid())))
 }
 
-/// The time that a Job serves, if the CronJob has made it.
+/// Returns a Job's scheduled time, if the CronJob created it.
 fn scheduled_for(cron_job: &CronJob, job: &Job) -> Option<Timestamp> {
     job.annotation(SCHEDULED_TIMESTAMP)?.parse().ok().filter(|due| job.name() == job_name(cron_job, *due))
 }
 
-/// Older releases have taken schedules that begin with their zone, and such CronJobs stay valid.
+/// Splits a `TZ=` or `CRON_TZ=` prefix off the schedule. Older Kubernetes versions accepted those, and such CronJobs
+/// stay valid.
 fn zone_and_times(spec: &CronJobSpec) -> (Option<&str>, &str) {
     let zoned = spec.schedule.strip_prefix("TZ=").or_else(|| spec.schedule.strip_prefix("CRON_TZ="));
     match zoned.and_then(|rest| rest.split_once(' ')) {
@@ -90,13 +92,13 @@ fn zone_and_times(spec: &CronJobSpec) -> (Option<&str>, &str) {
     }
 }
 
-/// A name per time: the minute it was scheduled for.
+/// Returns the Job name for a scheduled time, which ends in the minutes since the epoch.
 pub fn job_name(cron_job: &CronJob, scheduled: Timestamp) -> String {
     format!("{}-{}", cron_job.name(), scheduled.as_second() / 60)
 }
 
 impl View<'_> {
-    /// The list of active jobs follows the jobs; jobs that ended are announced once, when they leave it.
+    /// Updates the status from the Jobs. A finished Job gets one Event, when it leaves the active list.
     fn note_jobs(&mut self) {
         for entry in self.status.active.take().unwrap_or_default() {
             let job = self.jobs.iter().find(|job| Some(job.uid()) == entry.uid.as_deref());
@@ -222,7 +224,7 @@ impl View<'_> {
         self.status.last_schedule_time.as_ref().map_or(self.cron_job.created(), |time| time.0)
     }
 
-    /// The latest time that passed since the last start. A far past is skipped in one step: only the last matters.
+    /// Returns the latest scheduled time since the last start. After many missed times, it skips ahead.
     fn latest_due(&mut self, schedule: &Schedule, zone: &TimeZone) -> Option<Timestamp> {
         let mut earliest = self.last_start();
         if let Some(deadline) = self.spec.starting_deadline_seconds
@@ -244,7 +246,8 @@ impl View<'_> {
         latest
     }
 
-    /// Doubles the distance from now until a time falls inside it, so that a long outage costs few steps.
+    /// Finds a recent point to search from, by doubling the look-back until it contains a scheduled time. A long outage
+    /// therefore costs few steps.
     fn skip_ahead(&self, schedule: &Schedule, zone: &TimeZone, from: Timestamp) -> Timestamp {
         let mut back = 60;
         loop {
@@ -281,7 +284,7 @@ impl View<'_> {
         }
         if policy == "Replace" {
             running.iter().filter(|job| !job.deleting()).for_each(|job| self.delete(job));
-            // They do not go missing: they are sent away.
+            // Clearing the list avoids `MissingJob` events for the replaced Jobs.
             self.status.active = None;
         }
         let job = self.job_for(due, name);

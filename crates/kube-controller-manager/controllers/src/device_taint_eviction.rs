@@ -1,4 +1,5 @@
-//! Drives pods off devices with NoExecute taints, at once or when the toleration in their claim runs out (KEP-5055).
+//! Evicts pods that use devices with NoExecute taints, at once or when their ResourceClaim's toleration expires
+//! (KEP-5055).
 
 use std::sync::Arc;
 
@@ -14,9 +15,9 @@ use crate::plan::{Guard, Op, Plan, normal, reference};
 use crate::pods;
 
 pub struct Observed<'a> {
-    /// By driver and pool.
+    /// Returns the ResourceSlices of a driver and pool.
     pub slices: &'a dyn Fn(&str, &str) -> Vec<Arc<ResourceSlice>>,
-    /// Of the claim's namespace.
+    /// Looks up a pod in the ResourceClaim's namespace.
     pub pod: &'a dyn Fn(&str) -> Option<Arc<Pod>>,
 }
 
@@ -24,7 +25,7 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan 
     plan_with_rules(claim, observed, &[], now)
 }
 
-/// Like [`plan`], with the taints of DeviceTaintRules.
+/// Evicts a ResourceClaim's pods for the taints in ResourceSlices and DeviceTaintRules.
 pub fn plan_with_rules(
     claim: &ResourceClaim,
     observed: &Observed,
@@ -99,7 +100,7 @@ pub fn drives_out(slice: &ResourceSlice) -> bool {
     taints.any(|taint| taint.effect == "NoExecute")
 }
 
-/// When the users of a device have to leave, if ever.
+/// Returns when the pods that use a device must be evicted, if ever.
 fn due(of: &DeviceRequestAllocationResult, observed: &Observed, now: Timestamp) -> Option<Timestamp> {
     let slices = (observed.slices)(&of.driver, &of.pool);
     let newest = slices.iter().map(|slice| slice.spec.pool.generation).max()?;

@@ -15,16 +15,16 @@ use crate::{pods, selector};
 
 /// An eviction that was granted and did not lead to a deletion within this time no longer counts.
 const DELETION_TIMEOUT_SECONDS: i64 = 120;
-/// After the size of an owner could not be found out; nothing tells when it can.
+/// The retry interval after an owner's scale could not be read. No watch event signals that it is readable again.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 const SYNC_FAILED: &str = "SyncFailed";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 pub struct Observed<'a> {
     pub budget: &'a PodDisruptionBudget,
-    /// Pods of its namespace.
+    /// The pods in the PDB's namespace.
     pub pods: &'a [Arc<Pod>],
-    /// The wanted size of what a pod's controller belongs to, with that owner's uid; or why it cannot be read.
+    /// Returns the UID and desired replicas of the workload behind a pod's controller, or the error from reading them.
     pub scale: &'a dyn Fn(&OwnerReference) -> Option<Scale>,
 }
 
@@ -58,7 +58,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
             let message = format!("Failed to calculate the number of expected pods: {why}");
             plan.events.push(warning(&reference(budget), "CalculateExpectedPodCountFailed", message));
             plan.requeue(ASK_AGAIN);
-            // None is allowed; what was known last stays.
+            // Allow no disruptions, and keep the other fields.
             PodDisruptionBudgetStatus {
                 conditions: Some(conditions(budget, ["False", SYNC_FAILED, &why], now)),
                 disruptions_allowed: Some(0),
@@ -72,7 +72,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     plan
 }
 
-/// For a pod that these budgets cover: with several it cannot be evicted.
+/// Returns a warning if several PDBs select the pod, which makes evicting it impossible.
 pub fn overlap(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event> {
     let first = budgets.iter().map(|budget| budget.name()).min().filter(|_| budgets.len() > 1)?;
     let (namespace, name) = (pod.namespace(), pod.name());
@@ -81,7 +81,7 @@ pub fn overlap(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event>
     Some(warning(&reference(pod), "MultiplePodDisruptionBudgets", message))
 }
 
-/// Whether what it asks for is a share of what the pods' owners want.
+/// Whether the PDB is relative to the desired replicas of the pods' workloads.
 pub fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
     let is_share = |spec: &PodDisruptionBudgetSpec| matches!(spec.min_available, Some(IntOrString::String(_)));
     budget.spec.as_ref().is_some_and(|spec| spec.max_unavailable.is_some() || is_share(spec))
@@ -105,7 +105,7 @@ fn numbers(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<N
     }
 }
 
-/// The sum of the wanted sizes of everything the pods belong to; each owner counts once.
+/// Sums the desired replicas of the pods' workloads, counting each workload once.
 fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<i32, String> {
     let mut scales: HashMap<String, i32> = HashMap::new();
     for pod in pods {

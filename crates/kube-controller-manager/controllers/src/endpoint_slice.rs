@@ -1,7 +1,7 @@
-//! EndpointSlice: the pods behind a Service, a limited number per object.
+//! EndpointSlice: lists the pods behind a Service, a limited number per object.
 //!
-//! Writes are few: endpoints stay in the slice they are in; newcomers fill slices that change anyway, then one with
-//! room, then new ones. Pods being deleted stay listed, as terminating, until they are gone.
+//! To minimize writes, endpoints stay in their slice. New ones go first into slices that change anyway, then into one
+//! with room, then into new slices. Terminating pods stay listed, marked as such, until they are gone.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -27,16 +27,16 @@ pub const CONTROLLER: &str = "endpointslice-controller.k8s.io";
 
 pub struct Observed<'a> {
     pub service: &'a Service,
-    /// Slices that carry the Service's name and this controller's mark.
+    /// The slices that are labeled with the Service's name and as managed by this controller.
     pub slices: &'a [Arc<EndpointSlice>],
     /// Pods the Service selects.
     pub pods: &'a [Arc<Pod>],
     pub node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
-    /// All of them.
+    /// Returns all nodes.
     pub nodes: &'a dyn Fn() -> Vec<Arc<Node>>,
-    /// Of one slice; at least 1.
+    /// The maximum number of endpoints per slice, at least 1.
     pub max_endpoints: usize,
-    /// Whether it had `topology-mode: Auto` at the last plan: hints do not say what they were given for.
+    /// Whether the Service had `topology-mode: Auto` at the last sync. Hints do not record which feature set them.
     pub was_auto: bool,
 }
 
@@ -49,7 +49,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return plan;
     }
     let families = families(service);
-    // Those of an earlier Service of this name would outlive this one.
+    // Slices owned by an earlier Service of this name are not reused, because they would outlive this one.
     let is_own =
         |slice: &Arc<EndpointSlice>| slice.controlled_by(service.uid()) && families.contains(&slice.address_type);
     let (own, others): (Vec<_>, Vec<_>) = observed.slices.iter().cloned().partition(is_own);
@@ -58,12 +58,13 @@ pub fn plan(observed: &Observed) -> Plan {
         plan_family(&Observed { slices: &own, pods, ..*observed }, &family, &mut plan);
     }
     if service.deleting() {
-        // It has traffic until it is gone, but what the collector has deleted or orphaned stays so.
+        // A terminating Service still gets traffic, but slices that the garbage collector deleted or orphaned are not
+        // recreated.
         plan.ops.retain(|op| !op.is_create());
     } else {
         plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     }
-    // An endpoint that moves is in two slices for a moment, not in none.
+    // Create, then update, then delete, so that an endpoint that moves is briefly in two slices instead of none.
     plan.ops.sort_by_key(|op| (op.strand, op.is_delete(), !op.is_create()));
     let distribution = service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()).unwrap_or_default();
     let writes = SLICE_WRITES
@@ -73,7 +74,8 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// The pods that are endpoints. Nobody will say that the pod of a node that was deleted is not ready.
+/// Returns the pods that are endpoints. Pods of a deleted node are omitted, because nothing would mark them as not
+/// ready.
 fn listed(observed: &Observed, plan: &mut Plan) -> Vec<Arc<Pod>> {
     let service = observed.service;
     let is_gone = |node: &str| !node.is_empty() && (observed.node)(node).is_none();
@@ -134,7 +136,7 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
     plan.samples.extend([SLICE_ADDED.count(added), SLICE_REMOVED.count(removed)]);
     let trigger_time = trigger_time(observed, family, &wanted);
     if wanted.is_empty() {
-        // A Service without endpoints has one empty slice, which says that this is known.
+        // A Service without endpoints gets one empty slice, which shows that it has been synced.
         wanted.insert(Vec::new(), Endpoints::new());
     }
     let (mut fitting, mut spare): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -182,14 +184,14 @@ fn share_out(observed: &Observed, family: &str, wanted: &mut BTreeMap<Vec<Port>,
     }
 }
 
-/// One slice being worked out.
+/// The planned contents of one slice.
 struct Draft<'a> {
     slice: &'a Arc<EndpointSlice>,
     endpoints: Vec<Endpoint>,
     changed: bool,
 }
 
-/// What the slices have in common that endpoints are packed into.
+/// The properties shared by the slices into which a set of endpoints is packed.
 struct Shape<'a> {
     service: &'a Service,
     family: &'a str,
@@ -233,7 +235,7 @@ fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], pl
     }
 }
 
-/// What of a slice stays: endpoints still wanted, in their current form.
+/// Keeps the slice's endpoints that are still wanted, updates them, and removes them from `wanted`.
 fn keep<'a>(slice: &'a Arc<EndpointSlice>, wanted: &mut Endpoints) -> Draft<'a> {
     let old: &[Endpoint] = slice.endpoints.as_deref().unwrap_or_default();
     let uid = |endpoint: &Endpoint| endpoint.target_ref.as_ref().and_then(|target| target.uid.clone());
@@ -278,7 +280,7 @@ fn endpoint(observed: &Observed, pod: &Pod, family: &str) -> Option<Endpoint> {
     })
 }
 
-/// Whom an endpoint is for, as the Service's `trafficDistribution` wants it (KEP-3015).
+/// Returns an endpoint's hints for the Service's `trafficDistribution` (KEP-3015).
 fn hints(service: &Service, node: Option<&str>, zone: Option<&str>) -> Option<EndpointHints> {
     let near = match service.spec.as_ref()?.traffic_distribution.as_deref()? {
         "PreferClose" | "PreferSameZone" => None,
@@ -353,7 +355,8 @@ fn delete(service: &Service, slice: &EndpointSlice) -> Op {
     failing(in_family(Op::delete, slice).counted([SLICE_CHANGES.of(1).with("operation", "delete")]), service)
 }
 
-/// No endpoint moves between families, so neither waits for the other.
+/// Gives each IP family its own sequence of writes. No endpoint moves between families, so a failure in one need not
+/// stop the other.
 pub(crate) fn in_family(write: fn(&EndpointSlice) -> Op, slice: &EndpointSlice) -> Op {
     Op { strand: u8::from(slice.address_type == "IPv6"), ..write(slice) }
 }

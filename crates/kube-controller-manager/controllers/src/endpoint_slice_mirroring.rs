@@ -1,6 +1,6 @@
-//! EndpointSlice mirroring: Endpoints that somebody wrote by hand, shown as slices to those who read only these.
+//! EndpointSlice mirroring: copies manually managed Endpoints to EndpointSlices.
 //!
-//! Only Endpoints of a Service without a selector are mirrored; the pods behind a selector have slices of their own.
+//! Only the Endpoints of a Service without a selector are mirrored. The EndpointSlice controller handles the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use crate::service_pods::{LAST_CHANGE, canonical};
 pub const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
-/// Of one subset; the rest is left out.
+/// The maximum number of addresses mirrored from one subset. The rest are skipped.
 pub(crate) const MAX_PER_SUBSET: usize = 1000;
 
 pub struct Observed<'a> {
     pub endpoints: Option<&'a Endpoints>,
     pub service: Option<&'a Service>,
-    /// Slices that carry the name and this controller's mark.
+    /// The slices that are labeled with the Service's name and as managed by this controller.
     pub slices: &'a [Arc<EndpointSlice>],
 }
 
@@ -89,10 +89,10 @@ fn is_mirrored(endpoints: &Endpoints, service: Option<&Service>) -> bool {
         && service.is_some_and(unselective)
 }
 
-/// The addresses that offer the same ports, by their text.
+/// A set of ports, and the endpoints that serve exactly those, by IP.
 type Offer = (Vec<EndpointPort>, BTreeMap<String, Endpoint>);
 
-/// One slice per set of ports and address family, as far as a slice holds.
+/// Builds one slice per set of ports and IP family, or several if one would be too large.
 fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
     let mut slices = Vec::new();
     for ((ports, all), family) in offers(endpoints).iter().flat_map(|offer| [(offer, "IPv4"), (offer, "IPv6")]) {
@@ -166,7 +166,7 @@ fn metadata(endpoints: &Endpoints) -> ObjectMeta {
     }
 }
 
-/// The slice as it should be, unless it is so already.
+/// Returns the updated slice, or `None` if nothing changes.
 fn updated(current: &EndpointSlice, wanted: EndpointSlice) -> Option<EndpointSlice> {
     let mut changed = current.clone();
     changed.endpoints = wanted.endpoints;

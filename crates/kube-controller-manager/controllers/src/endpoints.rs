@@ -1,4 +1,4 @@
-//! Endpoints: the older, single-object form of EndpointSlices. Kept for what still reads it.
+//! Endpoints: the single-object predecessor of EndpointSlices, which some clients still read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
 }
 
-/// Addresses that offer the same ports, by IP; ready ones and others apart.
+/// The ready and unready addresses that serve the same ports, by IP.
 #[derive(Default)]
 struct Group {
     ready: BTreeMap<String, EndpointAddress>,
@@ -37,7 +37,7 @@ struct Group {
 pub fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::default();
     let Some(service) = observed.service else {
-        // Nobody else made an object of this label; others are their author's.
+        // Delete only Endpoints with this controller's label. Others were created by a user.
         let ours = observed.endpoints.filter(|endpoints| endpoints.label(MANAGED_BY) == Some(CONTROLLER));
         plan.ops.extend(ours.map(Op::delete));
         return plan;
@@ -62,7 +62,8 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// The API server deletes Endpoints with their Service, but tries only once. What was written since may be for a namesake.
+/// Whether the Endpoints are left over from a deleted Service. The API server deletes them with it, but tries only
+/// once. Endpoints written after the deletion may belong to a new Service of the same name.
 pub fn is_left_by(endpoints: &Endpoints, deleted: &Service) -> bool {
     let version = |meta: &ObjectMeta| meta.resource_version.as_ref()?.parse::<u64>().ok();
     endpoints.label(MANAGED_BY) != Some(CONTROLLER)
@@ -113,7 +114,7 @@ fn subsets(service: &Service, pods: &[Arc<Pod>]) -> (Vec<EndpointSubset>, bool) 
     let unready_too = service_pods::publishes_not_ready(service);
     let headless_without_ports = service_pods::is_headless(service)
         && service.spec.as_ref().is_none_or(|spec| spec.ports.as_ref().is_none_or(Vec::is_empty));
-    // Every address with all ports it offers, so that addresses alike share a subset.
+    // Collect each address with all its ports, so that addresses with the same ports share a subset.
     let mut offers: BTreeMap<String, (EndpointAddress, bool, BTreeSet<Port>)> = BTreeMap::new();
     for pod in pods.iter().filter(|pod| service_pods::has_endpoint(pod, unready_too)) {
         let ports = service_pods::ports(service, pod);

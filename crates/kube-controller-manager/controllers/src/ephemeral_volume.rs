@@ -1,4 +1,4 @@
-//! Ephemeral volumes: each has a claim of its own, which comes and goes with its pod.
+//! Generic ephemeral volumes: creates a PVC for each, owned by its pod.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::meta::{Meta, controller_reference};
 use crate::metrics::{EPHEMERAL_CLAIMS, EPHEMERAL_ERRORS};
 use crate::plan::{Op, Plan, reference, warning};
 
-/// The end of a stranger's claim does not wake the pod.
+/// The retry interval while a PVC of another owner has the name. Its deletion does not requeue the pod.
 const LOOK_AGAIN: Duration = Duration::from_secs(15);
 
 pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>>) -> Plan {

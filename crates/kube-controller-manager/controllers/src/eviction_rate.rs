@@ -1,36 +1,37 @@
-//! How fast nodes that fell silent are given up, zone by zone: the more of a zone is silent at once, the more likely it is
-//! the zone's fault, and not theirs.
+//! The per-zone rate limit for evicting pods from unhealthy nodes. The more nodes of a zone fail at once, the more
+//! likely the cause is a network partition, so eviction slows down or stops.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
-/// Nodes a second, and what makes the difference.
+/// The eviction rates in nodes per second, and the thresholds that select one.
 #[derive(Clone, Copy, Debug)]
 pub struct Rates {
     /// `--node-eviction-rate`
     pub normal: f64,
-    /// `--secondary-node-eviction-rate`, in large zones that are unhealthy; in small ones nobody is given up then
+    /// `--secondary-node-eviction-rate`, for large unhealthy zones. In small unhealthy zones, eviction stops.
     pub secondary: f64,
-    /// `--unhealthy-zone-threshold`: the share of silent nodes that makes a zone unhealthy
+    /// `--unhealthy-zone-threshold`: the fraction of unready nodes that makes a zone unhealthy
     pub unhealthy: f64,
     /// `--large-cluster-size-threshold`
     pub large: usize,
 }
 
-/// The nodes of a zone.
+/// The node counts of a zone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Zone {
     pub ready: usize,
     pub silent: usize,
 }
 
-/// Fewer silent nodes never make a zone unhealthy.
+/// A zone is unhealthy only if more than this many nodes are not ready.
 const FEW: usize = 2;
 
 impl Rates {
-    /// A zone that is silent as a whole is given up like a single node, as long as others are not.
+    /// Returns a zone's eviction rate. A zone without any ready node has the normal rate, provided that other zones
+    /// have one.
     pub fn of(&self, zone: Zone) -> f64 {
         let all = zone.ready + zone.silent;
         let share = zone.silent as f64 / all.max(1) as f64;
@@ -41,37 +42,39 @@ impl Rates {
     }
 }
 
-/// Whether a node may be given up now.
+/// Whether a node may get its NoExecute taint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     Now,
-    /// Its turn may come then; without a time, when the zone has changed.
+    /// Ask again after this time or, without one, when the zone's health changes.
     Later(Option<Duration>),
-    /// No node of the cluster is ready: the fault is more likely ours than theirs.
+    /// No node in the cluster is ready, so the fault is probably in the control plane.
     Nobody,
 }
 
 /// How often a kubelet renews its Lease, by default.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// Nodes that fail together fall silent one after the other, as their heartbeats are spread, and so they come back. So a node is
-/// given up only when its zone has allowed that for a while: by then the others have been counted.
+/// Limits evictions per zone. Nodes that fail or recover together are noticed one after another, because their
+/// heartbeats are staggered. A node is therefore tainted only after its zone has allowed evictions for a settling time,
+/// by which the others have been counted.
 #[derive(Debug)]
 pub struct Turns {
     patience: Duration,
-    /// Since when each node has been asking without a break.
+    /// When each node started to wait for its eviction, without interruption.
     asking: HashMap<String, Timestamp>,
-    /// Who was given up last in each zone, and when.
+    /// The last evicted node of each zone, and the time.
     last: HashMap<String, (String, Timestamp)>,
 }
 
 impl Turns {
-    /// Kubelets report five times within the `grace` period, by the defaults of both; a shorter one does not hasten them.
+    /// By default, kubelets send five heartbeats per `grace` period. A shorter period does not make heartbeats more
+    /// frequent, so the settling time is at least one heartbeat interval.
     pub fn new(grace: Duration) -> Self {
         Self { patience: (grace / 4).max(HEARTBEAT), asking: HashMap::new(), last: HashMap::new() }
     }
 
-    /// Of a node that asks for no turn now.
+    /// Forgets a node that no longer waits for eviction.
     pub fn withdraw(&mut self, node: &str) {
         self.asking.remove(node);
     }

@@ -1,9 +1,9 @@
-//! Garbage collection: the graph of who owns whom, and what follows from an owner's end.
+//! Garbage collection: the graph of owner references, and the deletions that follow from it.
 //!
-//! An object is deleted when the last of its owners is gone, never while one exists. `foregroundDeletion` makes an
-//! owner wait for those dependents that block it; `orphan` lets dependents live on without it. The graph only knows
-//! what the watches told it: before an owner counts as absent, somebody looks (see `OwnerState`), and every write
-//! carries the uid and the version that it was decided on.
+//! An object is deleted when its last owner is gone, never while one exists. `foregroundDeletion` makes an owner wait
+//! for its blocking dependents, and `orphan` lets dependents outlive it. The graph is built from watches and can be
+//! stale. An owner therefore counts as absent only after a live read (see `OwnerState`), and every write has UID and
+//! resourceVersion preconditions.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -18,7 +18,7 @@ pub const ORPHAN: &str = "orphan";
 
 pub type Uid = String;
 
-/// An object as far as ownership goes.
+/// An object's metadata that matters for ownership.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub target: Target,
@@ -49,7 +49,7 @@ impl Node {
         self.finalizers.iter().any(|name| name == finalizer)
     }
 
-    /// Being deleted in the foreground: waiting for its dependents.
+    /// Whether the object is in foreground deletion, and so waits for its dependents.
     fn waits(&self) -> bool {
         self.deleting && self.has(FOREGROUND)
     }
@@ -59,15 +59,15 @@ impl Node {
     }
 }
 
-/// What became of an owner a reference names.
+/// The state of the object that an owner reference names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnerState {
     Present,
     /// Present, but being deleted in the foreground.
     Waiting,
-    /// Looked for and not found, or found with another uid.
+    /// A live read found no such object, or one with another UID.
     Absent,
-    /// Not in the graph: the caller must look before planning.
+    /// Not in the graph. The caller must read it from the API server before planning.
     Unknown,
 }
 
@@ -76,8 +76,8 @@ pub struct Graph {
     /// Boxed, because up to half of a large table is empty.
     nodes: HashMap<Uid, Box<Node>>,
     dependents: HashMap<Uid, BTreeSet<Uid>>,
-    /// Owners that were seen being deleted, while they have dependents; whether each had a namespace. They cannot be looked for
-    /// once their kind has gone, too.
+    /// Owners whose deletion was observed and that still have dependents, and whether each was namespaced. They cannot
+    /// be looked up if their CRD has been deleted too.
     deleted: HashMap<Uid, bool>,
 }
 
@@ -98,7 +98,7 @@ impl Graph {
         self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.node(uid))
     }
 
-    /// Takes in an object's present form; names the objects that deserve a look.
+    /// Adds or updates an object. Returns the objects to queue.
     pub fn observe(&mut self, node: Node) -> Vec<Uid> {
         let uid = node.uid.clone();
         let old = self.node(&uid);
@@ -127,7 +127,7 @@ impl Graph {
         affected
     }
 
-    /// As [`Graph::remove`], of an object whose deletion was seen.
+    /// Like [`Graph::remove`], but also records that the object's deletion was observed.
     pub fn bury(&mut self, uid: &str) -> Vec<Uid> {
         if let Some(node) = self.node(uid).filter(|_| self.dependents.contains_key(uid)) {
             self.deleted.insert(uid.to_owned(), node.target.namespace.is_some());
@@ -135,7 +135,7 @@ impl Graph {
         self.remove(uid)
     }
 
-    /// Takes out an object; its dependents and the owners that waited for it deserve a look.
+    /// Removes an object. Returns its dependents and the owners that waited for it, which must be queued.
     pub fn remove(&mut self, uid: &str) -> Vec<Uid> {
         let Some(node) = self.nodes.remove(uid) else { return Vec::new() };
         for owner in &node.owners {
@@ -160,7 +160,7 @@ impl Graph {
         }
     }
 
-    /// The state of an owner by what the graph knows. A namespaced owner must be in the dependent's namespace.
+    /// Returns an owner's state according to the graph. A namespaced owner must be in the dependent's namespace.
     pub fn owner_state(&self, dependent: &Node, owner: &OwnerReference) -> OwnerState {
         let Some(found) = self.node(&owner.uid) else {
             let is_resolved = |&had_namespace: &bool| !had_namespace || dependent.target.namespace.is_some();
@@ -168,7 +168,7 @@ impl Graph {
             return if is_gone { OwnerState::Absent } else { OwnerState::Unknown };
         };
         match is_in_reach(found, dependent) {
-            // Of what has no namespace such a reference is never resolved.
+            // A cluster-scoped object's reference to a namespaced owner is unresolvable, and never causes a deletion.
             false if dependent.target.namespace.is_none() => OwnerState::Present,
             false => OwnerState::Absent,
             true if found.waits() => OwnerState::Waiting,
@@ -176,14 +176,15 @@ impl Graph {
         }
     }
 
-    /// Those to look for before planning. What is being deleted must not wait for an owner that cannot be found out.
+    /// Returns the owners to read before planning. A terminating object needs none, so a failing lookup cannot block
+    /// it.
     pub fn unknown_owners(&self, node: &Node) -> Vec<OwnerReference> {
         let is_unknown = |owner: &&OwnerReference| self.owner_state(node, owner) == OwnerState::Unknown;
         if node.deleting { Vec::new() } else { node.owners.iter().filter(is_unknown).cloned().collect() }
     }
 
-    /// What to do about one object. `state` answers for every owner, having looked where the graph did not know.
-    /// Dependents named in the second place deserve a look, too.
+    /// Plans one object, and returns the dependents to queue. `state` must use live reads for the owners that the graph
+    /// does not know.
     pub fn plan(&self, uid: &str, state: &dyn Fn(&OwnerReference) -> OwnerState) -> (Plan, Vec<Uid>) {
         let mut plan = Plan::default();
         let Some(node) = self.node(uid) else { return (plan, Vec::new()) };
@@ -201,7 +202,7 @@ impl Graph {
         (plan, Vec::new())
     }
 
-    /// Dependents first, then the finalizer: a crash in between repeats what is left.
+    /// Orphans the dependents before removing the finalizer, so that the work resumes after a crash in between.
     fn release_dependents(&self, node: &Node, plan: &mut Plan) {
         for dependent in self.dependents(&node.uid) {
             plan.push(drop_owners(dependent, &[node.uid.as_str()]).aside());
@@ -244,10 +245,10 @@ impl Graph {
             }
             return;
         }
-        // The watch may not have told yet that the object was given other owners, or none.
+        // The precondition protects an object whose owners have changed since the last watch event.
         let mut version = node.resource_version.clone();
         let policy = if has(OwnerState::Waiting) && self.dependents(&node.uid).next().is_some() {
-            // Two that wait for each other would wait for ever.
+            // Break ownership cycles, in which two objects would wait for each other forever.
             if self.dependents(&node.uid).any(Node::waits) {
                 plan.push(unblock(node));
                 version = None;
@@ -278,7 +279,8 @@ fn delete(node: &Node, resource_version: Option<String>, propagation: Propagatio
     op(node, verb)
 }
 
-/// Custom resources know no strategic merge, so lists are written whole, on the version they were read at.
+/// Custom resources do not support strategic merge patches, so lists are replaced whole, with a resourceVersion
+/// precondition.
 fn merge(node: &Node, mut metadata: Value) -> Op {
     metadata["uid"] = json!(node.uid);
     metadata["resourceVersion"] = json!(node.resource_version);

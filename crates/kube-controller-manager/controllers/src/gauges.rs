@@ -1,4 +1,5 @@
-//! How things stand, under upstream's names (https://kubernetes.io/docs/reference/instrumentation/metrics/).
+//! Gauges that are computed from the informer caches, with upstream's names
+//! (https://kubernetes.io/docs/reference/instrumentation/metrics/).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub struct Observed {
     pub running: Vec<&'static str>,
 }
 
-/// By the values of the gauge's labels.
+/// A gauge's values by label values.
 type Rows = BTreeMap<Vec<String>, f64>;
 
 #[derive(Debug)]
@@ -111,7 +112,7 @@ fn row<const N: usize>(labels: [&str; N], value: impl Into<f64>) -> (Vec<String>
     (labels.map(str::to_owned).into(), value.into())
 }
 
-/// Labels of which nothing counts have a zero.
+/// Sums the values by labels. Labels whose values are all zero still get a row.
 fn sum(all: impl Iterator<Item = (Vec<String>, f64)>) -> Rows {
     let mut rows = Rows::new();
     all.for_each(|(labels, value)| *rows.entry(labels).or_default() += value);
@@ -189,7 +190,7 @@ fn packed(of: &Observed, manager: &str, most: usize) -> Rows {
     total(alike.values().map(|endpoints| endpoints.div_ceil(most).max(1)).sum())
 }
 
-/// `read` is told how many pods are available.
+/// `read` receives the spec and the number of available pods.
 fn stateful_sets(of: &Observed, read: fn(&StatefulSetSpec, i32) -> f64) -> Rows {
     sum(of.stateful_sets.iter().filter_map(|set| {
         let (spec, available) = (set.spec.as_ref()?, set.status.as_ref().and_then(|status| status.available_replicas));

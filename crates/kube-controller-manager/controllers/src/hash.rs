@@ -23,7 +23,7 @@ fn safe_encode(text: &str) -> String {
     text.bytes().map(|byte| char::from(SAFE[usize::from(byte) % SAFE.len()])).collect()
 }
 
-/// FNV-1a for callers that need the number, such as names derived from a time.
+/// Returns the plain 32-bit FNV-1a hash.
 pub fn fnv32(bytes: &[u8]) -> u32 {
     fnv1a(0x811c_9dc5, bytes)
 }

@@ -1,5 +1,4 @@
-//! Claims, volumes, classes of attributes and groups of pods are held by a finalizer until nobody uses them: a pod keeps
-//! its claim and its group, a claim its volume, both their class.
+//! Protection finalizers, which delay the deletion of a PVC, PV, VolumeAttributesClass or PodGroup while it is in use.
 
 use std::sync::Arc;
 
@@ -16,7 +15,8 @@ use crate::meta::{Meta, after_seconds};
 use crate::plan::{Op, Plan};
 use crate::pods;
 
-/// A pod of the same moment may not be known yet; deletions are dated in whole seconds.
+/// How long the finalizer stays after the deletion. A pod created at the same moment may not be cached yet, and
+/// `deletionTimestamp` has whole seconds.
 const GRACE: SignedDuration = SignedDuration::from_secs(2);
 
 pub fn claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
@@ -43,7 +43,7 @@ pub fn attributes_class(
     held(class, "kubernetes.io/vac-protection", used, now)
 }
 
-/// Pods that have ended need no group any more.
+/// Pods that have succeeded or failed no longer use their PodGroup.
 pub fn pod_group(group: &PodGroup, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
     let used = || pods.iter().any(|pod| group_of(pod) == Some(group.name()) && !pods::is_terminal(pod));
     held(group, "scheduling.k8s.io/podgroup-protection", used, now)
@@ -77,7 +77,7 @@ where
     plan
 }
 
-/// The claims that a pod names.
+/// Returns the names of a pod's PVCs.
 pub fn claims(pod: &Pod) -> impl Iterator<Item = String> {
     volumes(pod).filter_map(|volume| claim_of(pod, volume))
 }
@@ -87,13 +87,13 @@ fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
 }
 
 pub fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
-    // The kubelet starts no pod with a claim that is to go.
+    // An unscheduled pod does not count, because the kubelet starts no pod with a terminating PVC.
     if pods::node_name(pod).is_empty() {
         return false;
     }
-    // The pod's own claims may have to go before it can, which is when nothing of it runs any more.
+    // A pod's ephemeral PVCs may have to be deleted before the pod can be, so they are released once it has shut down.
     let ended = pod.deleting() && pod.meta().deletion_grace_period_seconds == Some(0);
-    // One that a namesake has left must go before the pod can have its own.
+    // An ephemeral PVC left by an earlier pod of the same name must be deleted before this pod can get its own.
     let is_own = claim.controlled_by(pod.uid());
     let mut held = volumes(pod).filter(|volume| volume.ephemeral.is_none() || (is_own && !ended));
     held.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
@@ -103,7 +103,7 @@ fn class_of_volume(volume: &PersistentVolume) -> Option<&str> {
     volume.spec.as_ref()?.volume_attributes_class_name.as_deref()
 }
 
-/// What is asked for, what there is, and what is being changed to.
+/// Returns the requested, current and target VolumeAttributesClass.
 fn classes_of_claim(claim: &PersistentVolumeClaim) -> [Option<&str>; 3] {
     let (spec, status) = (claim.spec.as_ref(), claim.status.as_ref());
     [

@@ -1,8 +1,8 @@
-//! Controllers as pure functions: `plan(observed, now) -> Plan`, one file (or folder) per controller.
+//! Controllers as pure functions: `plan(observed, now) -> Plan`, one file or directory per controller.
 //!
-//! Nothing here does IO, reads a clock or draws a random number. A controller is handed the objects its shell found
-//! in the informers' caches and says what to write; running the same plan twice from the same state yields the same
-//! answer, so it may be interrupted between any two writes.
+//! Nothing here does IO, reads a clock or uses randomness. The controller manager passes in objects from its informer
+//! caches, and executes the returned writes. The same state always yields the same plan, so execution may be
+//! interrupted between any two writes.
 
 pub mod autoscaler;
 pub mod backoff;

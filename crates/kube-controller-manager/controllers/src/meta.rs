@@ -1,4 +1,4 @@
-//! Object metadata helpers: who owns what, what is being deleted, times in whole seconds as the API writes them.
+//! Helpers for object metadata, owner references, timestamps and percentages.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -72,7 +72,7 @@ pub fn controller_reference<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) 
     }
 }
 
-/// `now` in the API's resolution.
+/// Truncates `now` to whole seconds, the API's resolution.
 pub fn time(now: jiff::Timestamp) -> Time {
     Time(jiff::Timestamp::from_second(now.as_second()).expect("a valid timestamp without its fraction is valid"))
 }
@@ -86,7 +86,7 @@ pub fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {
     start.checked_add(jiff::SignedDuration::from_secs(seconds)).unwrap_or(jiff::Timestamp::MAX)
 }
 
-/// Counters that the API leaves out when they are zero.
+/// Returns `None` for zero, for counters that the API omits when they are zero.
 pub fn nonzero(count: i32) -> Option<i32> {
     (count != 0).then_some(count)
 }
@@ -97,7 +97,7 @@ pub enum Round {
     Down,
 }
 
-/// `3` or `25%` of `total`; a malformed percentage counts as nothing, validation refuses it earlier.
+/// Resolves a number, or a percentage of `total`. A malformed percentage, which validation rejects, counts as zero.
 pub fn scaled_value(value: &IntOrString, total: i32, round: Round) -> i32 {
     match value {
         IntOrString::Int(count) => *count,

@@ -1,6 +1,7 @@
-//! What single controllers count, under upstream's names (https://kubernetes.io/docs/reference/instrumentation/metrics/).
+//! The controllers' counters and histograms, with upstream's names
+//! (https://kubernetes.io/docs/reference/instrumentation/metrics/).
 //!
-//! A sample travels with a plan or with one of its writes, and is taken once that has been carried out.
+//! A sample is attached to a plan or to one of its writes, and is recorded once that has been executed.
 
 use jiff::Timestamp;
 
@@ -9,7 +10,7 @@ use jiff::Timestamp;
 pub struct Metric {
     pub name: &'static str,
     pub help: &'static str,
-    /// Of a histogram.
+    /// `None` for a counter.
     pub buckets: Option<Buckets>,
 }
 

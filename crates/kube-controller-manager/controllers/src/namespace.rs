@@ -1,6 +1,6 @@
-//! The end of a namespace: what its deletion has found so far, told in its conditions, and its release.
+//! Namespace deletion: reports the remaining content in conditions, and finalizes an empty namespace.
 //!
-//! Deleting the content needs discovery and is the shell's work; this file judges the findings.
+//! Deleting the content needs discovery, so the controller manager does that and passes in the result.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::plan::{Op, Plan};
 
 const FINALIZER: &str = "kubernetes";
 
-/// What one round of deleting found.
+/// The result of one pass of deleting a namespace's content.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Findings {
     pub discovery_error: Option<String>,
@@ -28,12 +28,12 @@ impl Findings {
     }
 }
 
-/// Also one that had no finalizers when it was deleted: nobody else would end it.
+/// Also true for a namespace that had no finalizers when it was deleted, because nothing else would remove it.
 pub fn needs_finalizing(namespace: &Namespace) -> bool {
     namespace.deleting() && (is_held_by_us(namespace) || !is_held_by_others(namespace))
 }
 
-/// Shows the findings; with none, lets the namespace go.
+/// Reports the findings in the status. If nothing remains, removes the `kubernetes` finalizer.
 pub fn plan(namespace: &Namespace, findings: &Findings, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let mut copy = namespace.clone();
@@ -43,13 +43,14 @@ pub fn plan(namespace: &Namespace, findings: &Findings, now: jiff::Timestamp) ->
     for (kind, ok, trouble) in verdicts(findings) {
         set(conditions, kind, ok, trouble, now);
     }
-    // `finalize` writes no status, and one that others still hold would go on telling of what has long gone.
+    // `finalize` writes no status. If other finalizers keep the namespace, update the status first, or it would stay
+    // stale.
     if findings.is_empty() && (copy.status == namespace.status || !is_held_by_others(namespace)) {
         let spec = copy.spec.get_or_insert_default();
         spec.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
         plan.push(Op::update_sub(&copy, "finalize"));
     } else if copy.status != namespace.status && is_held_by_us(namespace) {
-        // One that nothing holds would go with this write, and leave its content behind.
+        // Without a finalizer, a status update would remove the namespace and leave its content behind.
         plan.push(Op::update_status(&copy));
     }
     plan
@@ -66,7 +67,7 @@ fn is_held_by_others(namespace: &Namespace) -> bool {
 
 type Said = (&'static str, String);
 
-/// Per condition: what to say when all is well, and what is wrong.
+/// Returns for each condition its type, its reason and message on success, and those of the current problem, if any.
 fn verdicts(findings: &Findings) -> [(&'static str, (&'static str, &'static str), Option<Said>); 5] {
     let remaining = describe(&findings.remaining, |kind, count| format!("{kind} has {count} resource instances"));
     let held = describe(&findings.finalizers, |name, count| format!("{name} in {count} resource instances"));

@@ -1,4 +1,4 @@
-//! Gives every node its share of the cluster's pod networks.
+//! Allocates each node's pod CIDRs from the cluster CIDRs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::meta::Meta;
 use crate::metrics::NODE_NETWORKS;
 use crate::plan::{EventType, Op, PatchType, Plan, Target, normal, reference};
 
-/// One cluster network and the size of a node's share of it.
+/// One cluster CIDR, and the mask size of the node CIDRs in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pool {
     pub cluster: IpNet,
@@ -50,7 +50,7 @@ impl Pool {
         cidrs(node).iter().any(|share| self.cluster.contains(share))
     }
 
-    /// `taken` is sorted.
+    /// Returns the first free node CIDR. `taken` must be sorted.
     fn free(&self, taken: &[IpNet]) -> Option<IpNet> {
         let mut ahead = taken.iter().peekable();
         self.cluster.subnets(self.node_prefix).ok()?.find(|net| {
@@ -60,14 +60,14 @@ impl Pool {
     }
 }
 
-/// Shares handed out but perhaps not yet seen in the cache, by the uid of the node: one of the same name may come long after.
+/// CIDRs that were allocated but may not be in the cache yet. The key is the node's UID, because a name can be reused.
 pub type Reserved = BTreeMap<String, Vec<IpNet>>;
 
 pub struct Observed<'a> {
     pub node: &'a Node,
     pub nodes: &'a [Arc<Node>],
     pub pools: &'a [Pool],
-    /// The Services' ranges, which may lie within the pools.
+    /// The Service CIDRs, which may overlap the pools.
     pub services: &'a [IpNet],
 }
 

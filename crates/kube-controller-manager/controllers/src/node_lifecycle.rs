@@ -1,9 +1,8 @@
-//! Watches over nodes: says so when one falls silent, and marks it with the taints that keep pods away or drive them
-//! out.
+//! Node lifecycle: marks nodes without heartbeats as unreachable, and maintains the taints for node conditions.
 //!
-//! A node lives as long as its Lease is renewed or its Ready condition reported. When that last happened is judged by
-//! this controller's own clock, from when it saw the change: clocks of nodes are not compared with ours, and a
-//! restart of the controller grants every node a full grace period.
+//! A heartbeat is a Lease renewal or an update of the Ready condition. Its time is when this controller saw the change,
+//! by its own clock. Clock skew therefore does not matter, and a restart of the controller gives every node a full
+//! grace period.
 
 pub mod lease_checks;
 
@@ -26,7 +25,7 @@ pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
-/// Conditions a silent kubelet can no longer vouch for.
+/// The conditions that become Unknown when the kubelet stops reporting.
 const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +44,7 @@ impl Config {
     }
 }
 
-/// What was last heard of a node, and when.
+/// A node's last heartbeat timestamps, and when this controller saw them change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
     signs: (Option<Timestamp>, Option<Timestamp>),
@@ -64,7 +63,7 @@ pub struct Observed<'a> {
     pub lease: Option<&'a Lease>,
     /// Pods bound to this node.
     pub pods: &'a [Arc<Pod>],
-    /// Whether pods may be driven out, if the node is silent.
+    /// Whether the node may get a NoExecute taint if it is not ready.
     pub turn: Turn,
 }
 
@@ -73,7 +72,8 @@ pub fn plan(observed: &Observed, heartbeat: &mut Option<Heartbeat>, config: &Con
     plan_with(observed, heartbeat, config, true, now)
 }
 
-/// Like [`plan`], but an expired grace period counts only if `is_confirmed`: see [`lease_checks`].
+/// The caller keeps `heartbeat` per node, starting with `None`. An expired grace period counts only if `is_confirmed`:
+/// see [`lease_checks`].
 pub fn plan_with(
     observed: &Observed,
     heartbeat: &mut Option<Heartbeat>,
@@ -90,11 +90,11 @@ pub fn plan_with(
     } else if is_confirmed {
         silence(&mut node, now);
     }
-    // One write of the node at a time: the change it makes brings the next plan about.
+    // Write the Node once per sync. The resulting watch event triggers the next.
     if !write_conditions(observed, &node, &mut plan) {
         write_taints(observed, &node, now, &mut plan);
     }
-    // A kubelet that can say that it is not ready can speak for its pods, too.
+    // A kubelet that reports Ready=False is running, and updates its pods' readiness itself.
     if find(&node, "Ready").is_some_and(|ready| ready.status == "Unknown") {
         let first = plan.ops.len();
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod) && !pods::is_terminal(pod)) {
@@ -105,7 +105,7 @@ pub fn plan_with(
     plan
 }
 
-/// For a node that was known and has been deleted.
+/// Returns the Event for a deleted node.
 pub fn removed(name: &str) -> Plan {
     let mut node = Node::default();
     node.metadata.name = Some(name.to_owned());
@@ -113,7 +113,7 @@ pub fn removed(name: &str) -> Plan {
     Plan { events: vec![normal(&reference(&node), "RemovingNode", message)], ..Plan::default() }
 }
 
-/// Any news resets the clock.
+/// Records a changed heartbeat, and returns when the last one was seen.
 fn listen(observed: &Observed, heartbeat: &mut Option<Heartbeat>, plan: &mut Plan, now: Timestamp) -> Timestamp {
     let reported = find(observed.node, "Ready").and_then(|ready| ready.last_heartbeat_time.as_ref()).map(|at| at.0);
     let renewed = observed.lease.and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref()).map(|at| at.0);
@@ -144,25 +144,28 @@ pub fn is_ready(node: &Node) -> bool {
     ready_status(node) == "True"
 }
 
-/// What a node is counted as, unless it is labelled as saying nothing of its zone.
+/// Returns the index keys under which a node is counted for zone health, or none if it has the `exclude-disruption`
+/// label.
 pub fn headings(node: &Node) -> Vec<String> {
     let state = if is_ready(node) { "ready" } else { "silent" };
     node.label(EXCLUDE_DISRUPTION)
         .map_or_else(|| vec![state.into(), format!("{state} {}", zone_of(node))], |_| Vec::new())
 }
 
-/// Of that zone, by how many nodes each of the [`headings`] has. `None`: none is ready anywhere.
+/// Returns a zone's node counts, given the number of nodes under each of the [`health_keys`]. Returns `None` if no node
+/// in the cluster is ready.
 pub fn census(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
     (count("ready") > 0)
         .then(|| Zone { ready: count(&format!("ready {zone}")), silent: count(&format!("silent {zone}")) })
 }
 
-/// One that has yet to report is not tainted, and would only use up the turns of others.
+/// Whether the node waits for its NoExecute taint. A node that has never reported gets none, and must not use up the
+/// rate limit.
 pub fn needs_turn(node: &Node) -> bool {
     find(node, "Ready").is_some_and(|ready| ready.status != "True") && !is_driven_out(node)
 }
 
-/// Whether its pods have been told to go already.
+/// Whether the node already has the not-ready or unreachable NoExecute taint.
 fn is_driven_out(node: &Node) -> bool {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.effect == "NoExecute" && matches!(taint.key.as_str(), NOT_READY | UNREACHABLE))
@@ -205,7 +208,7 @@ fn write_conditions(observed: &Observed, node: &Node, plan: &mut Plan) -> bool {
     true
 }
 
-/// The taints this controller owns, as the node's conditions demand them.
+/// Returns the keys and effects of the taints that the node's conditions require.
 fn wanted_taints(node: &Node, drive_out: bool) -> Vec<(&'static str, &'static str)> {
     let mut taints = Vec::new();
     let troubles = [
@@ -275,7 +278,7 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
     }
 }
 
-/// Region and zone in one; empty for a node with neither. The older labels prevail, as upstream.
+/// Returns `region:zone`, or an empty string for a node with neither. The beta labels take precedence, as upstream.
 pub fn zone_of(node: &Node) -> String {
     let label = |domain: &str, part: &str| node.label(&format!("{domain}.kubernetes.io/{part}"));
     let either = |part| label("failure-domain.beta", part).or_else(|| label("topology", part));

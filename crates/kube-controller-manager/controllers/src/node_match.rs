@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 use crate::meta::Meta;
 use crate::selector;
 
-/// The node selector and the required terms of the node affinity.
+/// Whether the node matches the pod's node selector and required node affinity.
 pub fn fits_affinity(spec: &PodSpec, node: &Node) -> bool {
     if spec.node_selector.as_ref().is_some_and(|wanted| !selector::contains(node.meta().labels.as_ref(), wanted)) {
         return false;
@@ -20,7 +20,7 @@ pub fn fits_affinity(spec: &PodSpec, node: &Node) -> bool {
     required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| term_matches(term, node)))
 }
 
-/// Whether pods of the node can have the volume.
+/// Whether the node matches the PV's node affinity.
 pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required.as_ref());

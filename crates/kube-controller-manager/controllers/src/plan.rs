@@ -1,9 +1,9 @@
-//! What a controller wants done: writes with their preconditions, events, and when to look again.
+//! The output of a controller: writes with their preconditions, Events, and when to sync again.
 //!
-//! A plan is data. The executor of the controller manager is the only code that turns it into requests; it runs
-//! neighbouring creates in slow-start batches (1, 2, 4, ...), neighbouring deletes side by side, everything else in
-//! order, and stops at the first group that fails. Every write carries a precondition: a replace its
-//! `resourceVersion`, a patch the `uid` (and where it matters the `resourceVersion`), a delete the `uid`.
+//! A plan is data. Only the controller manager's executor turns it into requests. It runs consecutive creates in
+//! slow-start batches (1, 2, 4, ...), consecutive deletes concurrently, and everything else in order, and stops at the
+//! first group that fails. Every write has a precondition: the `resourceVersion` for an update, the `uid` for a delete,
+//! and the `uid` (and where it matters the `resourceVersion`) for a patch.
 
 use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::metrics::Sample;
 
-/// Group, version and names of a kind: enough to address it.
+/// The group, version, kind and plural name of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Kind {
     pub group: Cow<'static, str>,
@@ -43,7 +43,7 @@ impl Kind {
     }
 }
 
-/// Where a write goes. Without a namespace the kind is cluster-scoped.
+/// The object that a write addresses. `namespace` is `None` for a cluster-scoped kind.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Target {
     pub kind: Kind,
@@ -103,18 +103,17 @@ pub enum Verb {
     },
 }
 
-/// What must be so when an object is read live before the write, because the cache may lag behind.
+/// A condition that the executor checks against the API server before a write, because the cache may be stale.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Guard {
-    /// It exists, with this uid, and is not being deleted. Adopting for an owner that went away would resurrect its
-    /// claim.
+    /// The object exists with this UID and is not being deleted. This prevents adoption by a deleted owner.
     Alive { target: Target, uid: String },
-    /// Nothing by that name exists; with a uid: not that very one. Cleaning up after an object that the cache has not
-    /// seen yet would destroy what has just been made.
+    /// No object of that name exists or, if `uid` is not empty, none with that UID. This prevents cleaning up after an
+    /// object that is too new to be cached.
     Absent { target: Target, uid: String },
-    /// It is still of the version that the plan has seen.
+    /// The object still has this resourceVersion.
     Unchanged { target: Target, version: String },
-    /// Somebody may do one of these, as the cluster's authorizers see it.
+    /// At least one of these SubjectAccessReviews is allowed.
     Permitted(Vec<SubjectAccessReviewSpec>),
 }
 
@@ -126,7 +125,7 @@ impl Guard {
         }
     }
 
-    /// Of a kind without namespaces.
+    /// Requires that no cluster-scoped object of this name exists.
     pub fn no<K: Resource>(name: &str) -> Self {
         Self::Absent {
             target: Target { kind: Kind::of::<K>(), namespace: None, name: name.to_owned() },
@@ -149,7 +148,8 @@ pub struct Event {
     pub message: String,
 }
 
-/// Events that depend on how a write went. `{name}` is the name of the object written, `{error}` what went wrong.
+/// Events that depend on a write's outcome. In their messages, `{name}` becomes the object's name and `{error}` the
+/// error.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Announce {
     pub success: Option<Event>,
@@ -162,22 +162,23 @@ pub struct Op {
     pub verb: Verb,
     pub announce: Announce,
     pub samples: Vec<Sample>,
-    /// Taken instead, if it does not go through.
+    /// Recorded instead of `samples` if the write fails.
     pub failure_samples: Vec<Sample>,
     pub guard: Option<Guard>,
     /// A create that finds the object already there counts as done.
     pub exists_is_ok: bool,
-    /// Losing to a newer version of the object does not hold up the rest of the plan.
+    /// A conflict does not stop the rest of the plan.
     pub stale_is_ok: bool,
-    /// If it is refused, only what else the plan has for the same object is left out.
+    /// If the write is rejected, only the plan's other writes to the same object are skipped.
     pub is_aside: bool,
-    /// The same, but only if admission or authorization denies it, or by a 500: a conflict still shows that the plan is out of date.
+    /// Like `is_independent`, but only for a denial by admission or authorization, or a 500. A conflict still shows
+    /// that the plan is out of date.
     pub denied_is_ok: bool,
-    /// It is left out, too, if such a write to one of these was refused.
+    /// The write is also skipped if a write to one of these objects was rejected.
     pub needs: Vec<Target>,
-    /// Neighbours of one strand are carried out like a plan of their own: a failure ends only that.
+    /// Consecutive writes with the same number are executed like a separate plan: a failure stops only them.
     pub strand: u8,
-    /// Of an update that is not made twice in a row: see [`Op::unless_repeated`].
+    /// A hash of the update, which must not be sent twice in a row: see [`Op::unless_repeated`].
     pub intent: Option<u64>,
 }
 
@@ -233,7 +234,7 @@ impl Op {
         )
     }
 
-    /// For what somebody may just have changed in order to keep it.
+    /// Deletes with a resourceVersion precondition, for objects that a user may just have edited in order to keep them.
     pub fn delete_unchanged<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Self {
         let mut op = Self::delete(object);
         if let Verb::Delete { resource_version, .. } = &mut op.verb {
@@ -242,14 +243,14 @@ impl Op {
         op
     }
 
-    /// For an update that puts back what others change. It is left out if the object, which is `seen` so, is as the same update
-    /// has left it: a webhook has had the last word, and would again.
+    /// Skips the update if the object, whose cached metadata is `seen`, is still as the same update left it. A mutating
+    /// webhook has then overridden the update, and would do so again.
     pub fn unless_repeated(mut self, seen: &ObjectMeta) -> Self {
         let Verb::Update { object: Value::Object(object), .. } = &self.verb else { return self };
         let (meta, mut hasher) = (&object["metadata"], DefaultHasher::new());
         object.iter().filter(|(field, _)| *field != "metadata").for_each(|content| content.hash(&mut hasher));
         (&meta["labels"], &meta["ownerReferences"]).hash(&mut hasher);
-        // Annotations that are only carried along may be the webhook's stamps.
+        // Hash only the annotations that the update changes. The others may be a webhook's timestamps.
         let (old, new) = (seen.annotations.iter().flatten(), &meta["annotations"]);
         old.filter(|(key, _)| new.get(key).is_none()).for_each(|(key, _)| key.hash(&mut hasher));
         let is_set = |(key, value): &(&String, &Value)| {
@@ -294,7 +295,7 @@ impl Op {
         self
     }
 
-    /// `attempt` is counted however it goes.
+    /// Records `attempt` in any case, and `failure` if the write fails.
     pub fn attempted(self, attempt: Sample, failure: Sample) -> Self {
         self.counted([attempt.clone()]).else_counted([attempt, failure])
     }
@@ -329,7 +330,7 @@ impl Op {
         self
     }
 
-    /// Takes finalizers away with the uid and resourceVersion the decision was made on.
+    /// Replaces the finalizers, with UID and resourceVersion preconditions.
     pub fn set_finalizers<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, finalizers: &[String]) -> Self {
         let meta = object.metadata();
         let patch = json!({"metadata": {
@@ -353,7 +354,7 @@ fn to_value<K: Serialize>(object: &K) -> Value {
     value
 }
 
-/// What went wrong the last time the plan of an object was executed; the next plan turns it into a condition.
+/// The error from the last execution of an object's plan. The next plan reports it in a condition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
     pub reason: &'static str,
@@ -365,7 +366,7 @@ pub struct Plan {
     pub ops: Vec<Op>,
     pub events: Vec<Event>,
     pub samples: Vec<Sample>,
-    /// When the passage of time alone would change the answer.
+    /// When to sync again even if no object changes.
     pub requeue_after: Option<Duration>,
 }
 
@@ -378,19 +379,19 @@ impl Plan {
         self.ops.is_empty() && self.events.is_empty() && self.requeue_after.is_none()
     }
 
-    /// For a plan about objects that have nothing to do with each other.
+    /// Marks every write as independent, for a plan about unrelated objects.
     pub fn each_aside(self) -> Self {
         Self { ops: self.ops.into_iter().map(Op::aside).collect(), ..self }
     }
 
-    /// Whether it writes an object that is being deleted, which is to take a finalizer away.
+    /// Whether the plan updates a terminating object, which it does only to remove a finalizer.
     pub fn lets_go(&self) -> bool {
         let is_last =
             |op: &Op| matches!(&op.verb, Verb::Update { object, subresource: None } if api::meta::is_deleting(object));
         self.ops.iter().any(is_last)
     }
 
-    /// Looks again after the earliest of all that was asked for.
+    /// Requests another sync. The earliest of several requests applies.
     pub fn requeue(&mut self, after: Duration) {
         self.requeue_after = Some(self.requeue_after.map_or(after, |old| old.min(after)));
     }
@@ -404,7 +405,7 @@ impl Plan {
     }
 }
 
-/// The reference events are about.
+/// Returns a reference to the object, for use in Events.
 pub fn reference<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> ObjectReference {
     let meta = object.metadata();
     ObjectReference {

@@ -1,5 +1,5 @@
-//! Clears away pods nobody else will: those on nodes that are gone, those deleted before they were scheduled, and
-//! finished ones when there are too many: first those that a kubelet has evicted, then the oldest.
+//! Pod garbage collection: deletes pods on deleted nodes, terminating pods that are unscheduled or on out-of-service
+//! nodes, and finished pods above the threshold (evicted ones first, then the oldest).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::metrics::{FORCED_DELETION_ERRORS, FORCED_DELETIONS};
 use crate::plan::{Guard, Op, PatchType, Plan, Target};
 use crate::pods;
 
-/// A node must be missing for this long: caches of pods and nodes do not move together.
+/// How long a node must be missing before its pods are deleted, because the node cache may lag behind the pod cache.
 pub const QUARANTINE: Duration = Duration::from_secs(40);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     pub node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
-    /// Whether this missing node has been missing for the quarantine.
+    /// Whether a node has been missing for [`QUARANTINE`].
     pub long_gone: &'a dyn Fn(&str) -> bool,
     /// Finished pods to keep; none are deleted when it is not positive.
     pub terminated_threshold: i32,
@@ -86,9 +86,9 @@ fn force(pod: &Pod, reason: &str) -> Op {
     delete.grace(0).attempted(attempt, failure)
 }
 
-/// A pod that did not end by itself is marked failed first, so that whoever counts it counts a failure.
+/// Marks an unfinished pod as failed before its deletion, so that its controller counts a failure.
 fn fail(pod: &Pod, message: Option<&str>, now: jiff::Timestamp) -> Op {
-    // It may have succeeded since.
+    // The resourceVersion precondition protects a pod that has succeeded since it was cached.
     let metadata = json!({"uid": pod.meta().uid, "resourceVersion": pod.meta().resource_version});
     let status = json!({"phase": "Failed", "observedGeneration": pod.metadata.generation});
     let mut patch = json!({"metadata": metadata, "status": status});

@@ -1,4 +1,4 @@
-//! What controllers ask of a pod: is it active, ready, available, and which ones go first when there are too many.
+//! Pod helpers shared by controllers: phase, readiness, availability, creation from a template, and deletion order.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::plan::{Op, PatchType, Plan, Target};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// Takes away the large parts of a pod that no controller reads, before it is cached. So a plan may patch a pod, but never write
-/// it back whole; and one that is to read more must have it kept here and in the controller manager's `POD_FIELDS`.
+/// Removes the large parts of a pod that no controller reads, before it is cached. A plan may therefore patch a pod,
+/// but must never update it. To read another field, keep it both here and in the controller manager's `POD_FIELDS`.
 pub fn trim(pod: &mut Pod) {
     let Some(spec) = &mut pod.spec else { return };
     if let Some(volumes) = &mut spec.volumes {
@@ -24,7 +24,7 @@ pub fn trim(pod: &mut Pod) {
                 || volume.ephemeral.is_some()
                 || csi_translation::Plugin::of_inline(volume).is_some()
         });
-        // A decoder leaves room for at least four, and each takes kilobytes.
+        // Decoding allocates room for at least four volumes, each of which takes kilobytes.
         volumes.shrink_to_fit();
     }
     spec.containers.shrink_to_fit();
@@ -97,13 +97,13 @@ pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> 
     available_at(pod, min_ready_seconds).is_some_and(|at| at <= now)
 }
 
-/// Looks again when the next ready pod has been ready for long enough.
+/// Requeues for when the next ready pod becomes available.
 pub fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
     let times = pods.iter().filter_map(|pod| available_at(pod, min_ready_seconds));
     times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
 
-/// Tells a pod why it is about to be deleted.
+/// Returns the patch that sets a pod's DisruptionTarget condition.
 pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) -> Op {
     let condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
@@ -113,7 +113,7 @@ pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) 
     Op::patch_status(Target::of(pod), PatchType::Strategic, patch)
 }
 
-/// The most of any container, and of any sidecar.
+/// Returns the highest restart count of the regular containers, and of the sidecars.
 pub fn restarts(pod: &Pod) -> (i32, i32) {
     let Some(status) = &pod.status else { return (0, 0) };
     let is_sidecar = |name: &str| {
@@ -127,7 +127,7 @@ pub fn restarts(pod: &Pod) -> (i32, i32) {
     )
 }
 
-/// A pod stamped from a template, owned by `owner`.
+/// Builds a pod from a template, with `owner` as its controller.
 pub fn from_template<O>(template: &PodTemplateSpec, owner: &O) -> Pod
 where
     O: Resource + Metadata<Ty = ObjectMeta>,
@@ -154,9 +154,9 @@ fn generate_name(owner: &str) -> String {
     format!("{owner}-")
 }
 
-/// Orders the pods to delete first before those to keep: not scheduled before scheduled, pending before unknown
-/// before running, not ready before ready, cheaper before dearer, crowded nodes before empty ones, ready for a
-/// shorter time (by powers of two) before longer, more restarts before fewer, newer before older.
+/// Sorts the pods to delete first: unscheduled before scheduled, Pending before Unknown before Running, unready before
+/// ready, lower deletion cost, more related pods on the same node, ready for a shorter time (by powers of two), more
+/// restarts, and newer before older.
 pub fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Timestamp) -> Ordering {
     let ((a, rank_a), (b, rank_b)) = (a, b);
     node_name(a)

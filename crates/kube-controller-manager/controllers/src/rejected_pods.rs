@@ -1,7 +1,7 @@
 //! Delays the replacement of pods that a kubelet rejected at admission.
 //!
 //! The replacement is likely to be rejected too, within milliseconds. The delays follow from the pods alone, so they
-//! survive a restart of the controller. DaemonSets and Jobs have a back-off for all failed pods instead.
+//! survive a restart of the controller. DaemonSets and Jobs have a backoff for all failed pods instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ const REPLICA_FAILURE: &str = "ReplicaFailure";
 
 pub struct Observed<'a> {
     pub set: &'a ReplicaSet,
-    /// Pods this set owns and pods of its namespace nobody owns.
+    /// The pods that the ReplicaSet owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
     /// Pods of all sets that share this set's controller, this one's included.
     pub related: &'a [Arc<Pod>],

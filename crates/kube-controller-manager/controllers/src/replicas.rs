@@ -1,4 +1,4 @@
-//! What ReplicaSet and ReplicationController share: how many pods to create or delete, and what to count.
+//! Pod counting and scaling, shared by ReplicaSets and ReplicationControllers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::{pods, rejected_pods};
 /// At most this many pods are created or deleted for one set at a time.
 pub const BURST_REPLICAS: usize = 500;
 
-/// What a set counts of its pods.
+/// The pod counts for the status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub replicas: i32,
@@ -27,7 +27,7 @@ pub struct Counts {
     pub terminating: i32,
 }
 
-/// A set as this module sees it.
+/// The common fields of a ReplicaSet and a ReplicationController.
 pub struct Set<'a, O> {
     pub owner: &'a O,
     pub replicas: i32,
@@ -52,8 +52,8 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
         counts
     }
 
-    /// Creates what is missing, deletes what is too much. `related` are the active pods of all sets with the same
-    /// owner: nodes that hold many of them lose one first.
+    /// Creates missing pods or deletes surplus ones. `related` are the pods of all sets with the same owner: pods on
+    /// nodes with many of them are deleted first.
     pub fn scale(&self, mine: &[Arc<Pod>], related: &[Arc<Pod>], now: jiff::Timestamp, plan: &mut Plan) {
         let active: Vec<&Arc<Pod>> = mine.iter().filter(|pod| pods::is_active(pod)).collect();
         let wanted = usize::try_from(self.replicas).unwrap_or_default();
@@ -99,7 +99,7 @@ impl<O: Resource + Metadata<Ty = ObjectMeta> + Serialize> Set<'_, O> {
     }
 }
 
-/// Pods that have ended are neither adopted, to be deleted with the set, nor released.
+/// Omits finished pods, which are neither adopted nor released. Adopting one would delete it with the set.
 pub fn claimable(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     all.iter().filter(|pod| !pods::is_terminal(pod)).cloned().collect()
 }

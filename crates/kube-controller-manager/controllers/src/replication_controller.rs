@@ -1,4 +1,4 @@
-//! ReplicationController: ReplicaSet's elder, with an equality selector that defaults to its template's labels.
+//! ReplicationController: like a ReplicaSet, but with an equality selector that defaults to its template's labels.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const REPLICA_FAILURE: &str = "ReplicaFailure";
 
 pub struct Observed<'a> {
     pub controller: &'a ReplicationController,
-    /// Pods it owns and pods of its namespace nobody owns.
+    /// The pods that the ReplicationController owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
     pub failure: Option<&'a Failure>,
 }

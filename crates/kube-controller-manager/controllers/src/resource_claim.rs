@@ -1,5 +1,5 @@
-//! ResourceClaims over the life of their pods: made from templates, kept for those who use them, and taken back when the
-//! last has ended. https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
+//! ResourceClaims: creates them from templates, reserves them for pods, and deallocates them when their last pod has
+//! finished. https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::plan::{Guard, Kind, Op, PatchType, Plan, Target, reference, warning};
 use crate::pods;
 
 const FAILED: &str = "FailedResourceClaimCreation";
-/// What a generated name has before its random end.
+/// The maximum length of a generated name's prefix.
 const MAX_PREFIX: usize = 57;
 
-/// Of a pod's namespace.
+/// The objects in a pod's namespace that its sync needs.
 pub struct ForPod<'a> {
     /// The claims that the pod owns.
     pub owned: &'a [Arc<ResourceClaim>],
@@ -29,19 +29,20 @@ pub struct ForPod<'a> {
     pub template: &'a dyn Fn(&str) -> Option<Arc<ResourceClaimTemplate>>,
 }
 
-/// Of a claim's namespace.
+/// The objects in a ResourceClaim's namespace that its sync needs.
 pub struct ForClaim<'a> {
     pub pod: &'a dyn Fn(&str) -> Option<Arc<Pod>>,
-    /// Whether a pod that names the claim is still to get a node.
+    /// Whether an unscheduled pod refers to the ResourceClaim.
     pub is_awaited: &'a dyn Fn() -> bool,
 }
 
-/// It will not run, or not again.
+/// Whether the pod has finished or will never run.
 pub fn is_done(pod: &Pod) -> bool {
     pods::is_terminal(pod) || (pod.deleting() && pods::node_name(pod).is_empty())
 }
 
-/// A claim is made first and named in the pod's status when it is seen, so none is made twice.
+/// Creates a pod's ResourceClaims. Each is recorded in the pod's status once it is in the cache, so none is created
+/// twice.
 pub fn pod(pod: &Pod, observed: &ForPod) -> Plan {
     let (mut plan, mut made) = (Plan::default(), Vec::new());
     for (entry, named) in devices::entries(pod).filter(|_| !pod.deleting() && !is_done(pod)) {
@@ -73,7 +74,7 @@ pub fn pod(pod: &Pod, observed: &ForPod) -> Plan {
     plan
 }
 
-/// For a pod that came to its node past the scheduler.
+/// Reserves an allocated ResourceClaim for a pod that was bound without the scheduler.
 fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
     let is_due = !pods::node_name(pod).is_empty() && allocation(claim).is_some() && !is_reserved_for(claim, pod.uid());
     is_due.then(|| {
@@ -109,7 +110,7 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
         format!("PodResourceClaim {entry}: create ResourceClaim : {{error}}"),
     ));
     match named {
-        // Somebody has removed the one that it had, or the cache has not seen it yet.
+        // The ResourceClaim in the pod's status was deleted, or is not in the cache yet.
         Named::Own(name) => {
             op.guarded(Guard::Absent { target: beside::<ResourceClaim>(pod, name), uid: String::new() })
         }
@@ -117,7 +118,7 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
     }
 }
 
-/// Long names are cut in proportion, so that something of both is left.
+/// Builds the `generateName`. Long names are truncated proportionally, so that part of each remains.
 fn prefix(pod: &str, entry: &str) -> String {
     let whole = (pod.len() + entry.len() + 2).max(MAX_PREFIX);
     let cut = |name: &str| name[..name.len() * MAX_PREFIX / whole].trim_end_matches('.').to_owned();
@@ -128,7 +129,7 @@ fn beside<K: k8s_openapi::Resource>(other: &impl Meta, name: &str) -> Target {
     Target { kind: Kind::of::<K>(), namespace: Some(other.namespace().to_owned()), name: name.to_owned() }
 }
 
-/// One write at a time; its event brings the next.
+/// Plans at most one write. Its watch event triggers the next sync.
 pub fn claim(claim: &ResourceClaim, observed: &ForClaim) -> Plan {
     let mut plan = Plan::default();
     plan.ops.extend(without_the_ended(claim, observed).or_else(|| when_unused(claim, observed)));
@@ -141,14 +142,15 @@ fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
     };
     let of_pods = || consumers(claim).iter().filter(|consumer| is_pod(consumer));
     let mut ended: Vec<_> = of_pods().filter(|consumer| seen(consumer).is_some_and(|pod| is_done(&pod))).collect();
-    // The cache of pods may lag behind that of claims: who is not in it is looked for before it loses its devices.
+    // The pod cache may lag behind. A pod that is not in it loses its reservation only if a live read confirms that it
+    // is gone.
     let unseen = of_pods().find(|consumer| ended.is_empty() && seen(consumer).is_none());
     ended.extend(unseen);
     ended.first()?;
     let mut next = claim.clone();
     let status = next.status.get_or_insert_default();
     status.reserved_for.get_or_insert_default().retain(|consumer| !ended.contains(&consumer));
-    // Without the finalizer it was not the scheduler that allocated it.
+    // A ResourceClaim without the finalizer was not allocated by the scheduler, and stays allocated.
     if consumers(claim).len() == ended.len() && claim.has_finalizer(FINALIZER) {
         status.allocation = None;
     }
@@ -171,7 +173,7 @@ fn when_unused(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
         Some(pod) if is_extended => pods::node_name(pod).is_empty() && !is_done(pod),
         _ => (observed.is_awaited)(),
     };
-    // The scheduler writes the finalizer first and the allocation then.
+    // The scheduler adds the finalizer before the allocation, so keep it while a pod is being scheduled.
     if is_held && !is_allocated && (claim.deleting() || !is_awaited()) {
         let others = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER);
         return Some(Op::set_finalizers(claim, &others.cloned().collect::<Vec<_>>()));

@@ -1,6 +1,6 @@
-//! What the status of a quota should say: the limits of its spec, and what there is, counted anew.
+//! Recalculates a ResourceQuota's status.
 //!
-//! The API server adds what is made; here is found out what has gone.
+//! Quota admission adds the usage of new objects. This controller releases the usage of deleted ones.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -17,19 +17,20 @@ use registry::quota::{Tracked, as_extended, tracked};
 use crate::meta::Meta as _;
 use crate::plan::{Op, Plan};
 
-/// An object that was charged just before the count may not have been seen yet. By then it is.
+/// The delay of a second count, which finds objects that admission had charged but that were not cached yet.
 const COUNTED_AGAIN: Duration = Duration::from_secs(2);
 
-/// What there is in the quota's namespace.
+/// The objects in the quota's namespace.
 pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     pub services: &'a [Arc<Service>],
     pub claims: &'a [Arc<PersistentVolumeClaim>],
     pub device_claims: &'a [Arc<ResourceClaim>],
     pub device_classes: &'a [Arc<DeviceClass>],
-    /// How many objects there are of another resource; `None` while nobody knows.
+    /// Returns the number of objects of another resource, or `None` if that is not known yet.
     pub count: &'a dyn Fn(&str) -> Option<usize>,
-    /// Unless so, what is charged and not seen is about to be made, and must not be given away a second time.
+    /// If false, usage is never lowered: what is charged but not cached is about to be created, and must not be granted
+    /// twice.
     pub may_have_shrunk: bool,
 }
 
@@ -49,7 +50,7 @@ pub fn plan(quota: &ResourceQuota, observed: &Observed, sync_period: Duration, n
     plan
 }
 
-/// What cannot be found out stays as it was said before.
+/// Computes the usage. A value that cannot be determined is taken from the current status.
 fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observed, now: Timestamp) -> Amounts {
     let mut used = Amounts::default();
     for name in hard.names() {
@@ -104,7 +105,7 @@ pub fn has_new_limits(quota: &ResourceQuota) -> bool {
     wanted != Amounts::of(quota.status.as_ref().and_then(|s| s.hard.as_ref()))
 }
 
-/// Whether its status leaves open how much of something is used. It does for ever of a name that means nothing.
+/// Whether the status lacks the usage for one of the limits. That is permanent for an unknown resource name.
 pub fn lacks_a_count(quota: &ResourceQuota) -> bool {
     let wanted = Amounts::of(quota.spec.as_ref().and_then(|s| s.hard.as_ref()));
     let used = Amounts::of(quota.status.as_ref().and_then(|s| s.used.as_ref()));

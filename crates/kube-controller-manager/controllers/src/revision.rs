@@ -19,7 +19,7 @@ use crate::{hash, template};
 
 pub const HASH_LABEL: &str = "controller-revision-hash";
 
-/// The revision that holds a template; the op, if any, puts it in place.
+/// The revision for a template, and the write that creates or renumbers it, if needed.
 pub struct Ensured {
     pub revision: ControllerRevision,
     pub op: Option<Op>,
@@ -40,8 +40,8 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     codec::from_value(&template).ok()
 }
 
-/// Finds or makes the revision of `template` and sees to it that it has the highest number. `None` when the name is
-/// taken by something else: the caller raises the collision count and tries again.
+/// Finds or creates the revision of `template`, and gives it the highest number. Returns `None` on a name collision:
+/// the caller then increments the collision count and retries.
 pub fn ensure<O>(
     owner: &O,
     template: &PodTemplateSpec,
@@ -114,7 +114,7 @@ where
     }
 }
 
-/// Deletes the oldest revisions beyond the limit, sparing the `live` ones. A negative limit is none.
+/// Deletes the oldest revisions beyond the limit, except the `live` ones. A negative limit keeps all.
 pub fn clean_up(
     history: &[Arc<ControllerRevision>],
     live: &dyn Fn(&ControllerRevision) -> bool,

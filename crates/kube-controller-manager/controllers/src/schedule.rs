@@ -84,7 +84,8 @@ impl Schedule {
         Fields::parse(fields).map(Self::Fields)
     }
 
-    /// From where to look for the times after `to`, so that a period which has begun at `from` stays in step.
+    /// Returns the time from which to search for runs after `to`. For `@every`, that keeps the phase that began at
+    /// `from`.
     pub fn skip(&self, from: Timestamp, to: Timestamp) -> Timestamp {
         let Self::Every(period) = self else { return to };
         let period = i64::try_from(period.as_secs()).unwrap_or(i64::MAX).max(1);
@@ -127,7 +128,7 @@ impl Fields {
     }
 
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
-        // A field that is only a comma allows nothing, which is not worth looking for minute by minute.
+        // A field that is only a comma matches nothing, so skip the minute-by-minute search.
         if self.minutes == 0 || self.hours == 0 {
             return None;
         }
@@ -146,7 +147,7 @@ impl Fields {
             } else {
                 return Some(at.timestamp());
             };
-            // Some clocks have been set back across midnight.
+            // Always advance, because some time zones have set their clocks back across midnight.
             at = next.max(at.checked_add(1.minute()).ok()?);
         }
         None

@@ -39,7 +39,7 @@ pub fn from_labels(labels: &Labels) -> LabelSelector {
     LabelSelector { match_labels: Some(labels.clone()), match_expressions: None }
 }
 
-/// As upstream's events print one.
+/// Formats a selector as Go prints it in upstream's Events.
 pub fn spelt(selector: Option<&LabelSelector>) -> String {
     let Some(selector) = selector else { return "nil".to_owned() };
     let labels = selector.match_labels.iter().flatten().map(|(key, value)| format!("{key}: {value},"));

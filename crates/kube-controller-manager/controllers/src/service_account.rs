@@ -16,7 +16,7 @@ fn is_active(namespace: &Namespace) -> bool {
     !namespace.deleting() && phase != Some("Terminating")
 }
 
-/// Pods without an account run as `default`; it comes back when somebody deletes it.
+/// Creates the `default` ServiceAccount if it is missing.
 pub fn plan_account(namespace: &Namespace, exists: bool) -> Plan {
     let mut plan = Plan::default();
     if is_active(namespace) && !exists {
@@ -26,7 +26,7 @@ pub fn plan_account(namespace: &Namespace, exists: bool) -> Plan {
     plan
 }
 
-/// What pods verify the API server with.
+/// Publishes the CA bundle with which pods verify the API server.
 pub fn plan_root_ca(namespace: &Namespace, current: Option<&ConfigMap>, pem: &str) -> Plan {
     let mut plan = Plan::default();
     if !is_active(namespace) {

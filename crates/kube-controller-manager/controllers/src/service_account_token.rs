@@ -1,5 +1,5 @@
-//! Secrets of type `kubernetes.io/service-account-token`: filled for the ServiceAccount that their annotation names,
-//! and removed with it.
+//! Secrets of type `kubernetes.io/service-account-token`: fills them in for the ServiceAccount in their annotation, and
+//! deletes them with it.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const CA: &str = "ca.crt";
 const NAMESPACE: &str = "namespace";
 const TOKEN: &str = "token";
 
-/// What such a token says. It has no end: it holds for as long as the Secret that carries it is there.
+/// The JWT claims of a legacy token. It has no expiry, and is valid as long as its Secret exists.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Claims {
     iss: &'static str,
@@ -45,20 +45,20 @@ impl Claims {
     }
 }
 
-/// What goes into the Secrets.
+/// Provides the token and CA bundle for a Secret.
 pub trait Issuer {
-    /// `None` when it cannot be signed.
+    /// Returns `None` if signing fails.
     fn sign(&self, claims: &Claims) -> Option<String>;
-    /// What the API server is verified with.
+    /// Returns the CA bundle that verifies the API server.
     fn root_ca(&self) -> Option<&str>;
 }
 
-/// The account that a Secret is for.
+/// Returns the name of the Secret's ServiceAccount.
 pub fn account_name(secret: &Secret) -> &str {
     secret.annotation(ACCOUNT_NAME).unwrap_or_default()
 }
 
-/// `account`: the one by the name that the Secret is annotated with.
+/// `account` is the ServiceAccount named by [`account_name`], if it exists.
 pub fn plan(secret: &Secret, account: Option<&ServiceAccount>, issuer: &dyn Issuer) -> Plan {
     let mut plan = Plan::default();
     let uid = secret.annotation(ACCOUNT_UID).unwrap_or_default();
@@ -69,7 +69,7 @@ pub fn plan(secret: &Secret, account: Option<&ServiceAccount>, issuer: &dyn Issu
     plan
 }
 
-/// The Secret may be in the cache before its account is.
+/// Confirms that the ServiceAccount is gone, because the Secret may be cached before it is.
 fn without_account(secret: &Secret, uid: &str) -> Guard {
     let target = Target {
         kind: Kind::of::<ServiceAccount>(),
@@ -79,7 +79,7 @@ fn without_account(secret: &Secret, uid: &str) -> Guard {
     Guard::Absent { target, uid: uid.to_owned() }
 }
 
-/// The Secret with what it lacks, unless it lacks nothing.
+/// Returns the Secret with its missing data added, or `None` if there is nothing to write.
 fn fill(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Option<Secret> {
     let mut filled = secret.clone();
     let data = filled.data.get_or_insert_default();
@@ -104,7 +104,7 @@ fn fill(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Optio
     Some(filled)
 }
 
-/// A Secret that is gone is no longer listed by the accounts of its namespace.
+/// Removes a deleted Secret from the ServiceAccounts that list it.
 pub fn plan_gone(namespace: &str, name: &str, accounts: &[Arc<ServiceAccount>]) -> Plan {
     let mut plan = Plan::default();
     let target = Target { kind: Kind::of::<Secret>(), namespace: Some(namespace.to_owned()), name: name.to_owned() };

@@ -1,4 +1,4 @@
-//! Ranges of services: each is kept as long as someone has an address out of it that no other range holds.
+//! ServiceCIDRs: a finalizer keeps each while it contains an IPAddress that no other ServiceCIDR covers.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::plan::{Op, Plan};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const READY: &str = "Ready";
-/// Whoever gives addresses may not have heard yet that the range is to go.
+/// How long the API servers' IP allocators get to notice the deletion.
 const GRACE: SignedDuration = SignedDuration::from_secs(10);
 const IN_USE: &str =
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
@@ -31,7 +31,7 @@ pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
             let mut kept = range.clone();
             kept.metadata.finalizers.get_or_insert_default().push(FINALIZER.to_owned());
             plan.push(Op::update(&kept));
-            // The update's event brings the rest.
+            // The update's watch event triggers the next sync, which sets the condition.
             return plan;
         }
         show(range, ("True", "", "Kubernetes Service CIDR is ready"), now, &mut plan);
@@ -61,7 +61,7 @@ fn nets(range: &ServiceCIDR) -> Vec<IpNet> {
     cidrs.filter_map(|cidr| cidr.parse().ok()).collect()
 }
 
-/// Whether an address out of it would have no range without it.
+/// Returns a predicate for the IPAddresses that only this ServiceCIDR covers.
 pub fn needing(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddress) -> bool + use<> {
     let own = nets(range);
     let others = all.iter().filter(|other| other.name() != range.name() && !other.deleting());
@@ -70,7 +70,7 @@ pub fn needing(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddr
     move |object| object.name().parse().is_ok_and(|address| within(&own, &address) && !within(&others, &address))
 }
 
-/// Neither its first address nor, in IPv4, its last.
+/// Whether the address can be allocated from `net`. The network address and the IPv4 broadcast address cannot.
 fn gives(net: &IpNet, address: &IpAddr) -> bool {
     net.contains(address) && *address != net.network() && (address.is_ipv6() || *address != net.broadcast())
 }

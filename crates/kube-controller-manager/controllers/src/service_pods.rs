@@ -1,4 +1,4 @@
-//! What Endpoints and EndpointSlices share: which pods stand behind a Service, and on which ports.
+//! The pods and ports behind a Service, shared by Endpoints and EndpointSlices.
 
 use std::net::IpAddr;
 
@@ -12,11 +12,11 @@ use crate::pods;
 use crate::selector::{self, Labels};
 
 pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
-/// When that happened which an object was last written for. Proxies measure their delay from it:
+/// The time of the change that caused the last write. kube-proxy measures its programming latency from it:
 /// https://kubernetes.io/docs/reference/labels-annotations-taints/#endpoints-kubernetes-io-last-change-trigger-time
 pub const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// A port of a Service as one pod offers it.
+/// A Service port, resolved to the target port of one pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Port {
     pub name: String,
@@ -25,7 +25,7 @@ pub struct Port {
     pub app_protocol: Option<String>,
 }
 
-/// The selector of a Service this controller looks after; Services without one are their author's business.
+/// Returns the selector of a Service whose endpoints the controllers manage. Users manage those of other Services.
 pub fn managed_selector(service: &Service) -> Option<&Labels> {
     let spec = service.spec.as_ref()?;
     if spec.type_.as_deref() == Some("ExternalName") {
@@ -52,12 +52,12 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
     if all.is_empty() { status.pod_ip.as_deref().filter(|ip| !ip.is_empty()).into_iter().collect() } else { all }
 }
 
-/// A slice is refused for any other spelling of an address, which pods and Endpoints may have.
+/// Returns the canonical form of an IP. EndpointSlices require it, but pods and Endpoints do not.
 pub fn canonical(ip: &str) -> String {
     ip.parse::<IpAddr>().map_or_else(|_| ip.to_owned(), |parsed| parsed.to_canonical().to_string())
 }
 
-/// Pods with an address that have not ended; those being deleted only when asked for.
+/// Whether the pod has an IP and has not finished.
 pub fn has_endpoint(pod: &Pod, include_terminating: bool) -> bool {
     !pods::is_terminal(pod) && !addresses(pod).is_empty() && (include_terminating || !pod.deleting())
 }
@@ -72,15 +72,15 @@ pub fn target_ref(pod: &Pod) -> ObjectReference {
     }
 }
 
-/// The earliest of what is news: the pods that have `turned` ready or not, and the Service if this is its first object.
+/// Returns the creation time of a `new` Service, or else the earliest readiness change of the `turned` pods.
 pub fn trigger_time<'a>(new: Option<&Service>, turned: impl Iterator<Item = &'a Pod>) -> Option<Timestamp> {
     let turns = turned.filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
     let founded = new.and_then(|service| service.meta().creation_timestamp.as_ref());
-    // Pods that were ready long before their Service did not wait for it.
+    // Pods that were ready before their Service existed would inflate the latency.
     founded.map(|time| time.0).or_else(|| turns.map(|time| time.0).min())
 }
 
-/// Without a time, that of an earlier change is taken away: it would be measured again.
+/// Sets the annotation. `None` removes it, so that an earlier change is not measured again.
 pub fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
     let mut annotations = metadata.annotations.take().unwrap_or_default();
     annotations.remove(LAST_CHANGE);
@@ -88,14 +88,14 @@ pub fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
     metadata.annotations = (!annotations.is_empty()).then_some(annotations);
 }
 
-/// A pod that asked for a name below this Service gets it.
+/// Returns the pod's hostname if its subdomain is this Service.
 pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let below = spec.subdomain.as_deref() == Some(service.name()) && pod.namespace() == service.namespace();
     spec.hostname.clone().filter(|name| below && !name.is_empty())
 }
 
-/// The Service's ports as this pod offers them; a named port the pod does not have is left out.
+/// Resolves the Service's ports for a pod. A named port that the pod lacks is omitted.
 pub fn ports(service: &Service, pod: &Pod) -> Vec<Port> {
     let wanted = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     let resolve = |port: &ServicePort| {

@@ -1,5 +1,5 @@
-//! A pod is told why it is about to be deleted, and then deleted. If who told it fails in between, the condition
-//! `DisruptionTarget` would stay for good, and a Job would take any later failure of the pod for a disruption (KEP-3329).
+//! Resets stale `DisruptionTarget` conditions. A component sets the condition and then deletes the pod. If it fails in
+//! between, a Job would treat any later failure of the pod as a disruption (KEP-3329).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,7 +11,8 @@ use crate::pods;
 
 const STALE_AFTER_SECONDS: i64 = 120;
 
-/// When the condition is taken back, unless the pod is deleted before. A kubelet ends pods without deleting them.
+/// Returns when the condition becomes stale. The kubelet's never does, because it terminates pods without deleting
+/// them.
 pub fn stale_at(pod: &Pod) -> Option<Timestamp> {
     let told = pods::condition(pod, "DisruptionTarget").filter(|told| told.status == "True")?;
     let since = told.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |since| since.0);

@@ -1,4 +1,4 @@
-//! Drives pods off nodes with NoExecute taints, at once or when their toleration runs out.
+//! Evicts pods from nodes with NoExecute taints, at once or when their toleration expires.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::node_match::tolerates;
 use crate::plan::{EventType, Op, Plan, reference};
 use crate::pods;
 
-/// When the wait of a pod began and when it ends, by uid. Kept by the caller; a pod that may stay is forgotten.
+/// The start and end of each pod's toleration period, by UID. The caller keeps it between syncs.
 pub type Waiting = HashMap<String, (Timestamp, Timestamp)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,8 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
     plan.each_aside()
 }
 
-/// A taint that comes later and is tolerated for less has its seconds too, as far as the wait would have lasted anyway.
+/// Returns when a pod is evicted. A later taint with a shorter toleration gets its full period from now, but does not
+/// extend the existing deadline.
 fn end_of_wait(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
     let (began, ends) = waiting.entry(pod.uid().to_owned()).or_insert((now, now));
     *ends = after_seconds(*began, seconds).max(after_seconds(now, seconds).min(*ends));

@@ -1,7 +1,7 @@
-//! When two pod templates are the same.
+//! Semantic equality of pod templates.
 //!
-//! The API keeps what a client wrote: one client leaves `tty` out, another writes `tty: false`, and both mean the
-//! same. A rollback writes an earlier template back through another client, and must find the earlier ReplicaSet.
+//! The API keeps what a client wrote: one client omits `tty`, another writes `tty: false`, and both mean the same. A
+//! rollback writes an earlier template back through another client, and must find the earlier ReplicaSet.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use serde_json::Value;
 /// Booleans whose absence means false. For others (`automountServiceAccountToken`, `enableServiceLinks`, ...) absent
 /// and false differ.
 const FALSE_BY_DEFAULT: [&str; 7] = ["hostIPC", "hostNetwork", "hostPID", "readOnly", "stdin", "stdinOnce", "tty"];
-/// An empty one selects everything, an absent one nothing.
+/// Fields in which an empty selector matches everything, but an absent one matches nothing.
 const SELECTORS: [&str; 2] = ["labelSelector", "namespaceSelector"];
 
 pub fn same(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
@@ -25,7 +25,8 @@ pub(crate) fn clearly_differ(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
     images.ne(other_images) || annotations.ne(others)
 }
 
-/// Without what says nothing: nulls, empty lists and objects, and the booleans above when false.
+/// Removes values that are equivalent to absence: nulls, empty lists and objects, and [`FALSE_BY_DEFAULT`] booleans
+/// that are false.
 pub fn canonical(value: Value) -> Value {
     match value {
         Value::Object(fields) => {

@@ -1,5 +1,5 @@
-//! Endpoints shared out among zones, where a Service has `topology-mode: Auto`: each zone is given as many as its share of the
-//! processors, its own as far as possible, and never so few that one of them gets a fifth more than its part (KEP-2433).
+//! Topology aware hints for Services with `topology-mode: Auto` (KEP-2433). Each zone gets endpoints in proportion to
+//! its allocatable CPU, preferably its own, and enough that none is overloaded by more than 20%.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub fn is_auto(service: &Service) -> bool {
     MODES.iter().find_map(|mode| service.annotation(mode)).is_some_and(|mode| mode == "Auto" || mode == "auto")
 }
 
-/// What a node counts for: its zone and processors; `None` if it does not count. Both may be unknown.
+/// Returns a node's zone and allocatable CPU, if known. Returns `None` for unready and control-plane nodes.
 pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
     let status = node.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
@@ -34,7 +34,7 @@ pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
     ))
 }
 
-/// The processors of each zone, as parts of all.
+/// Returns each zone's fraction of the allocatable CPU.
 fn ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
     let mut zones: BTreeMap<String, f64> = BTreeMap::new();
     for (zone, processors) in nodes.iter().filter_map(|node| weight(node)) {
@@ -54,7 +54,7 @@ fn ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
     Ok(zones)
 }
 
-/// Gives hints to all endpoints that are ready, or to none and says why.
+/// Sets hints on all ready endpoints, or on none and returns the reason.
 pub fn hint(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), String> {
     endpoints.iter_mut().for_each(|endpoint| endpoint.hints = None);
     let ready = |endpoint: &Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true);
@@ -85,7 +85,7 @@ fn desired(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<
     Ok(ratios.iter().map(|(zone, ratio)| (zone.clone(), (ratio * endpoints as f64).max(least(*ratio)))).collect())
 }
 
-/// Moves endpoints from zones that have too many to those that have too few, as long as that makes it better.
+/// Reassigns endpoints from zones with too many to zones with too few, while that improves the balance.
 #[allow(clippy::cast_precision_loss)]
 fn shared_out(mut zones: Vec<String>, desired: &BTreeMap<String, f64>) -> Vec<String> {
     loop {

@@ -35,7 +35,7 @@ pub fn build(setup: &mut Setup) -> Built {
         let waits = |service: &Service| balancer::is_waiting(service).then(String::new);
         let (waker, waiting) = (work.clone(), Index::follow(&mut setup.informers.services, waits));
         setup.informers.services.on_change(move |change| {
-            // An address may be set aside for a service that does not show it yet.
+            // A Service may have a reserved IP that is not in its status yet, so a spec change can free one too.
             let frees = match change {
                 Change::Added(_) => false,
                 Change::Deleted(_) => true,

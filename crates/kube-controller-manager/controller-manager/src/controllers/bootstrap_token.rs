@@ -1,4 +1,4 @@
-//! Two controllers of bootstrap tokens. The signer is woken by them and by `cluster-info`; the cleaner by each of them.
+//! The bootstrap signer, which watches the tokens and `cluster-info`, and the token cleaner.
 
 use client::Key;
 use controllers::bootstrap_token::{self, CLUSTER_INFO};

@@ -1,4 +1,4 @@
-//! Three controllers of CertificateSigningRequests. Who has no authority for a signer still approves.
+//! The CSR approver, signer and cleaner. Approval works without a CA.
 
 use client::Key;
 use controllers::{Failure, Plan, certificate};
@@ -37,7 +37,7 @@ impl certificate::Signer for Signing<'_> {
 
 struct Signer {
     requests: Cache<CertificateSigningRequest>,
-    /// `None`: it approves.
+    /// `None` for the approver.
     authorities: Option<Authorities>,
     lifetime: SignedDuration,
 }

@@ -1,4 +1,4 @@
-//! Woken by ClusterRoles: each may be part of any aggregated one.
+//! Queues all aggregated ClusterRoles when any ClusterRole changes.
 
 use client::Key;
 use controllers::{Failure, Plan, cluster_role};

@@ -1,4 +1,4 @@
-//! Woken by CronJobs, their Jobs, and the clock.
+//! Queues a CronJob when it or one of its Jobs changes.
 
 use client::Key;
 use controllers::cron_job::{self, Observed};

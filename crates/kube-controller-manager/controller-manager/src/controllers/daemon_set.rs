@@ -1,4 +1,4 @@
-//! Woken by DaemonSets, their pods and revisions, and by what makes a node fit or unfit.
+//! Queues a DaemonSet when it, its pods or its revisions change, and all DaemonSets when a node's labels or taints do.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn adopters(caches: &Caches, orphan: &impl Meta) -> Vec<Key> {
     caches.daemon_sets.list_in(orphan.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
 }
 
-/// Heartbeats change nodes all the time; only labels and taints decide where daemons run.
+/// Ignores status updates, which are frequent. Only labels and taints decide where daemon pods run.
 fn matters(change: &Change<Node>) -> bool {
     let Change::Updated { old, new } = change else { return true };
     let spec = |node: &Node| node.spec.as_ref().map(|spec| (spec.taints.clone(), spec.unschedulable));

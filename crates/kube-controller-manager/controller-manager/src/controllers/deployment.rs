@@ -1,4 +1,4 @@
-//! Woken by Deployments, their ReplicaSets, and with `Recreate` by the end of their pods.
+//! Queues a Deployment when it or its ReplicaSets change and, with `Recreate`, when one of its pods terminates.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ fn ended(change: &Change<Pod>) -> bool {
     }
 }
 
-/// The Deployment that starts new pods only after this one's end.
+/// Returns the pod's Deployment if it uses `Recreate`, and so waits for the pod to terminate.
 fn waiting_for(caches: &Caches, pod: &Pod) -> Option<Key> {
     let set = caches.replica_sets.get(&owner_key::<ReplicaSet, Pod>(pod)?)?;
     let key = owner_key::<Deployment, ReplicaSet>(&set)?;
@@ -61,7 +61,7 @@ fn waiting_for(caches: &Caches, pod: &Pod) -> Option<Key> {
     recreates(&deployment).then_some(key)
 }
 
-/// Only this strategy looks at pods.
+/// Only the `Recreate` strategy needs the pods.
 fn recreates(deployment: &Deployment) -> bool {
     deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref()) == Some("Recreate")
 }

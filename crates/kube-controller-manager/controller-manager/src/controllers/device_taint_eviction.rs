@@ -1,4 +1,4 @@
-//! Woken by claims, by their pods, and by slices with taints that drive out.
+//! Queues a ResourceClaim when it or its pods change, or when its devices get a NoExecute taint.
 //!
 //! A key without a namespace is a DeviceTaintRule, whose status is written.
 

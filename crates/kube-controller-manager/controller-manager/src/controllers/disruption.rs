@@ -1,4 +1,5 @@
-//! Woken by PodDisruptionBudgets and the pods they cover, and by pods that are told of a disruption.
+//! Queues a PodDisruptionBudget when it or its pods change. Also queues pods that have a DisruptionTarget condition or
+//! several PDBs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,14 +25,14 @@ use crate::work::Controller;
 struct Shell {
     caches: Caches,
     labels: LabelIndex,
-    /// For the next plan of a budget: the sizes of owners of other kinds, by their uids.
+    /// The desired replicas of uncached workloads by UID, fetched for the next plan of each PDB.
     looked_up: Mutex<HashMap<Key, HashMap<String, disruption::Scale>>>,
 }
 
-/// Before the name in the key of a pod; no budget has such a name.
+/// The name prefix that distinguishes a pod's key from a PDB's.
 const POD: &str = "pod/";
 
-/// Groups and kinds of the owners that are in the caches.
+/// The groups and kinds of the workloads that have an informer cache.
 const CACHED: [(&str, &str); 4] =
     [("apps", "ReplicaSet"), ("apps", "StatefulSet"), ("apps", "Deployment"), ("", "ReplicationController")];
 
@@ -125,7 +126,8 @@ impl Shell {
         self.labels.candidates(budget.namespace(), required.into_iter().flatten())
     }
 
-    /// Whose size counts for a pod's controller: a ReplicaSet of a Deployment counts as the Deployment.
+    /// Returns the workload whose replicas count for a pod's controller. For a Deployment's ReplicaSet, that is the
+    /// Deployment.
     fn owner(&self, controller: &OwnerReference, budget: &Key) -> Option<OwnerReference> {
         if !(is_cached(controller) && controller.kind == "ReplicaSet") {
             return Some(controller.clone());

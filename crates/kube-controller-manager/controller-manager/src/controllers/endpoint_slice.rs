@@ -1,4 +1,4 @@
-//! Woken by Services, the pods behind them, the nodes of those, and changes of their slices.
+//! Queues a Service when it, its pods, their nodes or its EndpointSlices change.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work, setup.flags.concurrent_service_endpoint_syncs, shell)
 }
 
-/// Slices with this manager's mark wake the Service they name, before or after the change.
+/// Queues the Service that a changed slice of `manager` names, both before and after the change.
 pub fn on_slices(setup: &mut Setup, work: &Work, manager: &'static str, batch_period: Duration) {
     let waker = work.clone();
     setup

@@ -1,4 +1,4 @@
-//! Woken by Endpoints, their Services, and changes of the mirrored slices.
+//! Queues Endpoints when they, their Service or their mirrored slices change.
 
 use client::Key;
 use controllers::endpoint_slice_mirroring::{self, CONTROLLER, Observed};

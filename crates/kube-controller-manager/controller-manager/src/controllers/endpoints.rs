@@ -1,4 +1,4 @@
-//! Woken by Services, the pods behind them, and changes of Endpoints.
+//! Queues a Service when it, its pods or its Endpoints change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::work::{Controller, Work};
 struct Shell {
     caches: Caches,
     labels: LabelIndex,
-    /// Services whose hand-written Endpoints have not been seen to go with them.
+    /// Deleted Services whose manually managed Endpoints are still in the cache.
     deleted: Arc<Mutex<HashMap<Key, Arc<Service>>>>,
 }
 
@@ -47,7 +47,8 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work, setup.flags.concurrent_endpoint_syncs, shell)
 }
 
-/// A webhook that adds a label, which the next plan takes off, and stamps each write, would have the two go on at full speed.
+/// Whether an update changed nothing but annotations. Ignoring those prevents a hot loop with a webhook that adds a
+/// label, which the controller removes, and a timestamp annotation to each write.
 pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K) -> bool) -> bool {
     let Change::Updated { old, new } = change else { return false };
     let (before, after) = (old.meta(), new.meta());
@@ -56,7 +57,7 @@ pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K
         && is_same_content(old, new)
 }
 
-/// Pods wake the Services that select them, before or after the change.
+/// Queues the Services that select a changed pod, both before and after the change.
 pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
     let (labels, waker) = (setup.indexes.labels.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
@@ -71,7 +72,7 @@ pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
     });
 }
 
-/// Of all that changes in a pod, little shows in its endpoint.
+/// Whether a pod change can affect its endpoint.
 fn matters(change: &Change<Pod>) -> bool {
     let Change::Updated { old, new } = change else { return true };
     let facts = |pod: &Pod| {

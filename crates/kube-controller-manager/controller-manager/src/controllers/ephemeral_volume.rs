@@ -1,4 +1,4 @@
-//! Woken by pods with ephemeral volumes, and by claims of theirs that go.
+//! Queues a pod with ephemeral volumes when it changes, or when one of its PVCs is deleted.
 
 use client::{Change, Key};
 use controllers::{Failure, Plan, ephemeral_volume};

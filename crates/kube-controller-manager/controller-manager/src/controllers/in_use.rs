@@ -1,4 +1,5 @@
-//! Four controllers that hold what is used. Each is woken by its own kind, and by users that go or change.
+//! The protection controllers for PVCs, PVs, VolumeAttributesClasses and PodGroups. Each watches its own kind and the
+//! objects that use it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ use crate::work::{Controller, Work, is_unused};
 struct Claims {
     claims: Cache<PersistentVolumeClaim>,
     pods: Index<Pod>,
-    /// Uids of claims that were being deleted when a list of pods began, and that none of these holds: one list serves many.
+    /// The UIDs of PVCs that were terminating when a live list of pods began, and that no listed pod uses. This lets
+    /// one list serve many PVCs.
     cleared: Arc<Mutex<HashMap<Key, String>>>,
     sets_unused: bool,
 }
@@ -164,7 +166,7 @@ impl Controller for Classes {
     }
 }
 
-/// Classes that are to go are few.
+/// Queues all terminating classes on every change. There are few of them.
 fn wake_going<K: Object>(feed: &mut Feed<K>, classes: &Cache<VolumeAttributesClass>, work: &Work) {
     let (classes, waker) = (classes.clone(), work.clone());
     feed.on_change(move |_| {

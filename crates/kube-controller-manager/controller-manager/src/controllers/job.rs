@@ -1,4 +1,4 @@
-//! Woken by Jobs and their pods.
+//! Queues a Job when it or one of its pods changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use crate::index::Indexes;
 use crate::informers::Caches;
 use crate::work::{Controller, Work};
 
-/// Before the name of a pod that may have lost its Job; no Job's name has a slash.
+/// The name prefix in the key of a pod whose Job may be gone. A Job's name cannot contain a slash.
 const STRAY: &str = "pods/";
 
 struct Shell {
     caches: Caches,
     indexes: Indexes,
-    /// Of the Jobs that run, with their uids.
+    /// The UID and failure backoff of each unfinished Job.
     streaks: Mutex<HashMap<Key, (String, Streak)>>,
 }
 
@@ -49,7 +49,7 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work, setup.flags.concurrent_job_syncs, shell)
 }
 
-/// Pods wake themselves when their Job is not there, and a Job that goes wakes its pods.
+/// Queues pods with the tracking finalizer whose Job is missing or has just been deleted.
 fn on_strays(setup: &mut Setup, work: &Work) {
     let key = |pod: &Pod| Key::new(pod.namespace(), &format!("{STRAY}{}", pod.name()));
     let (waker, caches) = (work.clone(), setup.caches.clone());

@@ -1,5 +1,5 @@
-//! The shells of the controllers: what wakes each of them, and what it is shown. One file per controller, one row in
-//! `TABLE`.
+//! Connects the pure controllers to the informers: which changes queue a key, and which cached objects its plan gets.
+//! Each controller has one file and one row in `TABLE`.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ mod volume_attacher;
 mod volume_binder;
 mod volume_expander;
 
-/// Where a controller hangs its handlers.
+/// The informers and shared state with which a controller registers its event handlers.
 pub struct Setup<'a> {
     pub informers: &'a mut Informers,
     pub caches: Caches,
@@ -67,13 +67,13 @@ pub struct Built {
 type Build = fn(&mut Setup) -> Built;
 
 pub struct Row {
-    /// As in `--controllers`.
+    /// The name in `--controllers`.
     pub name: &'static str,
-    /// The short name older versions used.
+    /// Upstream's earlier short name, which `--controllers` also accepts.
     pub alias: &'static str,
-    /// The source of its events.
+    /// The source component of its Events.
     pub component: &'static str,
-    /// The service account that it works as, where each has one of its own; empty for who works as the manager itself.
+    /// Its ServiceAccount with `--use-service-account-credentials`. If empty, it uses the manager's credentials.
     pub account: &'static str,
     pub build: Build,
 }
@@ -94,10 +94,10 @@ pub(crate) const GATED: &[(&[&str], features::Gate)] = &[
     (&[MIGRATOR.0, MIGRATOR.1], features::Gate::StorageVersionMigrator),
 ];
 
-/// These run where they are named, not for `*`: without tokens they have nothing to do.
+/// Controllers that `--controllers=*` does not enable, because they are only needed with bootstrap tokens.
 pub const ONLY_BY_NAME: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
 
-/// Upstream's that are not here, by names and aliases: they may be switched off.
+/// The names and aliases of upstream controllers that do not exist here. `--controllers` may disable them.
 pub const ABSENT: &[&str] = &[
     "cloud-node-lifecycle",
     "cloud-node-lifecycle-controller",

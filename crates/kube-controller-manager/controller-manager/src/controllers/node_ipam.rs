@@ -1,4 +1,5 @@
-//! Woken by nodes that lack a share; for all of them when a node goes. One worker: shares are handed out one after the other.
+//! Queues a node without a pod CIDR when it changes, and all such nodes when one is deleted. A single worker serializes
+//! the allocations.
 
 use client::{Change, Key};
 use controllers::metrics::NODE_RELEASES;

@@ -1,4 +1,4 @@
-//! Woken by nodes, their Leases, and the clock when one falls silent.
+//! Queues a node when it or its Lease changes, and when its grace period expires.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -136,7 +136,7 @@ fn log_eviction(change: &Change<Pod>) {
     }
 }
 
-/// Nodes that are not ready are judged by how the others of their zone are.
+/// Queues all unready nodes when any node's readiness or labels change, because their eviction depends on zone health.
 fn wake_unready(nodes: &mut Feed<Node>, waker: Work) {
     let unready = Index::follow(nodes, |node| (!is_ready(node)).then(String::new));
     nodes.on_change(move |change| {
@@ -202,7 +202,7 @@ impl Shell {
         });
     }
 
-    /// Whether the node may be given up, if it is silent.
+    /// Returns whether the node may get a NoExecute taint if it is not ready.
     fn turn(&self, node: &Node, now: Timestamp) -> Turn {
         let zone = || node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node));
         let turn = match (!is_ready(node)).then(zone) {

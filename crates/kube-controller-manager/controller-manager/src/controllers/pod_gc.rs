@@ -1,4 +1,4 @@
-//! Woken, a little later, by pods that ended, pods nobody runs, and nodes that went.
+//! Queues one pass over all candidates after a pod finishes, is orphaned or is stuck terminating, or a node is deleted.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::Controller;
 
-/// Many pods end together; one look serves them all.
+/// The delay before a pass, which batches pods that finish together.
 const GATHER: Duration = Duration::from_secs(5);
 
 struct Shell {
@@ -26,7 +26,7 @@ struct Shell {
     /// Pods that have finished or are being deleted, in one bucket.
     ending: Index<Pod>,
     threshold: i32,
-    /// Nodes that pods name and nobody knows, since when.
+    /// Nodes that pods are bound to but that are not in the cache, and since when.
     missing: Mutex<HashMap<String, Timestamp>>,
 }
 

@@ -1,4 +1,4 @@
-//! Woken by ReplicaSets and their pods.
+//! Queues a ReplicaSet when it or one of its pods changes.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl Controller for Shell {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.sets.get(key) else { return Plan::default() };
         let pods = self.indexes.pods.candidates(set.uid(), &key.namespace);
-        // Only a scale down ranks pods by their neighbours.
+        // The pods of sibling ReplicaSets are needed only to rank pods for a scale-down.
         let shrinks =
             pods.len() > usize::try_from(set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)).unwrap_or(0);
         let related: Vec<Arc<Pod>> = match set.controller().filter(|_| shrinks) {

@@ -1,4 +1,4 @@
-//! Woken by ReplicationControllers and their pods.
+//! Queues a ReplicationController when it or one of its pods changes.
 
 use std::sync::Arc;
 

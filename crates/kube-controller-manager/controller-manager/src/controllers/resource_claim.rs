@@ -1,4 +1,4 @@
-//! Woken by pods with claims, by claims and by templates. Pods and claims share the queue; a pod's key has a prefix.
+//! Watches pods with ResourceClaims, ResourceClaims and their templates. Pods and ResourceClaims share one queue.
 
 use api::devices::{claims_of, consumers, entries};
 use client::{Change, Key};
@@ -14,7 +14,7 @@ use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::{Controller, owner_key};
 
-/// No name has a colon.
+/// The name prefix in a pod's key. A ResourceClaim's name cannot contain a colon.
 const POD: &str = "pod:";
 
 struct Shell {

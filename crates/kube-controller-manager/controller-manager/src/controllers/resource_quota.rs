@@ -1,4 +1,4 @@
-//! Woken by ResourceQuotas whose limits change, by what they limit when there is less of it, and by the clock.
+//! Queues a ResourceQuota when its limits change, when usage may have dropped, and after each sync period.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -26,11 +26,11 @@ struct Shell {
     waker: Waker,
 }
 
-/// Tells a count that has a cause from one that only follows a write.
+/// The work queue, with a record of which syncs may lower usage. A sync that only follows a status write must not.
 #[derive(Clone)]
 struct Waker {
     work: Work,
-    /// When each was last counted for a cause, if there has been none since, and whether that count has been written.
+    /// When each quota was last fully recalculated, and whether the result was written. Removed when another is needed.
     settled: Arc<Mutex<HashMap<Key, (Instant, bool)>>>,
 }
 
@@ -40,7 +40,8 @@ impl Waker {
         self.work.add(key);
     }
 
-    /// The clock is a cause, too: what was charged may never have been made.
+    /// Returns whether this sync is a full recalculation. One is due every `period`, because a charged object may never
+    /// have been created.
     fn take_cause(&self, key: &Key, period: Duration) -> bool {
         let mut settled = self.settled.lock();
         let has_cause = settled.get(key).is_none_or(|(at, is_written)| !is_written || at.elapsed() >= period);
@@ -62,7 +63,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let waker = work.clone();
     setup.informers.resource_quotas.on_change(move |change| {
         let quota = change.object();
-        // The API server writes what is used all the time, and knows what it does.
+        // Quota admission updates the usage constantly, which needs no recalculation.
         if !matches!(change, Change::Updated { .. }) || resource_quota::has_new_limits(quota) {
             waker.add(Key::of(quota.as_ref()));
         } else if resource_quota::lacks_a_count(quota) {
@@ -92,7 +93,7 @@ pub fn build(setup: &mut Setup) -> Built {
     built(work.work, setup.flags.concurrent_resource_quota_syncs, shell)
 }
 
-/// Wakes the quotas that limit a resource when an object has gone, or counts otherwise than before.
+/// Queues the quotas that limit a resource when an object is deleted, or its usage or scope changes.
 fn on_less<K: Object>(
     feed: &mut Feed<K>,
     resource: &'static str,
@@ -121,7 +122,7 @@ fn counts_otherwise<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subjec
 }
 
 fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Waker) {
-    // A first count may be on its way into the status, with what has gone now.
+    // A quota with new limits may be writing its first count, which still includes the deleted object.
     let concerned = quotas
         .iter()
         .filter(|quota| resource_quota::concerns(quota, resource) || resource_quota::has_new_limits(quota));

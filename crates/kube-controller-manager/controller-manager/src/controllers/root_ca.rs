@@ -1,4 +1,4 @@
-//! Woken by namespaces, and by changes of a `kube-root-ca.crt` ConfigMap.
+//! Queues a namespace when it or its `kube-root-ca.crt` ConfigMap changes.
 
 use client::Key;
 use controllers::meta::Meta;

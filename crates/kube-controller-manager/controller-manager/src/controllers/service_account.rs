@@ -1,4 +1,4 @@
-//! Woken by namespaces, and by the end of a `default` ServiceAccount.
+//! Queues a namespace when it changes, or when its `default` ServiceAccount is deleted.
 
 use client::{Change, Key};
 use controllers::meta::Meta;

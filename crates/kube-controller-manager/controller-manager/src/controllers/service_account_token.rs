@@ -1,4 +1,4 @@
-//! Woken by token Secrets, and by ServiceAccounts on behalf of theirs. Without a key to sign with it does nothing.
+//! Queues a token Secret when it or its ServiceAccount changes. The controller is disabled without a signing key.
 
 use std::sync::Arc;
 

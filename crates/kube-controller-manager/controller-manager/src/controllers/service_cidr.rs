@@ -1,5 +1,5 @@
-//! Woken by ServiceCIDRs, each of which may hold what another one that is to go holds, and by addresses that are given
-//! back.
+//! Queues a ServiceCIDR when it changes, and all terminating ones when any ServiceCIDR changes or an IPAddress is
+//! deleted.
 
 use client::kube::{Api, Client};
 use client::{Change, Key};

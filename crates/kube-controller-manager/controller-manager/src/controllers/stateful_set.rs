@@ -1,4 +1,4 @@
-//! Woken by StatefulSets, their pods, revisions and PVCs, and StorageClasses that allow expansion.
+//! Queues a StatefulSet when it, its pods, revisions or PVCs change, and all when a StorageClass allows expansion.
 
 use std::collections::HashMap;
 use std::sync::Arc;

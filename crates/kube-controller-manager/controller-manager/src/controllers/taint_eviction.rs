@@ -1,4 +1,4 @@
-//! Woken by taints of nodes and by pods that arrive on tainted ones.
+//! Queues a node with a NoExecute taint when it or one of its pods changes.
 
 use std::collections::HashMap;
 

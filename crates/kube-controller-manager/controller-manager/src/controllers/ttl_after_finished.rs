@@ -1,4 +1,4 @@
-//! Woken by Jobs, and the clock when one's time is up.
+//! Queues a Job with `ttlSecondsAfterFinished` when it changes.
 
 use client::Key;
 use controllers::{Failure, Plan, ttl_after_finished};

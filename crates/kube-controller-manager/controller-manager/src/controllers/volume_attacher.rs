@@ -1,5 +1,5 @@
-//! Woken by all that says where a volume is needed or is. Nodes and volumes share the queue, in namespaces of their own.
-//! A volume goes by its unique name, so that two PersistentVolumes of one disk cannot take it to two nodes.
+//! The attach/detach controller's event handlers. Nodes and volumes share one queue, with different key namespaces. A
+//! volume's key is its unique name, so that two PVs of one disk cannot attach it to two nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::work::{Controller, Work};
 
 const NODES: &str = "nodes";
 const VOLUMES: &str = "volumes";
-/// How often to check an attachment whose PV is gone. Its deletion wakes no volume.
+/// How often to check an attachment whose PV is gone. Its deletion queues no volume.
 const STRAY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -38,7 +38,7 @@ struct Known {
     pods_by_claim: Index<Pod>,
     by_node: Index<VolumeAttachment>,
     by_volume: Index<VolumeAttachment>,
-    /// By their unique names.
+    /// PVs by their unique names.
     twins: Index<PersistentVolume>,
     /// Pods and attachments by the unique names of their inline volumes.
     inline_users: Index<Pod>,
@@ -73,7 +73,7 @@ pub fn build(setup: &mut Setup) -> Built {
     };
     let named = |name: &str| vec![name.to_owned()];
     known.follow(&mut feeds.pods, |known, pod| {
-        // Its claim or volume may be gone already.
+        // Queue the node directly, because the pod's PVC or PV may already be gone.
         if may_attach(pod) && known.by_node.count(pods::node_name(pod)) > 0 {
             known.work.add(Key::new(NODES, pods::node_name(pod)));
         }
@@ -125,7 +125,7 @@ fn inline_name(of: &VolumeAttachment) -> Option<String> {
 }
 
 impl Known {
-    /// Wakes volumes by their unique names, and the nodes to which they are attached as inline volumes.
+    /// Queues volumes by their unique names, and the nodes to which they are attached as inline volumes.
     fn wake(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
             self.work.add(Key::new(VOLUMES, &name));
@@ -133,7 +133,7 @@ impl Known {
         }
     }
 
-    /// A change wakes the volumes that it is about, and the nodes that have them.
+    /// On each change, queues the PVs that `volumes` returns and the nodes to which they are attached.
     fn follow<K: Object>(
         &self,
         feed: &mut Feed<K>,

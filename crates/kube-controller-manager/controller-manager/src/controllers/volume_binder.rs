@@ -1,4 +1,4 @@
-//! One queue for claims and for volumes, which have no namespace: each of them wakes the other.
+//! PVCs and PVs share one queue, in which a PV's key has no namespace. A change of either also queues the other.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,12 +19,12 @@ use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::Controller;
 
-/// After so long a claim tells which pod it waits for.
+/// How long after a pod's creation its PVCs are synced, to report that they wait for it to be scheduled.
 const TO_SCHEDULE: Duration = Duration::from_secs(15);
 
 struct Shell {
     caches: Caches,
-    /// By the keys of their claims; those that are free have an empty one.
+    /// PVs by the key in their `claimRef`, which is empty for unclaimed ones.
     volumes: Index<PersistentVolume>,
     pods_by_claim: Index<Pod>,
     provisions_host_paths: bool,

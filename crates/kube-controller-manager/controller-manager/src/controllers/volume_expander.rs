@@ -1,4 +1,4 @@
-//! Woken by claims.
+//! Queues a PVC for expansion when it changes.
 
 use api::volumes;
 use client::Key;

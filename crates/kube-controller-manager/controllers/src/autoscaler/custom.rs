@@ -1,4 +1,4 @@
-//! Metrics that others serve: of pods, of any other object, and of what is outside of the cluster.
+//! Pods, Object and External metrics, which come from the custom and external metrics APIs.
 
 use std::collections::BTreeMap;
 
@@ -13,22 +13,22 @@ use super::replicas::{Aim, Share, Tolerance, ceil, counts, is_ready, propose};
 use super::{Failed, Proposal, View, words};
 use crate::meta::Meta;
 
-/// What was read of a metric, in thousandths.
+/// The fetched values of a metric, in milli-units.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Values {
-    /// By pod.
+    /// One value per pod name.
     Pods(BTreeMap<String, i64>),
     One(i64),
 }
 
-/// By their place in `spec.metrics`; the error is why there is none.
+/// The fetched metrics, or the fetch errors, by their index in `spec.metrics`.
 pub type Custom = BTreeMap<usize, Result<Values, String>>;
 
 fn shown(value: i64) -> Text {
     Quantity::from_milli(value, Format::DecimalSi).into()
 }
 
-/// Of a target, which is positive.
+/// Parses a target value, which validation requires to be positive, into milli-units.
 fn thousandths(text: Option<&Text>) -> i64 {
     text.and_then(|text| text.0.parse::<Quantity>().ok()).map_or(1, |value| value.milli_value())
 }
@@ -81,7 +81,7 @@ impl View<'_> {
         }
     }
 
-    /// As many as bring the average to its target.
+    /// Computes the replica count that brings the average of a Pods metric to its target.
     fn of_pods(
         &self,
         values: &BTreeMap<String, i64>,
@@ -100,7 +100,7 @@ impl View<'_> {
         Ok((replicas, level.ratio(aim), i64::try_from(level.average).unwrap_or(i64::MAX)))
     }
 
-    /// For the whole, or for each replica.
+    /// Computes the replica count for a single-valued metric, whose target is either a total or an average per replica.
     fn of_one(&self, value: i64, target: &MetricTarget, current: i32) -> Result<(i32, f64, MetricValueStatus), String> {
         let tolerance = self.tolerance();
         if target.average_value.is_some() {
@@ -127,7 +127,7 @@ impl View<'_> {
     }
 }
 
-/// An object's target may have both amounts: only the one that its type names is left.
+/// An Object metric's target may set both `value` and `averageValue`. Keeps only the one that its type selects.
 pub(super) fn by_type(target: &MetricTarget) -> Option<MetricTarget> {
     let value = target.value.clone().filter(|_| target.type_ == "Value");
     let average_value = target.average_value.clone().filter(|_| target.type_ == "AverageValue");

@@ -1,7 +1,8 @@
 //! The conditions behind the HPAScaleToZero and HPAGeneration gates.
 //!
-//! `ScaledToZero` tells the autoscaler's own zero from a user's, which pauses autoscaling. It is stored before the target is
-//! scaled to zero: in the other order, a failed status write would pause the autoscaler for good.
+//! `ScaledToZero` distinguishes a target that the autoscaler scaled to zero from one that a user did, which pauses
+//! autoscaling. It is stored before the target is scaled to zero: in the other order, a failed status write would pause
+//! the autoscaler permanently.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::plan::{Op, Verb};
 
 const SCALED_TO_ZERO: &str = "ScaledToZero";
 const GENERATION: &str = "observedGeneration";
-/// The time for the cache to show the stored condition.
+/// How long to wait for the stored condition to reach the informer cache.
 const CONDITION_DELAY: Duration = Duration::from_secs(1);
 
 fn is_scaled_to_zero(hpa: &HorizontalPodAutoscaler) -> bool {

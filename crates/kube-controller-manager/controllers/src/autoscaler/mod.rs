@@ -1,7 +1,7 @@
-//! HorizontalPodAutoscaler: as many replicas as bring what pods use to its target.
+//! HorizontalPodAutoscaler: computes the replica count that brings each metric to its target.
 //!
-//! Whoever reads metrics hands them to [`plan`]. Every metric proposes a number, and the
-//! largest counts; how fast it is followed is the matter of [`pace`].
+//! The caller fetches the metrics and passes them to [`plan`]. Each metric proposes a replica count and the largest
+//! wins. [`behavior`] then limits how fast the count changes.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ use replicas::{Reading, Tolerance, WarmUp};
 
 const CANNOT_COMPUTE: &str = "FailedComputeMetricsReplicas";
 
-/// What the scaled object says of itself.
+/// The replica counts in the target's `scale` subresource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scale {
     /// `spec.replicas`
@@ -47,28 +47,28 @@ pub type Usage = BTreeMap<(String, String), BTreeMap<String, Reading>>;
 
 pub struct Observed<'a> {
     pub scale: &'a Scale,
-    /// Those that the scaled object selects.
+    /// The pods that match the target's selector.
     pub pods: &'a [Arc<Pod>],
-    /// The error is why there are none.
+    /// The resource metrics, or the error from fetching them.
     pub usage: &'a Result<Usage, String>,
     pub custom: &'a Custom,
     pub tolerance: f64,
     pub warm_up: WarmUp,
-    /// As the scaled object says it.
+    /// The label selector in the target's `scale` subresource.
     pub selector: &'a str,
-    /// The autoscalers that have a say over any of these pods, as `namespace/name`.
+    /// The HPAs that select any of these pods, as `namespace/name`.
     pub claimants: &'a [String],
-    /// Why the scale could not be written: the decision is made once more, to tell that.
+    /// The error from updating the scale. After such an error, the caller plans again to report it in the status.
     pub refusal: Option<&'a str>,
 }
 
-/// What to do, and the replicas to set if they change.
+/// The plan, and the new replica count if it changes.
 pub struct Decision {
     pub plan: Plan,
     pub replicas: Option<i32>,
 }
 
-/// A reason, and what happened in words.
+/// The reason and message of a failure.
 type Failed = (&'static str, String);
 
 struct Proposal {
@@ -78,7 +78,7 @@ struct Proposal {
     status: MetricStatus,
 }
 
-/// One autoscaler being worked out.
+/// The working state of one HPA sync.
 struct View<'a> {
     hpa: &'a HorizontalPodAutoscaler,
     spec: &'a HorizontalPodAutoscalerSpec,
@@ -110,7 +110,7 @@ pub fn plan_with(
     view.finish(replicas)
 }
 
-/// The target could not be read.
+/// Reports that the target's scale could not be read.
 pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
     lost_with(Features::DEFAULT, hpa, why, now)
 }
@@ -163,7 +163,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The replicas there should be; `None`: as they are.
+    /// Returns the new replica count, or `None` to keep the current one.
     fn decide(&mut self, memory: &mut Memory) -> Option<i32> {
         let current = self.observed.scale.wanted;
         let (least, most) = (self.spec.min_replicas.unwrap_or(1), self.spec.max_replicas);
@@ -215,7 +215,7 @@ impl<'a> View<'a> {
         Some(wanted)
     }
 
-    /// Why it cannot be told which pods are this autoscaler's.
+    /// Returns an error if the selector is missing or invalid, or if another HPA selects the same pods.
     fn confusion(&self) -> Option<Failed> {
         let Observed { selector, claimants, .. } = self.observed;
         if selector.is_empty() {
@@ -231,7 +231,7 @@ impl<'a> View<'a> {
         })
     }
 
-    /// The largest of all metrics. One that cannot be read keeps pods from going, not from coming.
+    /// Returns the largest proposal of all metrics. A metric that cannot be read prevents scaling down, but not up.
     fn proposal(&mut self, current: i32) -> Option<Proposal> {
         if let Some((reason, why)) = self.confusion() {
             self.say("ScalingActive", false, reason, &why);
@@ -250,7 +250,7 @@ impl<'a> View<'a> {
                 self.resource(metric, current).unwrap_or_else(|| self.custom(at, metric, current))
             }));
         self.count(&all, current);
-        // Clients find a metric's status by its place.
+        // Clients match a status to its metric by index.
         let statuses = all.iter().map(|one| one.as_ref().map(|proposal| proposal.status.clone()).unwrap_or_default());
         self.shown.status.get_or_insert_default().current_metrics = (!all.is_empty()).then(|| statuses.collect());
         let (count, failed) = (all.len(), Vec::from_iter(all.iter().filter_map(|one| one.as_ref().err().cloned())));
@@ -277,7 +277,7 @@ impl<'a> View<'a> {
         None
     }
 
-    /// One sample for each metric, in their order.
+    /// Records one computation sample per metric, in the order of `spec.metrics`.
     fn count(&mut self, all: &[Result<Proposal, Failed>], current: i32) {
         for (metric, outcome) in self.spec.metrics.iter().flatten().zip(all) {
             let (action, error) =
@@ -321,7 +321,7 @@ impl<'a> View<'a> {
         let scale = self.observed.scale;
         let status = self.shown.status.get_or_insert_default();
         status.current_replicas = Some(scale.wanted);
-        // What could not be worked out, or carried out, is not said to be desired.
+        // After a failure to compute or apply a replica count, `desiredReplicas` keeps its old value.
         let is_failure = |why: &str| why.starts_with("Failed") || why.ends_with("Selector");
         if !status.conditions.iter().flatten().any(|it| it.reason.as_deref().is_some_and(is_failure)) {
             status.desired_replicas = scale.wanted;
@@ -333,7 +333,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// As metrics call it.
+/// Returns the value of the `action` metric label.
 pub fn action(from: i32, to: i32) -> &'static str {
     match to.cmp(&from) {
         Ordering::Greater => "scale_up",

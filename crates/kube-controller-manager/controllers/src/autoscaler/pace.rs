@@ -1,18 +1,17 @@
-//! How fast a number of replicas may change: it follows the calmest recommendation of a while, and policies bound the change
-//! within a period.
+//! `spec.behavior`: the stabilization windows, and the policies that limit the change in replicas per period.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior};
 
 const DOWN_WINDOW: i32 = 300;
 
-/// What was recommended and done lately.
+/// The recent recommendations and scale events of one HPA.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     recommended: Vec<(Timestamp, i32)>,
-    /// Changes of the replicas, negative when pods went.
+    /// Changes of the replica count, negative for a scale-down.
     changes: Vec<(Timestamp, i32)>,
-    /// Seconds, for autoscalers that do not say; five minutes without.
+    /// The scale-down stabilization window in seconds, for HPAs that set none. Defaults to five minutes.
     down_window: Option<i32>,
 }
 
@@ -22,7 +21,7 @@ fn policy(kind: &str, value: i32) -> HPAScalingPolicy {
     HPAScalingPolicy { period_seconds: 15, type_: kind.to_owned(), value }
 }
 
-/// What holds without, or beside, a behaviour.
+/// Fills in the default stabilization window and policies.
 fn rules(given: Option<&HPAScalingRules>, up: bool, window: i32) -> HPAScalingRules {
     let mut rules = given.cloned().unwrap_or_default();
     rules.stabilization_window_seconds.get_or_insert(window);
@@ -45,7 +44,7 @@ impl Memory {
         Self { down_window: down_window.as_secs().try_into().ok(), ..Self::default() }
     }
 
-    /// The replicas there may be now, and those there would be without policies.
+    /// Returns the replica count that the policies allow, and the stabilized recommendation before that limit.
     pub(super) fn pace(
         &mut self,
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
@@ -59,7 +58,7 @@ impl Memory {
             false,
             self.down_window.unwrap_or(DOWN_WINDOW),
         );
-        // What was recommended before this controller began is not known: what there is stands for it.
+        // Recommendations from before the controller started are unknown, so the current count stands in for them.
         if self.recommended.is_empty() {
             self.recommended.push((now, current));
         }
@@ -75,7 +74,7 @@ impl Memory {
         let calm = if behavior.is_none() { most } else { current.clamp(least, most) };
         self.recommended.push((now, wanted));
         let bounded = match calm {
-            // Without any behaviour each look may double them.
+            // Without `spec.behavior`, each sync may at most double the count, or raise it to 4.
             calm if calm > current && behavior.is_none() => calm.min(current.saturating_mul(2).max(4)),
             calm if calm > current => calm.min(self.bound(&up, current, true, now)),
             calm => calm.max(self.bound(&down, current, false, now)),
@@ -87,7 +86,7 @@ impl Memory {
         self.changes.push((now, change));
     }
 
-    /// How far the policies let the replicas go.
+    /// Returns the highest replica count that the policies allow if `up`, and otherwise the lowest.
     fn bound(&self, rules: &HPAScalingRules, current: i32, up: bool, now: Timestamp) -> i32 {
         let limit = |policy: &HPAScalingPolicy| {
             let from = since(now, policy.period_seconds);

@@ -1,5 +1,5 @@
-//! How many pods one metric asks for. Pods that say nothing, or have only just begun, are counted so that they never make
-//! the answer more extreme.
+//! The replica count for one metric. Pods without a metric and unready pods get assumed values that can only dampen the
+//! change.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::meta::Meta;
 use crate::pods;
 
-/// A pod's first minutes say little of the processor time that it needs.
+/// The periods after a pod's start in which its CPU usage is not representative.
 #[derive(Clone, Copy, Debug)]
 pub struct WarmUp {
     pub period: Duration,
-    /// A change of its readiness within this time of its start is the first word of it.
+    /// A readiness change within this time of the pod's start is treated as its initial readiness.
     pub readiness_delay: Duration,
 }
 
@@ -23,7 +23,7 @@ impl Default for WarmUp {
     }
 }
 
-/// What a pod uses, over which window.
+/// One usage sample, with the time and window of its measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Reading {
     pub value: f64,
@@ -31,25 +31,25 @@ pub struct Reading {
     pub window: SignedDuration,
 }
 
-/// A pod as far as one metric is concerned. Amounts are whole thousandths, as upstream's are: at the edges of the
-/// tolerance, and of rounding up, the answer depends on what is cut off.
+/// One pod's input for a metric. Amounts are integer milli-units, as upstream, because truncation affects the result
+/// near the tolerance and when rounding up.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Share {
     pub value: Option<i128>,
-    /// Where the aim is a utilization.
+    /// The pod's resource request. Only used for a utilization target.
     pub request: i128,
     pub ready: bool,
 }
 
-/// What pods should use.
+/// The target of a per-pod metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Aim {
-    /// Percent of their requests.
+    /// A percentage of the pods' requests.
     Utilization(i128),
     Average(i128),
 }
 
-/// What pods use, on average and in percent of their requests.
+/// The pods' current usage, as an average and as a percentage of their requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Level {
     pub average: i128,
@@ -57,7 +57,7 @@ pub(super) struct Level {
 }
 
 impl Level {
-    /// Of at least one pod.
+    /// `shares` must not be empty.
     fn of(shares: &[Share]) -> Level {
         let used: i128 = shares.iter().filter_map(|share| share.value).sum();
         let requested: i128 = shares.iter().map(|share| share.request).sum();
@@ -72,13 +72,14 @@ impl Level {
     }
 }
 
-/// Rounded up. Quantities end at billionths, and 10^24 leaves room for any sum.
+/// Converts to milli-units, rounding up. Quantities have nano precision, and the limit of 10^24 keeps sums from
+/// overflowing.
 #[allow(clippy::cast_possible_truncation)]
 pub(super) fn milli(value: f64) -> i128 {
     ((value.clamp(-1e24, 1e24) * 1e9).round() / 1e6).ceil() as i128
 }
 
-/// How far from its target a metric may be without consequence, upwards and downwards.
+/// The relative deviation above and below the target that causes no scaling.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Tolerance {
     pub up: f64,
@@ -104,7 +105,7 @@ pub(super) fn is_ready(pod: &Pod, reading: Option<Reading>, cpu: Option<WarmUp>,
         let covered = reading.zip(since).is_some_and(|(reading, since)| reading.at >= since + reading.window);
         return ready && covered;
     }
-    // One that was never ready since its start is still starting.
+    // A pod that has never been ready is still starting.
     ready || since.is_some_and(|since| age(since) >= warm_up.readiness_delay)
 }
 
@@ -112,7 +113,7 @@ pub(super) fn counts(pod: &Pod) -> bool {
     !pod.deleting() && !pods::is_failed(pod)
 }
 
-/// The replicas that bring the use of each pod to its aim, and what the ready ones use now.
+/// Returns the replica count that brings the per-pod usage to the target, and the current usage of the ready pods.
 pub(super) fn propose(current: i32, shares: &[Share], aim: Aim, tolerance: Tolerance) -> Result<(i32, Level), String> {
     let ready = Vec::from_iter(shares.iter().copied().filter(|share| share.ready && share.value.is_some()));
     if ready.is_empty() {

@@ -1,4 +1,4 @@
-//! Processor and memory, of whole pods or of one of their containers.
+//! Resource and ContainerResource metrics: CPU and memory.
 
 use api::quantity::{Format, Quantity};
 use k8s_openapi::api::autoscaling::v2::{
@@ -14,7 +14,7 @@ use crate::meta::Meta;
 use crate::pods;
 
 impl View<'_> {
-    /// `None`: it is a metric of another kind.
+    /// Returns `None` for a metric of another type.
     pub(super) fn resource(&self, metric: &MetricSpec, current: i32) -> Option<Result<Proposal, Failed>> {
         let (name, container, target, reason, called) = match (&metric.resource, &metric.container_resource) {
             (Some(of), _) => (&of.name, None, &of.target, "FailedGetResourceMetric", "resource"),
@@ -41,7 +41,7 @@ impl View<'_> {
         Some(self.weigh(name, container, target, current).map(proposal).map_err(failed))
     }
 
-    /// The replicas, whether the use is above its target, and what to show of it.
+    /// Returns the replica count, whether usage is above the target, and the value for the status.
     fn weigh(
         &self,
         name: &str,
@@ -85,7 +85,7 @@ impl View<'_> {
     }
 }
 
-/// Thousandths, of one container or the sum of all; and the reading that tells when.
+/// Returns the usage in milli-units of one container or of the whole pod, and one of the samples for its timestamp.
 fn reading(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, Reading)> {
     let own = usage.range((pod.name().to_owned(), String::new())..).take_while(|((name, _), _)| name == pod.name());
     let own = own.filter(|((_, name), _)| container.is_none_or(|wanted| wanted == name));

@@ -1,4 +1,4 @@
-//! How upstream names a metric, tells of one that fails, and of what holds a change back.
+//! Upstream's wording for metric names, metric errors and the HPA's conditions.
 
 use std::cmp::Ordering;
 
@@ -14,7 +14,7 @@ pub fn external(metric: &MetricIdentifier) -> String {
     format!("external metric {}({})", metric.name, spelt(metric.selector.as_ref()))
 }
 
-/// Of one that others serve, and that could not be read.
+/// Returns the error for a custom or external metric that could not be fetched.
 pub fn unread(metric: &MetricSpec, namespace: &str, why: &str) -> String {
     match metric {
         MetricSpec { pods: Some(of), .. } => format!("unable to get metric {}: {why}", of.metric.name),
@@ -30,7 +30,7 @@ pub fn unread(metric: &MetricSpec, namespace: &str, why: &str) -> String {
     }
 }
 
-/// As the first of those that have failed.
+/// Returns the description of a failed metric that follows "first error is:" in the Event.
 pub fn invalid(metric: &MetricSpec, why: &str) -> String {
     let (what, within) = match metric {
         MetricSpec { resource: Some(of), .. } => (format!("{} resource", of.name), None),

@@ -1,7 +1,7 @@
-//! DaemonSet: one pod on every node that suits it.
+//! DaemonSet: one pod on every eligible node.
 //!
-//! Pods are pinned to their node by a node affinity on `metadata.name` and go through the scheduler. `placement`
-//! says which node wants a pod, `update` replaces pods of older templates; here the two become a plan.
+//! Pods are pinned to their node by a node affinity on `metadata.name`, and go through the scheduler. `placement`
+//! decides which nodes need a pod, and `update` replaces the pods of older templates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -28,13 +28,13 @@ pub const MAX_FAILED_POD_BACKOFF: Duration = Duration::from_secs(15 * 60);
 pub struct Observed<'a> {
     pub set: &'a DaemonSet,
     pub nodes: &'a [Arc<Node>],
-    /// Pods it owns and pods of its namespace nobody owns.
+    /// The pods that the DaemonSet owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
     pub revisions: &'a [Arc<ControllerRevision>],
     pub name_taken: &'a dyn Fn(&str) -> bool,
 }
 
-/// Pods by the node they are on or meant for, the oldest first.
+/// Pods by the node that they are bound or pinned to, oldest first.
 type ByNode<'a> = BTreeMap<String, Vec<&'a Arc<Pod>>>;
 
 struct View<'a> {
@@ -42,20 +42,20 @@ struct View<'a> {
     nodes: &'a [Arc<Node>],
     by_node: ByNode<'a>,
     hash: String,
-    /// How many nodes want a pod.
+    /// The number of nodes that should run a pod.
     desired: i32,
     now: jiff::Timestamp,
     changes: Changes<'a>,
 }
 
-/// Nodes to create a pod on, pods to delete.
+/// The nodes that need a new pod, and the pods to delete.
 #[derive(Default)]
 struct Changes<'a> {
     create: Vec<String>,
     delete: BTreeMap<String, &'a Arc<Pod>>,
 }
 
-/// The key under which `backoff` remembers a node of a set. A change of the set may be the cure, and starts afresh.
+/// Returns the backoff key of a node. It includes the generation, because a spec change may fix the failures.
 fn backoff_key(set: &DaemonSet, node: &str) -> String {
     format!("{}/{}/{node}", set.uid(), set.generation())
 }
@@ -98,7 +98,7 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     plan
 }
 
-/// Old revisions that still have pods are kept, but count towards the limit, as a StatefulSet's do not.
+/// Old revisions that still have pods are kept. Unlike a StatefulSet's, they count towards the limit.
 fn clean_up(
     history: &[Arc<ControllerRevision>],
     current: &ControllerRevision,
@@ -121,13 +121,13 @@ fn raise_collision_count(set: &DaemonSet, mut plan: Plan) -> Plan {
     plan
 }
 
-/// Pods that are gone but for their finalizers no longer hold their node.
+/// Groups pods by node, omitting finished pods that only wait for their finalizers.
 fn by_node(pods: &[Arc<Pod>]) -> ByNode<'_> {
     let mut map = ByNode::new();
     for pod in pods.iter().filter(|pod| !(pod.deleting() && pods::is_terminal(pod))) {
         map.entry(placement::target_node(pod)).or_default().push(pod);
     }
-    // An adopted pod may be meant for no node in particular; it is judged once it has one.
+    // An adopted pod may have no target node. It is ignored until it is scheduled.
     map.remove("");
     for pods in map.values_mut() {
         pods.sort_by_key(|pod| (pods::node_name(pod).is_empty(), pod.created(), pod.name().to_owned()));
@@ -148,7 +148,7 @@ impl<'a> View<'a> {
         pod.label(revision::HASH_LABEL) == Some(self.hash.as_str())
     }
 
-    /// Fills empty nodes, empties unsuitable ones, clears away finished and surplus pods.
+    /// Creates missing pods, and deletes finished pods, duplicates and pods on ineligible nodes.
     fn place(&mut self, backoff: &mut Backoff, plan: &mut Plan) {
         for node in self.nodes {
             let verdict = placement::decide(self.set, node);
@@ -170,7 +170,7 @@ impl<'a> View<'a> {
             .flat_map(|(_, pods)| pods.iter().copied())
             .filter(|pod| pods::node_name(pod).is_empty())
             .collect();
-        // Pods bound to a node that is gone are the pod garbage collector's; those never bound are ours.
+        // Deletes unbound pods whose node is gone. The pod garbage collector deletes the bound ones.
         unscheduled.into_iter().filter(|pod| !pod.deleting()).for_each(|pod| self.changes.delete(pod));
     }
 
@@ -226,7 +226,7 @@ impl<'a> View<'a> {
                     .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}")),
             );
         }
-        // Slow start ends at the first refusal, which must not be for the same node each time.
+        // Slow start stops at the first failure, so the order is rotated to keep one node from blocking the others.
         let turn = (self.now.subsec_millisecond().unsigned_abs() as usize).checked_rem(self.changes.create.len());
         self.changes.create.rotate_left(turn.unwrap_or(0));
         for node in self.changes.create.into_iter().take(BURST_REPLICAS) {

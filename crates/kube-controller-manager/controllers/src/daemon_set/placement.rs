@@ -1,4 +1,4 @@
-//! Which nodes a DaemonSet wants a pod on, and the pod for a node.
+//! Decides which nodes should run a DaemonSet's pod, and builds the pod for a node.
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
@@ -15,7 +15,7 @@ const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 pub struct Verdict {
     /// A pod should be started here.
     pub should_run: bool,
-    /// A pod that runs here may stay: a NoSchedule taint keeps new pods away, it does not drive old ones out.
+    /// An existing pod may stay. A NoSchedule taint prevents new pods but does not evict running ones.
     pub should_continue: bool,
 }
 
@@ -33,7 +33,7 @@ pub fn decide(set: &DaemonSet, node: &Node) -> Verdict {
     }
 }
 
-/// Daemons stay on nodes in trouble, and start on them.
+/// Adds the tolerations that let daemon pods start and stay on unhealthy nodes.
 fn with_default_tolerations(spec: &PodSpec) -> Vec<Toleration> {
     let mut tolerations = spec.tolerations.clone().unwrap_or_default();
     let mut wanted = vec![
@@ -55,7 +55,7 @@ fn with_default_tolerations(spec: &PodSpec) -> Vec<Toleration> {
             value: None,
             toleration_seconds: None,
         };
-        // The first that matches counts, so one for a while is made one for good.
+        // The first matching toleration applies, so an existing one with a time limit is made permanent.
         let is_same = |own: &&mut Toleration| Toleration { toleration_seconds: None, ..(**own).clone() } == toleration;
         match tolerations.iter_mut().find(is_same) {
             Some(own) => own.toleration_seconds = None,
@@ -79,7 +79,8 @@ pub fn pod_for(set: &DaemonSet, node: &str, hash: &str) -> Pod {
     pod
 }
 
-/// Replaces the required node affinity: it was already judged, and a pinned pod must not be judged again differently.
+/// Replaces the required node affinity with the node's name. The controller has already evaluated it, and the scheduler
+/// must not come to another result.
 fn pin(spec: &mut PodSpec, node: &str) {
     let by_name = NodeSelectorRequirement {
         key: "metadata.name".into(),

@@ -10,7 +10,7 @@ use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::Plan;
 use crate::pods;
 
-/// The undeleted pods of one node by template; more than one of either is the placement's business first.
+/// The new and the old pod of one node, not counting terminating pods. Duplicates are removed by `place` first.
 struct Pair<'a> {
     new: Option<&'a Arc<Pod>>,
     old: Option<&'a Arc<Pod>>,
@@ -48,14 +48,14 @@ impl<'a> View<'a> {
         stranded.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
     }
 
-    /// Old pods to which a NoSchedule taint denies a successor.
+    /// Returns the old pods that cannot get a replacement because of a NoSchedule taint.
     fn stranded(&self) -> Vec<&'a Arc<Pod>> {
         let lone_old = self.on_closed_nodes().filter_map(|pair| pair.old.filter(|_| pair.new.is_none()));
         lone_old.filter(|pod| pods::is_active(pod)).collect()
     }
 
-    /// New pods that are unavailable behind such a taint. They count against maxSurge: it may be they that have brought their
-    /// nodes down, and the next node would follow.
+    /// Counts the unavailable new pods on nodes with such a taint. They count against maxSurge, because they may have
+    /// broken their nodes, and the rollout would break the next one.
     fn wrecked(&self) -> i32 {
         self.on_closed_nodes().filter_map(|pair| pair.new).map(|new| i32::from(!self.available(new))).sum()
     }
@@ -66,7 +66,7 @@ impl<'a> View<'a> {
         nodes.filter_map(|node| self.pair(self.by_node.get(node.name())?))
     }
 
-    /// How many more nodes keep an available pod than want one.
+    /// Returns by how many the nodes with an available pod exceed the desired number.
     fn spare(&self) -> usize {
         let serves =
             |pod: &Pod| !pod.deleting() && self.available(pod) && !self.changes.delete.contains_key(pod.name());
@@ -80,9 +80,9 @@ impl<'a> View<'a> {
         (new.len() <= 1 && old.len() <= 1).then(|| Pair { new: new.first().copied(), old: old.first().copied() })
     }
 
-    /// Deletes old pods: unready ones at once, others as far as availability allows. Whoever is being deleted,
-    /// missing or doubled counts as unavailable, also on a node that is gone or, as one that is down, wants no pod any
-    /// more: it may be the rollout that has brought it down.
+    /// Deletes old pods: unready ones at once, others as far as maxUnavailable allows. A node with a terminating,
+    /// missing or duplicate pod counts as unavailable. That includes nodes that are deleted or no longer eligible,
+    /// because the rollout may have broken them.
     fn replace(&mut self) {
         let empty = self.nodes.iter().filter(|node| !self.by_node.contains_key(node.name()));
         let missing: i32 = empty.map(|node| i32::from(placement::decide(self.set, node).should_run)).sum();
@@ -93,7 +93,7 @@ impl<'a> View<'a> {
                     unavailable += i32::from(!self.available(new));
                 }
                 Some(Pair { new: None, old: Some(old) }) if pods::is_terminal(old) => {
-                    // Finished pods are the placement's, which waits between attempts.
+                    // `place` deletes finished pods, with a backoff.
                     unavailable += 1;
                 }
                 Some(Pair { new: None, old: Some(old) }) if !pods::is_ready(old) => {
@@ -110,7 +110,7 @@ impl<'a> View<'a> {
         broken.into_iter().chain(candidates.into_iter().take(room)).for_each(|pod| self.changes.delete(pod));
     }
 
-    /// Starts new pods beside the old ones; the placement removes an old pod once its successor is available.
+    /// Starts new pods beside the old ones. `place` deletes an old pod once its replacement is available.
     fn surge(&mut self, wrecked: i32) {
         let (mut surging, mut urgent, mut candidates) = (wrecked, Vec::new(), Vec::new());
         for node in self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run) {

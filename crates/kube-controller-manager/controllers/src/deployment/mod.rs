@@ -1,9 +1,8 @@
 //! Deployment: rolls its ReplicaSets from one template to the next.
 //!
-//! One ReplicaSet per template; the one whose template equals the Deployment's is the new one, all others are old.
-//! `sets` finds and numbers them, `rolling` moves replicas between them, `status` tells how far it got. A rollback is
-//! nothing special: the client writes an earlier template back, the old set becomes the new one and gets the next
-//! revision number.
+//! There is one ReplicaSet per template. The one with the Deployment's template is the new one, and all others are old.
+//! `sets` finds them and assigns revisions, `rolling` scales them, and `status` reports progress. In a rollback, the
+//! client restores an earlier template, so an old ReplicaSet becomes the new one and gets the next revision.
 
 use std::sync::Arc;
 
@@ -26,7 +25,7 @@ pub use sets::{DESIRED_REPLICAS, MAX_REPLICAS, POD_TEMPLATE_HASH, REVISION, REVI
 
 pub struct Observed<'a> {
     pub deployment: &'a Deployment,
-    /// ReplicaSets it owns and those of its namespace nobody owns.
+    /// The ReplicaSets that the Deployment owns, and the orphans in its namespace.
     pub sets: &'a [Arc<ReplicaSet>],
     /// Pods of the ReplicaSets it owns.
     pub pods: &'a [Arc<Pod>],
@@ -35,7 +34,7 @@ pub struct Observed<'a> {
     pub failure: Option<&'a Failure>,
 }
 
-/// A Deployment with its numbers worked out, and the plan being written.
+/// The working state of one Deployment sync.
 struct Rollout<'a> {
     deployment: &'a Deployment,
     replicas: i32,
@@ -48,7 +47,7 @@ struct Rollout<'a> {
     failure: Option<&'a Failure>,
     now: jiff::Timestamp,
     plan: Plan,
-    /// The revision to annotate it with, when that has changed.
+    /// The new value of the Deployment's revision annotation, if it has changed.
     revision: Option<String>,
     status: k8s_openapi::api::apps::v1::DeploymentStatus,
 }
@@ -136,7 +135,7 @@ impl<'a> Rollout<'a> {
             .pods
             .iter()
             .any(|pod| !pods::is_terminal(pod) && !self.new.as_ref().is_some_and(|new| pod.controlled_by(new.uid())));
-        // A set may know of pods that are too new to be known here.
+        // A ReplicaSet's status may count pods that are not in the pod cache yet.
         if !shrunk && !old_pods && self.old.iter().all(sets::is_settled_and_empty) {
             if self.new.is_none() {
                 self.create_new(observed.name_taken);
@@ -168,8 +167,7 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// How far a rolling update may go above and below the wanted number. Both being zero would never move, so then one
-/// pod may be unavailable.
+/// Resolves maxSurge and maxUnavailable. If both are zero the rollout could not proceed, so one pod may be unavailable.
 fn limits(deployment: &Deployment, replicas: i32) -> (i32, i32) {
     let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
     if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate") {

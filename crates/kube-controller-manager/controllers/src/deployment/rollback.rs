@@ -1,4 +1,5 @@
-//! The annotation that is left of `spec.rollbackTo` in the betas: a revision to go back to, or 0 for the one before the last.
+//! The annotation that replaced `spec.rollbackTo` of the beta APIs. It names the revision to restore, or 0 for the
+//! previous one.
 
 use std::sync::Arc;
 
@@ -10,12 +11,12 @@ use crate::plan::{Op, normal, reference, warning};
 
 const NOT_FOUND: &str = "DeploymentRollbackRevisionNotFound";
 
-/// The write that takes the annotation away.
+/// Returns the update that performs a requested rollback and removes the annotation.
 pub fn asked(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> Option<Op> {
     let mut revisions = Vec::from_iter(sets.iter().map(|set| revision(set.as_ref())));
     revisions.sort_unstable();
     let wanted = match deployment.annotation(ROLLBACK_TO)?.parse().ok()? {
-        // A template that has no set yet is the last revision.
+        // If the current template has no ReplicaSet yet, the highest existing revision is the previous one.
         0 => revisions.iter().rev().nth(split(deployment, sets).0.is_some().into()).copied(),
         number => Some(number),
     };

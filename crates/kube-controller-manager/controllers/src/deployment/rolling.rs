@@ -1,7 +1,6 @@
-//! Moving replicas between the ReplicaSets: proportional scaling, growing the new set, shrinking the old ones.
+//! Scales a Deployment's ReplicaSets, in a rolling update or proportionally.
 //!
-//! Two bounds hold after every step: never more than replicas + maxSurge pods in total, never fewer than
-//! replicas - maxUnavailable available ones by our own doing.
+//! No step raises the total above replicas + maxSurge, or lowers the available pods below replicas - maxUnavailable.
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
@@ -11,7 +10,7 @@ use crate::meta::Meta;
 use crate::plan::Op;
 
 impl Rollout<'_> {
-    /// A Deployment was scaled when an active set remembers another wanted number.
+    /// Whether the Deployment was scaled: an active ReplicaSet has another `desired-replicas` annotation.
     pub(super) fn is_scaling(&self) -> bool {
         self.all().filter(|set| replicas(set) > 0).any(|set| {
             let desired = set.annotation(DESIRED_REPLICAS).and_then(|number| number.parse::<i32>().ok());
@@ -36,7 +35,8 @@ impl Rollout<'_> {
         if room <= 0 { current } else { current + room.min(self.replicas - current) }
     }
 
-    /// Grows (or, after a scale down, cuts) the new set to what it may have. Tells whether it changed.
+    /// Scales the new ReplicaSet to its allowed size, which is lower after a scale-down. Returns whether the size
+    /// changed.
     pub(super) fn grow_new(&mut self) -> bool {
         let Some(current) = self.new.as_ref().map(replicas) else { return false };
         let target = match current.cmp(&self.replicas) {
@@ -54,7 +54,7 @@ impl Rollout<'_> {
         scaled
     }
 
-    /// Writes the set with its new size and the marks of this scale. Tells whether the size changed.
+    /// Writes a ReplicaSet's size and its scale annotations. Returns whether the size changed.
     fn scale_set(&mut self, mut set: ReplicaSet, target: i32) -> (ReplicaSet, bool) {
         let current = replicas(&set);
         let marked = mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
@@ -138,8 +138,8 @@ impl Rollout<'_> {
         start > 0 && left < start
     }
 
-    /// After the Deployment was scaled: one active set takes it all; a finished rollout empties the old sets; in the
-    /// middle of a rolling update every set grows or shrinks by its share, so that the risk stays spread.
+    /// Applies a change of the Deployment's replicas. A single active ReplicaSet gets all of them, and a finished
+    /// rollout empties the old ones. During a rolling update, all are scaled proportionally, to spread the risk.
     pub(super) fn scale_all(&mut self) {
         if let Some(single) = self.active_or_latest() {
             match single {
@@ -181,7 +181,7 @@ impl Rollout<'_> {
             members.push(Which::New);
         }
         let total: i32 = members.iter().map(|which| replicas(self.set(*which))).sum();
-        // All of a surge is used up here, and a vast one is only meant to be no limit.
+        // Proportional scaling uses the whole surge, so it is capped: a huge maxSurge only means "no limit".
         let all_full = members.iter().fold(0_i32, |sum, _| sum.saturating_add(self.replicas));
         let allowed = if self.replicas > 0 { (self.replicas + self.max_surge).min(all_full.max(total)) } else { 0 };
         let to_add = allowed - total;

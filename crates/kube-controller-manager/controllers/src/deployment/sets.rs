@@ -29,15 +29,15 @@ pub const NOT_COPIED: [&str; 6] = [
     ROLLBACK_TO,
 ];
 
-/// Past revision numbers kept on a set that was rolled back to; older ones are cut off at the front.
+/// Limits the revision history annotation of a ReplicaSet. The oldest entries are dropped.
 const MAX_HISTORY_CHARS: usize = 2000;
 
 pub fn replicas(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
 }
 
-/// Available pods the set will keep. Its status lags behind its spec: of three available pods in a set that was just
-/// told to keep two, one is already spoken for.
+/// Returns the available pods that the ReplicaSet will keep. The status lags behind the spec, so it may count pods that
+/// are about to be deleted.
 pub fn available(set: &ReplicaSet) -> i32 {
     let reported = set.status.as_ref().and_then(|status| status.available_replicas).unwrap_or_default();
     reported.min(replicas(set))
@@ -75,8 +75,8 @@ pub fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
 }
 
 impl Rollout<'_> {
-    /// Gives the new set the highest revision, keeps its annotations equal to the Deployment's, and shows the
-    /// revision on the Deployment.
+    /// Gives the new ReplicaSet the highest revision and the Deployment's annotations, and copies that revision to the
+    /// Deployment.
     pub(super) fn number_sets(&mut self) {
         let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
         let Some(new) = &mut self.new else { return };
@@ -206,7 +206,7 @@ fn fresh_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSe
     }
 }
 
-/// Copies the Deployment's annotations and, when its number grows, remembers the set's earlier number.
+/// Copies the Deployment's annotations. If the revision increases, adds the previous one to the revision history.
 fn annotate(set: &mut ReplicaSet, deployment: &Deployment, next: i64) {
     let old_revision = revision(set);
     let annotations = set.metadata.annotations.get_or_insert_default();
@@ -234,7 +234,8 @@ fn remember(annotations: &mut BTreeMap<String, String>, number: &str) {
     annotations.insert(REVISION_HISTORY.into(), history.join(","));
 }
 
-/// Notes what the Deployment wanted when the set was last scaled; a difference means the Deployment was scaled.
+/// Sets the `desired-replicas` and `max-replicas` annotations, which reveal later scaling. Returns whether they
+/// changed.
 pub fn mark_scale(set: &mut ReplicaSet, desired: i32, max: i32) -> bool {
     let annotations = set.metadata.annotations.get_or_insert_default();
     let desired = annotations.insert(DESIRED_REPLICAS.into(), desired.to_string()) != Some(desired.to_string());

@@ -11,7 +11,7 @@ const AVAILABLE: &str = "Available";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 const NEW_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
-/// This deadline means none.
+/// This value of `progressDeadlineSeconds` disables the deadline.
 const NO_DEADLINE: i32 = i32::MAX;
 
 impl Rollout<'_> {
@@ -84,7 +84,7 @@ impl Rollout<'_> {
         status
     }
 
-    /// For a Deployment that is being scaled, paused or deleted: counts, no judgement on its progress.
+    /// Writes the counts without evaluating progress, for a Deployment that is being scaled, paused or deleted.
     pub(super) fn write_status_only(&mut self) {
         let status = self.calculate();
         self.write(status);
@@ -144,7 +144,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// A set that cannot create pods shows up on its Deployment, the new set's troubles first.
+    /// Copies a ReplicaSet's ReplicaFailure condition to the Deployment, preferring the new ReplicaSet's.
     fn carry_failures(&self, status: &mut DeploymentStatus) {
         let failure = self.new.iter().chain(&self.old).find_map(|set| {
             let conditions = set.status.as_ref()?.conditions.as_ref()?;
@@ -167,7 +167,7 @@ impl Rollout<'_> {
         status.conditions = status.conditions.filter(|conditions| !conditions.is_empty());
         if self.deployment.status.as_ref() != Some(&status) || self.revision.is_some() {
             let mut copy = Deployment { status: Some(status), ..self.deployment.clone() };
-            // Written with the status, an annotation makes no new generation.
+            // An annotation that is written through the status subresource does not increment the generation.
             if let Some(number) = self.revision.take() {
                 copy.metadata.annotations.get_or_insert_default().insert(super::REVISION.to_owned(), number);
             }
@@ -215,7 +215,7 @@ fn remove(status: &mut DeploymentStatus, kind: &str) {
     }
 }
 
-/// Nothing changes when status and reason stay the same; the transition time only when the status changes.
+/// Does nothing if the status and reason are unchanged. The transition time changes only with the status.
 fn set_condition(
     status: &mut DeploymentStatus,
     kind: &str,

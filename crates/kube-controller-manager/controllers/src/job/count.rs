@@ -12,11 +12,11 @@ use crate::meta::Meta;
 use crate::plan::Target;
 use crate::pods;
 
-/// Uids in the status at a time; the rest waits for the next round.
+/// The maximum number of UIDs in `uncountedTerminatedPods`. Further pods wait for the next sync.
 const MAX_UNCOUNTED: usize = 500;
 
 impl View<'_> {
-    /// Last step: pods that were noted and have lost their finalizer, or are gone, move into the counters.
+    /// Step 3: moves uncounted pods that have lost their finalizer, or are gone, into the counters.
     pub(super) fn count_settled(&mut self) {
         let held: HashMap<&str, ()> =
             self.pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).map(|pod| (pod.uid(), ())).collect();
@@ -38,7 +38,8 @@ impl View<'_> {
         }
     }
 
-    /// First step: note pods that terminated since. Indexes are noted at once, for they cannot count twice.
+    /// Step 1: adds newly terminated pods to the uncounted lists. Succeeded indexes are recorded directly, because that
+    /// is idempotent.
     pub(super) fn collect_terminated(&mut self) {
         let noted: Vec<String> = self.uncounted().into_iter().map(str::to_owned).collect();
         let fresh: Vec<Arc<Pod>> = self
@@ -70,19 +71,19 @@ impl View<'_> {
         }
     }
 
-    /// A pod being deleted will not succeed any more, unless the job waits for the end of every pod.
+    /// A terminating pod counts as failed, unless `podReplacementPolicy` is `Failed`.
     pub(super) fn counts_as_failed(&self, pod: &Pod) -> bool {
         let only_failed = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
         !is_let_go(pod) && (pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod))
     }
 
-    /// Its failure is excused by the policy, or is of an index that the job does not have.
+    /// Whether the pod failure policy ignores the pod, or its index is out of range.
     fn is_ignored(&self, pod: &Pod) -> bool {
         self.verdict(pod) == Verdict::Ignore
             || self.indexed() && indexes::of(pod).is_none_or(|index| Some(index) >= self.completions())
     }
 
-    /// What is stopped because the Job has failed has failed with it, however it ends.
+    /// Counts the remaining pods of a failed Job as failed, however they terminate.
     pub(super) fn fail_the_rest(&mut self) {
         let noted = self.uncounted();
         let rest = self.pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER) && !pods::is_terminal(pod));
@@ -99,7 +100,7 @@ impl View<'_> {
         });
     }
 
-    /// Second step: finalizers of noted pods go, after the status that notes them.
+    /// Step 2: removes the finalizers of the recorded pods, after the status update that records them.
     pub(super) fn release_noted(&mut self) {
         let noted = self.uncounted();
         let latest = if self.is_judged() || self.job.deleting() { BTreeMap::new() } else { self.latest_failures() };

@@ -1,7 +1,7 @@
-//! When a job is over, and how it says so.
+//! Decides when a Job has finished, and sets its conditions.
 //!
-//! The verdict comes first (`SuccessCriteriaMet`, `FailureTarget`): from then on nothing new starts and what runs is
-//! stopped. The terminal condition follows once every pod has ended and is counted.
+//! The interim condition (`SuccessCriteriaMet` or `FailureTarget`) comes first. From then on no pod is created, and
+//! active pods are deleted. The terminal condition follows once every pod has terminated and been counted.
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
 
@@ -11,7 +11,7 @@ use crate::meta::{Meta, after_seconds, nonzero, time};
 use crate::plan::{Op, normal, reference, warning};
 use crate::pods;
 
-/// The reasons there are.
+/// All reasons of the `Failed` condition.
 const FAILURES: [&str; 5] =
     ["BackoffLimitExceeded", "DeadlineExceeded", "PodFailurePolicy", "MaxFailedIndexesExceeded", "FailedIndexes"];
 
@@ -27,7 +27,7 @@ impl View<'_> {
             self.judge();
         }
         if self.is_judged() {
-            // One that was suspended has none, and cannot end without.
+            // A suspended Job has no start time, but a finished Job must have one.
             self.status.start_time.get_or_insert_with(|| time(self.now));
             if self.condition("FailureTarget").is_some() {
                 self.fail_the_rest();
@@ -73,7 +73,7 @@ impl View<'_> {
         self.exhaustion().or_else(|| self.failure_of_indexes())
     }
 
-    /// Of tries, or of time.
+    /// Returns the reason and message if the Job has exceeded its backoff limit or its deadline.
     fn exhaustion(&mut self) -> Option<(&'static str, String)> {
         let limit = self.spec.backoff_limit.unwrap_or(6);
         if self.failed() > limit || self.restarted_too_often(limit) {
@@ -120,7 +120,7 @@ impl View<'_> {
             let known = FAILURES.iter().find(|known| **known == reason).unwrap_or(&FAILURES[0]);
             self.news = Some(warning(&about, known, message));
         } else {
-            // The clock that began it may have been ahead of this one.
+            // The start time may come from an earlier leader whose clock was ahead.
             self.status.completion_time = Some(time(self.now)).max(self.status.start_time.clone());
             let met = self.condition("SuccessCriteriaMet").cloned();
             let (reason, message) = met.map(|met| (met.reason, met.message)).unwrap_or_default();
@@ -165,7 +165,8 @@ impl View<'_> {
         });
     }
 
-    /// Status first, then the finalizers of the pods it notes, then whatever creates or deletes pods.
+    /// Orders the writes: the status, then the finalizers of the pods that it records, then pod creations and
+    /// deletions.
     pub(super) fn write(&mut self) {
         let later = std::mem::take(&mut self.plan.ops);
         self.status.active = nonzero(super::size(self.active().count()));
@@ -178,7 +179,7 @@ impl View<'_> {
             let changed = Job { status: Some(self.status.clone()), ..self.job.clone() };
             let mut op = Op::update_status(&changed).counted(super::tally::progress(self.job, &changed));
             op.announce.success = self.news.take();
-            // Pods that were stopped for a verdict that is not written could bring about another.
+            // If an outcome cannot be stored, no pods are deleted for it: their failures could lead to another outcome.
             self.plan.push(if self.is_judged() { op } else { op.or_denied() });
         }
         self.release_noted();

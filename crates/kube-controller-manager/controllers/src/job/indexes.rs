@@ -1,4 +1,4 @@
-//! Completion indexes, written the way a printer's page ranges are: `1,3-5,7`.
+//! The text format of completion indexes, such as `1,3-5,7`.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::COMPLETION_INDEX;
 use crate::meta::Meta;
 
-/// None of them is empty, and one may be billions long.
+/// Parses the non-empty ranges. One range can cover billions of indexes.
 pub fn ranges(text: &str) -> impl Iterator<Item = RangeInclusive<i32>> {
     text.split(',').filter_map(|part| {
         let (low, high) = part.split_once('-').unwrap_or((part, part));
@@ -16,7 +16,7 @@ pub fn ranges(text: &str) -> impl Iterator<Item = RangeInclusive<i32>> {
     })
 }
 
-/// Those that a job of so many completions has: it may have shrunk.
+/// Parses the indexes below `completions`, which may have been lowered.
 pub fn parse(text: &str, completions: i32) -> BTreeSet<i32> {
     ranges(text).flat_map(|range| range.take_while(|index| *index < completions)).collect()
 }
@@ -29,7 +29,7 @@ pub fn format(indexes: &BTreeSet<i32>) -> String {
             _ => ranges.push((*index, *index)),
         }
     }
-    // Two neighbours stay two numbers, as upstream writes them.
+    // Two consecutive indexes are written as `1,2`, as upstream does.
     let text = ranges.into_iter().map(|(low, high)| match high - low {
         0 => low.to_string(),
         1 => format!("{low},{high}"),

@@ -14,7 +14,7 @@ use crate::plan::{Guard, Op, Target, normal, reference, warning};
 use crate::pods;
 
 const MAX_CHANGES_PER_SYNC: usize = 500;
-/// What is longer is cut off before the random part is added; the index is to stay.
+/// The API server truncates a longer `generateName`, which would cut off the index.
 const MAX_GENERATE_NAME: usize = 58;
 /// After the n-th failure in a row the next pod waits 10 s * 2^(n-1), at most ten minutes.
 const BACKOFF_SECONDS: i64 = 10;
@@ -56,7 +56,8 @@ impl View<'_> {
         self.plan.ops.extend(ops);
     }
 
-    /// Each index waits for its own failures only, and keeps its place meanwhile: a broken job does not run through all the others.
+    /// Starts pods with a backoff per index. An index in backoff keeps its parallelism slot, so that a broken Job does
+    /// not run through all the other indexes.
     fn start_indexes(&mut self, missing: usize) {
         let latest = self.latest_failures();
         let due = |index: &i32| latest.get(index).map(|failed| self.may_follow(failed)).filter(|at| *at > self.now);
@@ -76,7 +77,7 @@ impl View<'_> {
     fn wanted(&self, active: i32) -> i32 {
         let parallelism = self.spec.parallelism.unwrap_or(1);
         match self.completions() {
-            // A work queue: the first success says that the work is done; those still running may finish.
+            // In a work queue Job, the first success means that the work is done. Running pods may finish.
             None if self.succeeded() > 0 => active,
             None => parallelism,
             Some(completions) => {
@@ -85,7 +86,7 @@ impl View<'_> {
         }
     }
 
-    /// Pods of doubled or finished indexes first, then the cheapest to lose.
+    /// Returns the pods to delete: those with a duplicate or finished index, then those with the least progress.
     fn surplus(&self, active: &[Arc<Pod>], wanted: i32) -> Vec<Arc<Pod>> {
         let mut ranked: Vec<Arc<Pod>> = active.to_vec();
         ranked.sort_by_cached_key(|pod| worth(pod));
@@ -93,7 +94,7 @@ impl View<'_> {
         if self.indexed() {
             let mut seen: BTreeSet<i32> = self.succeeded_indexes.union(&self.failed_indexes).copied().collect();
             let completions = self.completions().unwrap_or_default();
-            // From the most to the least valuable, so that the better twin stays.
+            // Iterate from the most to the least progress, so that the better of two duplicates stays.
             let keep = |pod: &Arc<Pod>| indexes::of(pod).is_some_and(|index| index < completions && seen.insert(index));
             let kept: Vec<bool> = ranked.iter().rev().map(keep).collect();
             let (stay, go): (Vec<_>, Vec<_>) = ranked.into_iter().rev().zip(kept).partition(|(_, keep)| *keep);
@@ -124,7 +125,7 @@ impl View<'_> {
         self.delete(&active);
     }
 
-    /// Pods that are only too many have not failed: they go uncounted.
+    /// Deletes pods without counting them as failed, by removing their finalizers first.
     fn dismiss(&mut self, pods: &[Arc<Pod>]) {
         let tracked = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER));
         self.plan.ops.extend(tracked.map(|pod| untrack(pod).aside()));
@@ -166,14 +167,15 @@ impl View<'_> {
     }
 }
 
-/// Grows with the work that would be lost. Without its finalizer a pod is half dismissed, and its work would not count.
+/// Ranks pods by the progress that deleting them would lose. A pod without the finalizer ranks lowest, because its
+/// result would not be counted.
 fn worth(pod: &Pod) -> impl Ord + use<> {
     let stage = (!pods::node_name(pod).is_empty(), pods::phase_rank(pod), pods::is_ready(pod));
     let freshness = (pods::ready_since(pod), pods::restarts(pod), pod.created());
     (pod.has_finalizer(TRACKING_FINALIZER), stage, Reverse(freshness), pod.uid().to_owned())
 }
 
-/// When to try again after so many failures, the last of which was then.
+/// Returns when to retry after `failures` consecutive failures, the latest at `last`.
 pub(super) fn backoff(last: Timestamp, failures: usize) -> Timestamp {
     let exponent = u32::try_from(failures).unwrap_or(u32::MAX).saturating_sub(1);
     let delay = 2_i64.checked_pow(exponent).unwrap_or(i64::MAX).saturating_mul(BACKOFF_SECONDS);

@@ -1,9 +1,9 @@
-//! Job: runs pods until enough of them succeeded.
+//! Job: runs pods until enough of them have succeeded.
 //!
-//! Every pod carries a finalizer until it is counted, so that none is lost and none counted twice. Counting takes
-//! three durable steps: the pod's uid enters `status.uncountedTerminatedPods`; the finalizer goes; the uid leaves the
-//! list and the counter grows, in one write. A crash between any two of them repeats a step that changes nothing.
-//! The terminal condition is written only after the last pod is counted and gone.
+//! Every pod has a finalizer until it is counted, so that it is counted exactly once. Counting takes three writes: (1)
+//! add the pod's UID to `status.uncountedTerminatedPods`, (2) remove the finalizer, (3) remove the UID and increment
+//! the counter. Each step is idempotent, so a crash between two is harmless. The terminal condition is written only
+//! after the last pod has terminated and been counted.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
 pub struct Observed<'a> {
     pub job: &'a Job,
-    /// Pods it owns and pods of its namespace nobody owns.
+    /// The pods that the Job owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
 }
 
@@ -44,16 +44,16 @@ struct View<'a> {
     pods: Vec<Arc<Pod>>,
     /// The status as the plan will leave it.
     status: JobStatus,
-    /// Of a new condition, which is not so before it is written.
+    /// The Event for a new condition. It is emitted only if the status update succeeds.
     news: Option<Event>,
-    /// Terminated pods whose uids are in `status` but whose counters are not.
+    /// The pods in `status.uncountedTerminatedPods`.
     uncounted_succeeded: BTreeSet<String>,
     uncounted_failed: BTreeSet<String>,
     /// Indexes with a success, counted or not; empty unless the job is indexed.
     succeeded_indexes: BTreeSet<i32>,
-    /// Indexes that are not tried again; empty unless each has a limit of its own.
+    /// Indexes that are not retried. Empty without `backoffLimitPerIndex`.
     failed_indexes: BTreeSet<i32>,
-    /// More pods have ended than the status takes at once: what is left to do is not known yet.
+    /// More pods have terminated than fit into the uncounted lists, so the number of missing pods is not known yet.
     has_unnoted: bool,
     backoff_until: Option<jiff::Timestamp>,
     now: jiff::Timestamp,
@@ -75,7 +75,7 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     let claimed = claim(job, observed.pods, |labels| {
         spec.selector.as_ref().is_some_and(|wanted| !selector::is_empty(wanted) && selector::matches(wanted, labels))
     });
-    // One that has ended counts only once it is seen with the finalizer.
+    // Adoption comes first, because a terminated pod is counted only once the cache shows its finalizer.
     if claimed.mine.iter().any(|pod| pod.controller().is_none()) {
         return Plan { ops: claimed.ops, ..Plan::default() };
     }
@@ -95,7 +95,7 @@ fn other_manager(job: &Job) -> Option<&str> {
     job.spec.as_ref()?.managed_by.as_deref().filter(|name| *name != "kubernetes.io/job-controller")
 }
 
-/// Takes the finalizer from a pod that no Job will count. `job` finds the one of a name, which may be a successor.
+/// Removes the finalizer from a pod that no Job will count. `job` looks up a Job by name, and may find a recreated one.
 pub fn release_stray(pod: &Pod, job: impl FnOnce(&str) -> Option<Arc<Job>>) -> Option<Op> {
     if !pod.has_finalizer(TRACKING_FINALIZER) {
         return None;
@@ -104,12 +104,12 @@ pub fn release_stray(pod: &Pod, job: impl FnOnce(&str) -> Option<Arc<Job>>) -> O
     let is_of_a_job = owner.kind == "Job" && owner.api_version == "batch/v1";
     (is_of_a_job && job(&owner.name).is_none_or(|job| job.uid() != owner.uid)).then(|| {
         let target = Target { kind: Kind::of::<Job>(), name: owner.name.clone(), ..Target::of(pod) };
-        // The Job may be too new to be known here.
+        // The Job may not be in the cache yet.
         untrack(pod).guarded(Guard::Absent { target, uid: owner.uid.clone() })
     })
 }
 
-/// It was dismissed, or has been counted before it was deleted: how it ends says nothing any more.
+/// Whether the pod was deleted as surplus, or after it was counted. Its outcome no longer matters.
 fn is_let_go(pod: &Pod) -> bool {
     pod.deleting() && !pod.has_finalizer(TRACKING_FINALIZER)
 }
@@ -156,7 +156,7 @@ impl<'a> View<'a> {
         policy::verdict(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
-    /// What there is to do is decided: nothing starts any more.
+    /// Whether the Job's success or failure is decided, so that no more pods are created.
     fn is_judged(&self) -> bool {
         self.condition("SuccessCriteriaMet").is_some() || self.condition("FailureTarget").is_some()
     }
@@ -177,7 +177,7 @@ impl<'a> View<'a> {
         size(self.pods.iter().filter(|pod| pods::is_terminating(pod)).count())
     }
 
-    /// Counted and about to be.
+    /// Returns the number of succeeded pods, including uncounted ones.
     fn succeeded(&self) -> i32 {
         if self.indexed() {
             return size(self.succeeded_indexes.len());

@@ -1,5 +1,5 @@
-//! `backoffLimitPerIndex` (KEP-3850): every index has failures of its own. How many an index has had is written on the pod
-//! that is its latest, so the last one that failed stays until its successor is there.
+//! `backoffLimitPerIndex` (KEP-3850). An index's failure count is an annotation of its latest pod, so a failed pod
+//! keeps its finalizer until its replacement exists.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ fn count(pod: &Pod, annotation: &str) -> i32 {
 }
 
 impl View<'_> {
-    /// Adds the indexes that have failed for good.
+    /// Records the indexes that will not be retried.
     pub(super) fn note_failed_indexes(&mut self) {
         let Some(limit) = self.spec.backoff_limit_per_index else { return };
         let over = |pod: &&Arc<Pod>| {
@@ -36,12 +36,12 @@ impl View<'_> {
         let known = |index: &i32| Some(*index) < self.completions() && !self.succeeded_indexes.contains(index);
         let failed: Vec<i32> = failed.into_iter().filter(known).collect();
         self.failed_indexes.extend(failed);
-        // A pod that was given up may succeed after all, and no status may name an index on both sides.
+        // A terminating pod that counted as failed may still succeed, and an index must not be in both lists.
         self.failed_indexes.retain(|index| !self.succeeded_indexes.contains(index));
         self.status.failed_indexes = Some(indexes::format(&self.failed_indexes));
     }
 
-    /// Why the job fails for the sake of its indexes.
+    /// Returns the reason and message if failed indexes make the Job fail.
     pub(super) fn failure_of_indexes(&self) -> Option<(&'static str, String)> {
         let failed = size(self.failed_indexes.len());
         if self.spec.max_failed_indexes.is_some_and(|most| failed > most) {
@@ -52,7 +52,7 @@ impl View<'_> {
         (failed > 0 && done).then(|| ("FailedIndexes", "Job has failed indexes".to_owned()))
     }
 
-    /// The latest failed pod of each index that nobody works on.
+    /// Returns the latest failed pod of each unfinished index that has no active pod.
     pub(super) fn latest_failures(&self) -> BTreeMap<i32, &Arc<Pod>> {
         let mut latest: BTreeMap<i32, &Arc<Pod>> = BTreeMap::new();
         if self.spec.backoff_limit_per_index.is_none() {
@@ -76,13 +76,13 @@ impl View<'_> {
         latest
     }
 
-    /// When the successor of a failed pod may start.
+    /// Returns when the replacement of a failed pod may start.
     pub(super) fn may_follow(&self, failed: &Pod) -> Timestamp {
         let tries = count(failed, FAILURES) + count(failed, IGNORED) + 1;
         backoff(finished_at(failed), usize::try_from(tries).unwrap_or_default())
     }
 
-    /// Writes on a pod what its index has been through.
+    /// Annotates a new pod with the failure counts of its index.
     pub(super) fn inherit(&self, pod: &mut Pod, failed: Option<&Pod>) {
         if self.spec.backoff_limit_per_index.is_none() {
             return;

@@ -1,5 +1,4 @@
-//! What a Job's author says of pods that fail (`podFailurePolicy`, KEP-3329), and of when enough has succeeded
-//! (`successPolicy`, KEP-3998).
+//! Evaluates a Job's `podFailurePolicy` (KEP-3329) and `successPolicy` (KEP-3998).
 
 use std::collections::BTreeSet;
 
@@ -13,17 +12,17 @@ use crate::meta::Meta;
 use crate::metrics::{JOB_POLICY, Sample};
 use crate::pods;
 
-/// What a pod's failure means.
+/// The action for a failed pod.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Count,
     Ignore,
     FailIndex,
-    /// And why.
+    /// Fail the Job with this message.
     FailJob(String),
 }
 
-/// By the first rule that is about it.
+/// Returns the action of the first rule that matches the pod.
 pub(super) fn verdict(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
     if !pods::is_failed(pod) {
         return Verdict::Count;
@@ -39,7 +38,7 @@ pub(super) fn verdict(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
     }
 }
 
-/// If a rule is about it.
+/// Returns a metric sample if a rule matches the failed pod.
 pub(super) fn handled(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Option<Sample> {
     let rule = policy.filter(|_| pods::is_failed(pod))?.rules.iter().find(|rule| matched(rule, pod).is_some())?;
     Some(JOB_POLICY.of(1).with("action", &rule.action))

@@ -1,4 +1,5 @@
-//! The failures of a Job since its last success. They are remembered, for the pods may be deleted once they are counted.
+//! The backoff after a Job's pod failures since its last success. The failures are kept in memory, because counted pods
+//! may be deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +11,14 @@ use super::manage::{backoff, finished_at};
 use crate::meta::Meta;
 use crate::pods;
 
-/// After so many failures the back-off is at its longest.
+/// The number of failures at which the backoff reaches its maximum.
 const ENOUGH: usize = 7;
 
-/// Kept by the caller for each Job. Who has lost it starts anew, from the pods that are left.
+/// The caller keeps one per Job. After a restart, it is rebuilt from the remaining pods.
 #[derive(Debug, Default)]
 pub struct Streak {
     success: Option<Timestamp>,
-    /// By the pods' uids.
+    /// The failure times by pod UID.
     failures: BTreeMap<String, Timestamp>,
 }
 
@@ -33,7 +34,7 @@ impl Streak {
         self.failures.retain(|_, at| Some(*at) > self.success && Some(*at) >= oldest);
     }
 
-    /// No pod is created before then.
+    /// Returns the time before which no pod may be created.
     pub(super) fn backoff_until(&self) -> Option<Timestamp> {
         Some(backoff(*self.failures.values().max()?, self.failures.len()))
     }

@@ -1,4 +1,4 @@
-//! What is counted of Jobs.
+//! The Job controller's metric samples.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn of_mode(sample: Sample, job: &Job) -> Sample {
     sample.with("completion_mode", mode.unwrap_or("NonIndexed"))
 }
 
-/// What a new status says has ended.
+/// Returns samples for the pods, indexes and Job that a status update records as finished.
 pub(super) fn progress(old: &Job, new: &Job) -> Vec<Sample> {
     let counts = |job: &Job| job.status.as_ref().map_or([0; 2], |of| [of.succeeded, of.failed].map(|n| n.unwrap_or(0)));
     let pods = ["succeeded", "failed"].into_iter().zip(counts(new).into_iter().zip(counts(old)));
@@ -53,7 +53,7 @@ fn indexes(old: &Job, new: &Job) -> Vec<Sample> {
     all.filter(|(_, (is, was))| is > was).map(sample).collect()
 }
 
-/// Of a plan that has been carried out.
+/// Returns the count and duration samples for an executed plan.
 pub fn sync(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample> {
     let action = match () {
         () if plan.ops.iter().any(Op::is_create) => "pods_created",

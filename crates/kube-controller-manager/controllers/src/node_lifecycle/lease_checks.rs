@@ -1,4 +1,4 @@
-//! Tells a node that stopped renewing its Lease from a control plane that was unavailable.
+//! Distinguishes a node that stopped renewing its Lease from a control plane that was unavailable.
 //!
 //! A check brings the Lease cache up to date with the store, so it lasts as long as any outage. Checks run only while a
 //! node has used half of its grace period. The node counts as unreachable after a check that began past its deadline. A
@@ -17,9 +17,9 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(3);
 /// A longer check counts as an outage. A longer pause between checks could have hidden one.
 pub const TOLERANCE: Duration = Duration::from_secs(5);
-/// How soon after its deadline a node looks for the result of a check.
+/// How soon after its deadline a node is synced again, to use the result of a check.
 const RESULT_DELAY: Duration = Duration::from_millis(100);
-/// After this many extensions without a heartbeat, a node gets no more. The control plane may be slow for good.
+/// After this many extensions without a heartbeat, a node gets no more, because the control plane may stay slow.
 const MAX_EXTENSIONS: usize = 10;
 
 /// The recent checks, shared by all nodes.
@@ -49,7 +49,8 @@ impl Checks {
         self.renewals = Some(unbroken.map_or((seen, seen), |(first, last)| (first, last.max(seen))));
     }
 
-    /// Returns whether a check is due for such a node. The caller must then run it and call [`Self::finish`].
+    /// Returns whether a check is due for a node last `seen` then. The caller must then run it and call
+    /// [`Self::finish`].
     pub fn start(&mut self, seen: Timestamp, grace: Duration, now: Timestamp) -> bool {
         // The absolute value keeps checks going after the clock was set back.
         let is_recent = self.last.is_some_and(|(_, ended)| now.duration_since(ended).unsigned_abs() < MIN_INTERVAL);
@@ -76,7 +77,7 @@ impl Checks {
         }
     }
 
-    /// Returns how soon such a node must be reconciled again.
+    /// Returns how soon a node last `seen` then must be synced again.
     pub fn requeue_after(&self, seen: Timestamp, grace: Duration, now: Timestamp) -> Duration {
         let (distance, halfway) = (|time: Timestamp| time.duration_since(now).unsigned_abs(), add(seen, grace / 2));
         if now < halfway {

@@ -50,7 +50,7 @@ pub fn pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordina
     pod
 }
 
-/// Services select single pods by these labels.
+/// Restores the pod's name and index labels, by which Services select single pods.
 pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
     let labels = json!({POD_NAME_LABEL: pod.name(), POD_INDEX_LABEL: ordinal.to_string()});
     (pod.label(POD_NAME_LABEL) != Some(pod.name())).then(|| {
@@ -62,7 +62,7 @@ pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
     })
 }
 
-/// Volumes named like a claim template stand for the ordinal's own claim, and come first.
+/// Puts a volume for each of the ordinal's PVCs first, replacing any volume with the name of a claim template.
 fn attach_claims(set: &StatefulSet, ordinal: i32, volumes: &mut Vec<Volume>) {
     for template in set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten()).rev() {
         volumes.retain(|volume| volume.name != template.name());
@@ -84,7 +84,7 @@ fn claim_name(template: &PersistentVolumeClaim, set: &StatefulSet, ordinal: i32)
     format!("{}-{}-{ordinal}", template.name(), set.name())
 }
 
-/// The claims an ordinal needs. They outlive the pod, and the set unless its retention policy says otherwise.
+/// Builds the PVCs of an ordinal. They outlive the pod, and the StatefulSet unless its retention policy deletes them.
 pub fn claims(set: &StatefulSet, spec: &StatefulSetSpec, ordinal: i32) -> Vec<PersistentVolumeClaim> {
     let policy = spec.persistent_volume_claim_retention_policy.as_ref();
     let with_set = policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete");

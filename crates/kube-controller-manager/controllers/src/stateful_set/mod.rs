@@ -1,8 +1,8 @@
-//! StatefulSet: pods with an ordinal, a stable name and storage of their own.
+//! StatefulSet: pods with an ordinal, a stable name and their own storage.
 //!
-//! In ordered mode one step is taken at a time, from ordinal 0 up when creating and from the top down when deleting
-//! or updating, and only while every predecessor is running and available. `Parallel` drops the waiting, not the
-//! identities. Never two pods of one ordinal: a name is reused only after its pod is gone.
+//! `OrderedReady` handles one pod at a time, and only while all lower ordinals are available: upwards when creating,
+//! and downwards when deleting or updating. `Parallel` does not wait. An ordinal never has two pods, because a name can
+//! be reused only after its pod is gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,28 +26,28 @@ mod update;
 
 pub use update::max_unavailable;
 
-/// Of one plan; the next goes on.
+/// The maximum number of writes per plan. The next sync continues.
 const MAX_WRITES: usize = 500;
 
 pub struct Observed<'a> {
     pub set: &'a StatefulSet,
-    /// Pods it owns and pods of its namespace nobody owns.
+    /// The pods that the StatefulSet owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
     pub revisions: &'a [Arc<ControllerRevision>],
     pub name_taken: &'a dyn Fn(&str) -> bool,
-    /// Of its namespace; none are needed for a set without templates for them.
+    /// The PVCs in the namespace. May be empty if there are no claim templates.
     pub claims: &'a [Arc<PersistentVolumeClaim>],
 }
 
 struct View<'a> {
     set: &'a StatefulSet,
     spec: &'a StatefulSetSpec,
-    /// Pods inside the wanted ordinals, and those beyond them.
+    /// The pods within the desired ordinals. `condemned` has those outside.
     replicas: BTreeMap<i32, &'a Arc<Pod>>,
     condemned: BTreeMap<i32, &'a Arc<Pod>>,
     current: ControllerRevision,
     update: ControllerRevision,
-    /// By name; all that may be its own.
+    /// The PVCs whose names may belong to this StatefulSet, by name.
     claims: BTreeMap<&'a str, &'a PersistentVolumeClaim>,
     now: jiff::Timestamp,
 }
@@ -62,7 +62,7 @@ pub fn plan_with_classes(observed: &Observed, can_expand: &dyn Fn(&str) -> bool,
     plan_with(Features::DEFAULT, observed, can_expand, now)
 }
 
-/// Like [`plan_with_classes`], for an emulated version.
+/// Plans the next step of a StatefulSet. `can_expand` reports whether a StorageClass allows volume expansion.
 pub fn plan_with(
     features: Features,
     observed: &Observed,
@@ -96,7 +96,7 @@ pub fn plan_with(
     plan
 }
 
-/// Only pods that carry the set's name and an ordinal are its own.
+/// Claims the pods whose names consist of the StatefulSet's name and an ordinal, and releases the others.
 fn claim_members(set: &StatefulSet, spec: &StatefulSetSpec, pods: &[Arc<Pod>], plan: &mut Plan) -> Vec<Arc<Pod>> {
     let (members, others): (Vec<_>, Vec<_>) =
         pods.iter().cloned().partition(|pod| identity::ordinal_of(set.name(), pod.name()).is_some());
@@ -113,14 +113,14 @@ fn raise_collision_count(set: &StatefulSet, mut plan: Plan) -> Plan {
     plan
 }
 
-/// The revision the set had settled on before the template changed.
+/// Returns the revision in `status.currentRevision`, or else the update revision.
 fn current(set: &StatefulSet, history: &[Arc<ControllerRevision>], update: &ControllerRevision) -> ControllerRevision {
     let name = set.status.as_ref().and_then(|status| status.current_revision.as_deref());
     let found = history.iter().find(|revision| Some(revision.name()) == name);
     found.map_or_else(|| update.clone(), |revision| (**revision).clone())
 }
 
-/// What a replica is, as far as its neighbours are concerned.
+/// A replica's state, which decides whether other replicas must wait for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Health {
     Finished,
@@ -183,7 +183,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Brings every wanted ordinal to life. Tells whether the next phase may start.
+    /// Creates missing pods and replaces finished ones. Returns whether scaling down may start.
     fn fill(&self, plan: &mut Plan) -> bool {
         for ordinal in identity::ordinals(self.spec) {
             let settled = match self.replicas.get(&ordinal) {
@@ -222,7 +222,7 @@ impl<'a> View<'a> {
 
     /// Deletes the pods beyond the wanted ordinals, the highest first.
     fn shrink(&self, plan: &mut Plan) -> bool {
-        // One unhealthy pod may go although others below it are not ready: it might be the very reason.
+        // The lowest unhealthy pod may be deleted although the set is not healthy, because it may be the cause.
         let unhealthy = |pod: &Arc<Pod>| self.health(pod) != Health::Available;
         let first_unhealthy =
             self.replicas.values().chain(self.condemned.values()).find(|pod| unhealthy(pod)).map(|pod| pod.name());
@@ -308,7 +308,7 @@ impl<'a> View<'a> {
         let replicas = count(&|_| true);
         let ready = count(&running);
         let updated = count(&|pod| of(self.update.name(), pod));
-        // With pods missing, those that are left say nothing of what the others are to come back as.
+        // While pods are missing, the remaining ones do not show that the rollout is complete.
         let is_whole = replicas == self.spec.replicas.unwrap_or(1);
         // Before 1.37, `currentRevision` never advances with the OnDelete strategy.
         let advances = self.rolls() || version >= Version::V1_37;

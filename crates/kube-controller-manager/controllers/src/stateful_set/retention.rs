@@ -1,5 +1,5 @@
-//! `persistentVolumeClaimRetentionPolicy` (KEP-1847). A claim that is to go is owned by what it goes with: by the set, or by a
-//! pod that is scaled away. The garbage collector does the rest.
+//! `persistentVolumeClaimRetentionPolicy` (KEP-1847). A PVC to be deleted gets an owner reference to the StatefulSet,
+//! or to a pod that is being scaled down. The garbage collector does the rest.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -9,7 +9,7 @@ use crate::meta::{Meta, controller_reference};
 use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 
 impl View<'_> {
-    /// Comes before any pod is deleted.
+    /// Updates the PVCs' owner references. This must precede any pod deletion.
     pub(super) fn own_claims(&self, plan: &mut Plan) {
         let may_shrink = self.may_shrink();
         for template in self.spec.volume_claim_templates.iter().flatten() {
@@ -28,9 +28,9 @@ impl View<'_> {
             |owner: &OwnerReference| owner.uid == self.set.uid() || pod.is_some_and(|pod| owner.uid == pod.uid());
         let (ours, mut owners): (Vec<_>, Vec<_>) =
             claim.meta().owner_references.iter().flatten().cloned().partition(is_ours);
-        // Without a pod nothing but its name says that a claim is the set's.
+        // Without a pod or an owner reference, only the name links a PVC to this StatefulSet, which is not enough.
         let may_own = (pod.is_some() || !ours.is_empty()) && owners.iter().all(|owner| owner.controller != Some(true));
-        // While the set cannot shrink, a pod that goes for another reason must not take its data along.
+        // While scaling down is blocked, a pod that is deleted for another reason must not take its PVC with it.
         let is_due = may_shrink || ours.iter().any(|owner| owner.kind == "Pod");
         let condemned = self.condemned.get(&ordinal).filter(|_| is_due);
         let wanted = self.owner(condemned.map(|pod| pod.as_ref())).filter(|_| may_own);
@@ -41,7 +41,7 @@ impl View<'_> {
         owners.extend(wanted);
         let mut claim = claim.clone();
         claim.metadata.owner_references = Some(owners);
-        // A set that is deleted with `--cascade=orphan` must not take its claims back.
+        // A StatefulSet that is deleted with `--cascade=orphan` must not adopt its PVCs again.
         let alive = Guard::Alive { target: Target::of(self.set), uid: self.set.uid().to_owned() };
         let (set, pod) = (self.set.name(), identity::pod_name(self.set.name(), ordinal));
         let why = format!("could not update claim {} for delete policy ownerRefs: {{error}}", claim.name());
@@ -58,13 +58,13 @@ impl View<'_> {
         !self.ordered() || identity::ordinals(self.spec).all(serves)
     }
 
-    /// Those that must have the right owners before a pod goes.
+    /// Returns the PVCs whose owner references must be updated before the pod is deleted.
     pub(super) fn claims_of(&self, pod: &Pod) -> impl Iterator<Item = Target> {
         let names = self.spec.volume_claim_templates.iter().flatten().map(|of| format!("{}-{}", of.name(), pod.name()));
         names.filter_map(|name| self.claims.get(&*name)).map(|claim| Target::of(*claim))
     }
 
-    /// The spelling is upstream's.
+    /// Warns if another controller owns the PVC. The typo in the message is upstream's.
     fn conflict(&self, claim: &PersistentVolumeClaim, ordinal: i32) -> Option<Event> {
         let pod = self.replicas.get(&ordinal).or(self.condemned.get(&ordinal))?;
         claim.controller().filter(|owner| owner.name != self.set.name() && owner.name != pod.name())?;
@@ -86,7 +86,7 @@ impl View<'_> {
         }
     }
 
-    /// A new pod must not get the claim that goes with its predecessor.
+    /// Whether a new pod must wait, because its PVC is terminating or will be deleted with the previous pod.
     pub(super) fn awaits_old_claims(&self, ordinal: i32, plan: &mut Plan) -> bool {
         let pod = identity::pod_name(self.set.name(), ordinal);
         let is_going = |claim: &PersistentVolumeClaim| {

@@ -32,8 +32,8 @@ impl View<'_> {
         identity::ordinals(self.spec).start.saturating_add(self.rolling().partition.unwrap_or_default())
     }
 
-    /// With a strategy that has no `rollingUpdate`, as many ordinals as have the current revision are kept at it. Not in a
-    /// parallel set: that replaces broken pods out of turn, and would get them back as they were for ever.
+    /// Without `rollingUpdate`, the lowest ordinals are recreated at the current revision, as many as now have it. A
+    /// parallel set is exempt, because it replaces broken pods out of order and would recreate them unchanged forever.
     fn awaits_its_turn(&self, ordinal: i32) -> bool {
         let bare = self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_none());
         let current =
@@ -41,7 +41,7 @@ impl View<'_> {
         bare && self.ordered() && (identity::ordinals(self.spec).start..ordinal).len() < current.count()
     }
 
-    /// Below the partition a lost pod comes back as it was.
+    /// Builds the pod of an ordinal. Below the partition, it gets the current revision instead of the update revision.
     pub(super) fn pod_for(&self, ordinal: i32) -> Pod {
         let old = self.rolls() && (ordinal < self.first_updated() || self.awaits_its_turn(ordinal));
         let template = if old { revision::template_of(&self.current) } else { None };
@@ -56,7 +56,7 @@ impl View<'_> {
             return;
         }
         let broken = |pod: &Pod| self.health(pod) != Health::Available;
-        // Only a `maxUnavailable` that is given speaks of the pods below the partition too.
+        // Pods below the partition count as unavailable only if `maxUnavailable` is set.
         let all = identity::ordinals(self.spec);
         let first = if self.rolling().max_unavailable.is_some() { all.start } else { self.first_updated() };
         let counted = || self.replicas.range(first..).map(|(_, pod)| pod);
@@ -68,7 +68,8 @@ impl View<'_> {
         let serves = |pod: &Pod| matches!(self.health(pod), Health::Ready | Health::Available);
         let rolled = self.replicas.range(self.first_updated()..).rev().map(|(_, pod)| pod);
         let mut old = Vec::from_iter(rolled.filter(|pod| !self.is_updated(pod) && !pod.deleting()));
-        // An old pod that does not serve goes first: that takes no more away. One that has just become ready serves.
+        // Unready old pods are replaced first, because that costs no availability. A pod that is ready but not yet
+        // available counts as serving.
         old.sort_by_key(|pod| serves(pod));
         for pod in old.into_iter().take(max_unavailable(self.spec).saturating_sub(under_way)) {
             if serves(pod) {

@@ -1,10 +1,10 @@
-//! Attaches the volumes of CSI drivers to the nodes whose pods need them, by VolumeAttachments, and tells the kubelets.
+//! Creates and deletes the VolumeAttachments of CSI volumes, and lists attached volumes in the Node status.
 //! https://kubernetes-csi.github.io/docs/external-attacher.html
 //!
-//! A kubelet mounts a volume only if its Node lists it in both `volumesInUse` and `volumesAttached`. Detaching, forced or
-//! not, therefore has two steps. One conditional write removes the volume from `volumesAttached` and records the
-//! VolumeAttachment's UID on the Node. Then that UID is deleted. No leader lists a recorded attachment again, so a new pod
-//! waits for a new one, which a delayed request cannot delete.
+//! A kubelet mounts a volume only if its Node lists it in both `volumesInUse` and `volumesAttached`. Detaching, forced
+//! or not, therefore has two steps. One conditional write removes the volume from `volumesAttached` and records the
+//! VolumeAttachment's UID on the Node. Then that UID is deleted. No leader lists a recorded attachment again, so a new
+//! pod waits for a new one, which a delayed request cannot delete.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -25,23 +25,23 @@ use crate::metrics::{FORCED_DETACHES, Sample};
 use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning};
 use crate::pods;
 
-/// A kubelet that leaves attaching to this controller says so.
+/// The Node annotation by which a kubelet leaves attaching to this controller.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// The Node annotation with the comma-separated UIDs of the VolumeAttachments that are to be deleted.
 const DETACHING: &str = "volumes.coxswain.io/detaching";
-/// By this taint somebody vouches that the node is off.
+/// The taint by which an administrator confirms that a node is shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// How long a node that is not ready is waited for to unmount.
+/// How long to wait for an unready node to unmount a volume before a forced detach.
 const UNMOUNT_SECONDS: i64 = 6 * 60;
-/// How long an attacher may stay silent before pods get an event.
+/// How long an attacher may take to respond before pods get an Event.
 const ATTACH_SECONDS: i64 = 2 * 60;
 /// How long an unfinished attachment stays after its driver stops requiring one, in case a starting pod depends on it.
 const OBSOLETE_SECONDS: i64 = 60;
-/// How the unique names of CSI volumes begin.
+/// The prefix of the unique names of CSI volumes.
 const CSI: &str = "kubernetes.io/csi/";
 const FAILED: &str = "FailedAttachVolume";
 
-/// What is looked up.
+/// Lookups in the informer caches.
 pub trait Cluster {
     fn node(&self, name: &str) -> Option<Arc<Node>>;
     fn pods_on(&self, node: &str) -> Vec<Arc<Pod>>;
@@ -50,10 +50,10 @@ pub trait Cluster {
     fn driver(&self, name: &str) -> Option<Arc<CSIDriver>>;
 }
 
-/// What is remembered of a node's attachments, by their uids. Kept by the caller.
+/// The detach state of a node's attachments, by UID. The caller keeps it between syncs.
 #[derive(Default)]
 pub struct Unneeded {
-    /// Since when no pod needs it.
+    /// When each attachment stopped being needed.
     since: HashMap<String, Timestamp>,
     /// Attachments whose deletion was requested while there was no Node to record that on.
     leaving: HashSet<String>,
@@ -87,7 +87,8 @@ pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
     claims.map(|claim| volume_name(&claim).to_owned()).collect()
 }
 
-/// One that is deleted while nothing of it runs will not start, and a dead kubelet never says that it has ended.
+/// A terminating pod without running containers needs no volumes: it will not start, and a dead kubelet never reports
+/// it as finished.
 fn needs_volumes(pod: &Pod) -> bool {
     let lists = pod
         .status
@@ -129,7 +130,7 @@ fn source_name(of: &VolumeAttachment) -> &str {
     display_name(of.spec.source.persistent_volume_name.as_deref(), of.spec.source.inline_volume_spec.as_ref())
 }
 
-/// As a node's status calls it; several PersistentVolumes may be one volume.
+/// Returns the volume's name in the Node status. Several PVs can have the same one.
 pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
     csi(volume).map(|csi| format!("{CSI}{}^{}", csi.driver, csi.volume_handle))
 }
@@ -165,11 +166,11 @@ fn listed(node: &Node) -> impl Iterator<Item = &str> {
     node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).map(|volume| &*volume.name)
 }
 
-/// A node, which may have gone, and what is attached to it.
+/// A node, which may have been deleted, and its VolumeAttachments.
 pub struct AtNode<'a> {
     pub name: &'a str,
     pub attachments: &'a [Arc<VolumeAttachment>],
-    /// Whether a volume is taken in the end from a node that does not say that it has unmounted.
+    /// Whether a volume is force-detached after a timeout if the node does not report it as unmounted.
     pub may_force: bool,
 }
 
@@ -333,11 +334,11 @@ fn node_patch(node: &Node, wanted: &BTreeMap<&str, &str>, detaching: &BTreeSet<&
     let uids = (!detaching.is_empty()).then(|| Vec::from_iter(detaching.iter().copied()).join(","));
     let metadata = json!({"resourceVersion": node.metadata.resource_version, "annotations": {DETACHING: uids}});
     let patch = json!({"metadata": metadata, "status": {"volumesAttached": list}});
-    // In its own strand, it also runs after a failed deletion.
+    // In its own sequence, it also runs after a failed deletion.
     Some(Op { strand: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) })
 }
 
-/// Whether it is for the volume of this unique name.
+/// Whether the attachment is for the volume with this unique name.
 fn attaches(attachment: &VolumeAttachment, unique_name: &str) -> bool {
     attachment_on(unique_name, &attachment.spec.node_name).is_some_and(|name| name == attachment.name())
 }
@@ -348,9 +349,9 @@ pub fn attachment_on(unique_name: &str, node: &str) -> Option<String> {
     Some(attachment_name(driver, handle, node))
 }
 
-/// A volume, where it is attached, and the pods that name its claim: by any PersistentVolume with its unique name.
+/// A volume with its attachments and pods, across all PVs that have its unique name.
 pub struct Observed<'a> {
-    /// Any of them.
+    /// Any one of those PVs.
     pub volume: &'a PersistentVolume,
     pub attachments: &'a [Arc<VolumeAttachment>],
     pub users: &'a [Arc<Pod>],
@@ -385,7 +386,8 @@ pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
     }
 }
 
-/// Each pod gets it by the PersistentVolume of its own claim; a second node only if all that are in use allow it.
+/// Attaches through the PV of each pod's own PVC. A second node gets an attachment only if all PVs in use allow
+/// multi-attach.
 fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Plan) {
     let Observed { attachments, users, .. } = observed;
     let mut nodes: Vec<&str> = attachments.iter().map(|attachment| &*attachment.spec.node_name).collect();
@@ -425,7 +427,7 @@ fn is_shared(volume: &PersistentVolume) -> bool {
     volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
 
-/// Pods of other namespaces are not named.
+/// Returns the detail of a Multi-Attach error. Pods in other namespaces are only counted.
 fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
     let holds = |other: &&Arc<Pod>| needs_volumes(other) && attached_to.contains(&pods::node_name(other));
     let (near, far): (Vec<_>, Vec<_>) =
@@ -439,7 +441,7 @@ fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
     }
 }
 
-/// Kubelets and attachers work it out for themselves.
+/// Returns the VolumeAttachment name, which kubelets and attachers compute in the same way.
 fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, format!("{handle}{driver}{node}").as_bytes());
     let hex: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();

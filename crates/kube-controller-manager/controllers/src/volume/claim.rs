@@ -1,4 +1,4 @@
-//! What becomes of a claim.
+//! Binds PVCs to PVs, or has volumes provisioned for them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ const PRE_RESIZE: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 pub struct Observed<'a> {
     pub volumes: &'a [Arc<PersistentVolume>],
-    /// The class that the claim names.
+    /// The PVC's StorageClass.
     pub class: Option<&'a StorageClass>,
-    /// All of them, for a claim that names none.
+    /// All StorageClasses, to find the default for a PVC without one.
     pub classes: &'a [Arc<StorageClass>],
-    /// The one that was selected for its first pod, if it is there.
+    /// The node that the scheduler selected for the PVC's first pod, if it exists.
     pub node: Option<&'a Node>,
-    /// The pods that name the claim.
+    /// The pods that refer to the PVC.
     pub users: &'a [Arc<Pod>],
 }
 
@@ -39,7 +39,7 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
     plan_with(claim, observed, false)
 }
 
-/// Like [`plan`], given the value of `--enable-hostpath-provisioner`.
+/// Binds a PVC, or provisions a volume for it. `provisions_host_paths` is `--enable-hostpath-provisioner`.
 pub fn plan_with(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool) -> Plan {
     let mut plan = Plan::default();
     if let Some(op) = migration::annotate_claim(claim) {
@@ -60,7 +60,7 @@ pub fn plan_with(claim: &PersistentVolumeClaim, observed: &Observed, provisions_
     plan
 }
 
-/// A claim that was bound stays so, as long as there is its volume.
+/// Syncs a bound PVC. It becomes Lost if its PV is gone or bound to another PVC.
 fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
     let lost = match volume {
         None if volume_name(claim).is_empty() => {
@@ -71,14 +71,14 @@ fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
         Some(_) => ("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly"),
     };
     if phase(claim) != "Lost" {
-        // The volume may be too new to be known here.
+        // The PV may not be in the cache yet.
         let absent = Some(volume_name(claim)).filter(|name| !name.is_empty()).map(Guard::no::<PersistentVolume>);
         let guard = volume.map(|volume| Guard::unchanged(&**volume)).or(absent);
         plan.push(Op { guard, ..unbound(claim, "Lost") }.on_success(warning(&reference(claim), lost.0, lost.1)));
     }
 }
 
-/// A claim that names its volume gets that one or none.
+/// Syncs an unbound PVC with a `volumeName`, which can bind only to that PV.
 fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
     let Some(volume) = volume else { return set_phase(claim, "Pending", plan) };
     let about = reference(claim);
@@ -110,13 +110,13 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_path
     }
     let (about, class) = (reference(claim), class_of(claim));
     let selected = selected_node(claim);
-    // Which volume is near the first pod is the scheduler's to say, unless somebody has said so already.
+    // With WaitForFirstConsumer, the scheduler chooses the PV, unless one is pre-bound or a node is already selected.
     let waits = observed.class.is_some_and(provision::waits_for_pod) && selected.is_none();
     let made_by_hand = observed.class.is_some_and(|class| class.provisioner == NO_PROVISIONER);
     let near = |volume: &&Arc<PersistentVolume>| match selected {
         _ if is_promised(volume, claim) => true,
         None => !waits,
-        // The scheduler has asked for a new one, and may have counted on the free ones for others.
+        // The scheduler has asked for provisioning, and may have assumed the free PVs for other PVCs.
         Some(_) if !made_by_hand => false,
         Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
     };
@@ -152,7 +152,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_path
     }
 }
 
-/// To other claims: one with more access modes is kept for those that need them, though it be the smaller.
+/// Ranks PVs, lowest first. One with more access modes is saved for PVCs that need them, even if it is smaller.
 fn worth(volume: &PersistentVolume) -> usize {
     let free = volume.spec.as_ref().filter(|spec| spec.claim_ref.is_none());
     free.and_then(|spec| spec.access_modes.as_ref()).map_or(0, Vec::len)
@@ -170,7 +170,7 @@ fn awaited(claim: &PersistentVolumeClaim, users: &[Arc<Pod>]) -> Event {
     normal(&reference(claim), reason, message)
 }
 
-/// For a claim that was made before there was a default (KEP-3333). Of several the newest counts, as at admission.
+/// Assigns the default StorageClass retroactively (KEP-3333). Of several defaults the newest wins, as in admission.
 fn with_default_class(claim: &PersistentVolumeClaim, classes: &[Arc<StorageClass>]) -> Option<PersistentVolumeClaim> {
     let is_default =
         |class: &&Arc<StorageClass>| DEFAULT_MARKS.iter().any(|mark| class.annotation(mark) == Some("true"));
@@ -180,7 +180,7 @@ fn with_default_class(claim: &PersistentVolumeClaim, classes: &[Arc<StorageClass
     named.is_none().then_some(claim)
 }
 
-/// The next of the writes that are left.
+/// Plans the next write of the binding.
 fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
     if claim_ref(volume).is_none_or(|of| of.uid.as_deref() != Some(claim.uid())) {
         let mut taken = volume.clone();
@@ -191,7 +191,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Pla
         plan.push(Op::update(&taken));
         return;
     }
-    // Only this phase protects it from being deleted, so it comes before any pod can start.
+    // Only the Bound phase protects the PV from deletion, so it is set before any pod can start.
     if release::phase(volume) != "Bound" {
         return release::set_phase(volume, "Bound", None, plan);
     }
@@ -214,7 +214,7 @@ fn show_bound(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &m
     let (status, spec) = (shown.status.get_or_insert_default(), volume.spec.as_ref());
     status.phase = Some("Bound".to_owned());
     status.access_modes = spec.and_then(|spec| spec.access_modes.clone());
-    // Later, whoever makes the file system larger or changes the attributes tells of it.
+    // Set these only when binding. Afterwards, the resizer and the kubelet update them.
     if phase(claim) != "Bound" {
         status.capacity = spec.and_then(|spec| spec.capacity.clone());
         if let Some(size) = volume.annotation(PRE_RESIZE).filter(|size| size.parse::<api::quantity::Quantity>().is_ok())

@@ -1,5 +1,5 @@
-//! Claims that ask for more than they have. Directories have no size of their own, so there only the figures grow; other
-//! volumes are grown by whoever made them.
+//! PVC expansion. A directory has no size limit, so only the capacity fields change. Other volumes are expanded by the
+//! kubelet or an external resizer.
 
 use api::quantity::Quantity;
 use api::volumes;
@@ -18,7 +18,7 @@ fn storage(amounts: Option<&Amounts>) -> Option<Quantity> {
     amounts?.get("storage")?.0.parse().ok()
 }
 
-/// `volume`: the one that the claim is bound to.
+/// `volume` is the PV that the PVC is bound to.
 pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     let mut plan = Plan::default();
     let spec = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref());

@@ -1,7 +1,7 @@
-//! PersistentVolumes and their claims, bound one to one.
+//! The controllers for PersistentVolumes and PersistentVolumeClaims.
 //!
-//! Binding takes three writes, each of which leads to the next plan: the volume names the claim, the claim names the volume,
-//! and the claim's status says so. Who loses a race for a volume loses at the first of them.
+//! Binding takes one write per sync: the PV's `claimRef`, the PV's phase, the PVC's `volumeName`, and the PVC's status.
+//! If two PVCs race for a PV, one fails at the first write.
 
 pub mod attach;
 pub mod claim;

@@ -1,4 +1,4 @@
-//! Finishes or undoes a `volumes move` whose command went silent while pods wait for it.
+//! Finishes or undoes a `volumes move` whose command stopped responding while pods wait for it.
 //!
 //! Every write has a precondition that the command's own writes change, so a command that was only slow does no harm.
 
@@ -17,7 +17,7 @@ use crate::meta::Meta;
 use crate::plan::{Guard, Op, Plan, normal, reference, warning};
 use crate::pods;
 
-/// Changes of other PVs do not wake a source.
+/// The polling interval, because changes of other PVs do not requeue the source.
 const RECHECK: Duration = Duration::from_secs(1);
 
 pub struct Observed<'a> {

@@ -1,5 +1,5 @@
-//! New volumes: directories on the node that the claim's first pod is to run on. Other kinds of volumes are made by whoever
-//! their class names; the claim tells them so.
+//! Dynamic provisioning. The built-in provisioners create a volume on the node selected for the PVC's first pod. For
+//! other provisioners, the PVC is annotated.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -61,7 +61,8 @@ pub(super) fn create(claim: &PersistentVolumeClaim, volume: &PersistentVolume, p
     made.on_success(normal(&about, "ProvisioningSucceeded", message))
 }
 
-/// A restore that ended in an empty volume would look as if it had gone well.
+/// Returns a requested feature that an empty directory cannot provide. Ignoring a `dataSource` would make a failed
+/// restore look successful.
 pub(super) fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let asked = [

@@ -1,4 +1,4 @@
-//! What becomes of a volume, in particular when its claim has gone.
+//! Updates a PV's phase, and reclaims the PV when its PVC is gone.
 
 use api::volumes::{claim_ref, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -10,7 +10,7 @@ use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};
 
-/// `claim` is the one of the name that the volume has.
+/// `claim` is the PVC with the name in the PV's `claimRef`, if it exists.
 pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) -> Plan {
     let mut plan = Plan::default();
     if let Some(op) = migration::annotate_volume(volume) {
@@ -47,7 +47,7 @@ fn other_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Optio
     })
 }
 
-/// The claim has another volume by now, and for good.
+/// Deletes or unbinds a PV whose PVC is bound to another PV.
 fn give_up(volume: &PersistentVolume, plan: &mut Plan) {
     if volume.annotation(PROVISIONED_BY).is_some() && policy(volume) == "Delete" {
         return reclaim(volume, None, plan);
@@ -56,7 +56,7 @@ fn give_up(volume: &PersistentVolume, plan: &mut Plan) {
     let claim = &mut free.spec.get_or_insert_default().claim_ref;
     match free.metadata.annotations.as_mut().and_then(|all| all.remove(BY_CONTROLLER)) {
         Some(_) => *claim = None,
-        // Who wrote the name there may make such a claim again.
+        // A user pre-bound the PV and may recreate the PVC, so keep the name.
         None => claim.get_or_insert_default().uid = None,
     }
     plan.push(Op::update(&free));
@@ -69,7 +69,7 @@ fn release(volume: &PersistentVolume, plan: &mut Plan) {
         namespace: of.namespace,
         name: of.name.unwrap_or_default(),
     };
-    // The claim may be too new to be known here.
+    // The PVC may not be in the cache yet.
     let gone = Guard::Absent { target, uid: of.uid.unwrap_or_default() };
     reclaim(volume, Some(gone), plan);
 }

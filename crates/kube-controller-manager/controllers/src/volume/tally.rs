@@ -1,4 +1,5 @@
-//! What is counted of volumes. For an operation that is under way there is a sample, whose value is up to who times it.
+//! The volume controllers' metric samples. For an operation in progress, the caller measures the duration and sets the
+//! sample's value.
 
 use api::volumes::is_bound;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -47,7 +48,7 @@ pub fn detaching(of: &VolumeAttachment) -> Option<Sample> {
     of.deleting().then(|| of_attacher("volume_detach", "success", of))
 }
 
-/// For each new error that an attacher tells of; how long it has tried is not known.
+/// Returns a sample for each new attach or detach error. Its duration is unknown.
 pub fn failures(old: Option<&VolumeAttachment>, new: Option<&VolumeAttachment>) -> Vec<Sample> {
     let [was, is] = [old, new].map(|of| of.and_then(|of| of.status.clone()).unwrap_or_default());
     let both =
