@@ -44,7 +44,7 @@ pub struct Condition {
 }
 
 fn bare<'de, D: Deserializer<'de>>(metadata: D) -> Result<ObjectMeta, D::Error> {
-    client::sparing::decode(metadata, |_| &["annotations", "labels", "managedFields", "ownerReferences"])
+    client::skip_fields::decode(metadata, |_| &["annotations", "labels", "managedFields", "ownerReferences"])
 }
 
 impl Resource for Pod {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::CancellationToken;
-use daemon::places::Places;
+use daemon::connection_limit::ConnectionLimiter;
 use futures::FutureExt as _;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -33,14 +33,14 @@ pub async fn serve(
     dashboard: Arc<Dashboard>,
     shutdown: CancellationToken,
 ) {
-    let (mut connections, tracker) = (Places::new(MAX_CONNECTIONS), TaskTracker::new());
+    let (mut connections, tracker) = (ConnectionLimiter::new(MAX_CONNECTIONS), TaskTracker::new());
     while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
         match accepted {
             Ok((stream, peer)) => {
                 let task = connection(stream, tls.clone(), dashboard.clone(), shutdown.clone()).map(move |result| {
                     result.unwrap_or_else(|error| tracing::debug!(%peer, %error, "connection failed"))
                 });
-                connections.seat(peer.ip(), tracker.track_future(task));
+                connections.spawn(peer.ip(), tracker.track_future(task));
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection");

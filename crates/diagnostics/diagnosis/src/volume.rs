@@ -277,7 +277,7 @@ fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
     }
     let selector = api::selector::Selector::from_value(claim.at("/spec/selector")).ok()?;
     let is_excluded = !selector.is_nothing() && !volume.is_selected_by(&selector);
-    let reason = api::volumes::misfit(&typed_volume, &typed_claim);
+    let reason = api::volumes::mismatch(&typed_volume, &typed_claim);
     reason.or(is_excluded.then_some("labels do not match the selector")).map(str::to_owned)
 }
 

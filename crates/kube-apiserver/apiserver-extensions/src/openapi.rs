@@ -65,7 +65,7 @@ fn joined(pieces: Arc<[Bytes]>, end: &'static [u8]) -> Payload {
 mod tests {
     use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
     use schema::Schemas;
-    use schema::openapi::{self, Foreign};
+    use schema::openapi::{self, AggregatedSpec};
     use serde_json::json;
 
     use super::*;
@@ -104,14 +104,20 @@ mod tests {
             "paths": {"/apis/m.io/v1/": {"x-uses": references}},
             "definitions": serde_json::Value::from_iter(taken.map(|name| (name, json!({"type": "string"})))),
         });
-        let others = vec![Arc::new(Foreign::of(&theirs, "m.io", "v1").expect("it is whole"))];
+        let others = vec![Arc::new(AggregatedSpec::of(&theirs, "m.io", "v1").expect("it is whole"))];
         let (v2, schemas) = (catalog.documents.openapi_v2(others.clone()), Schemas::builtin());
-        assert!(v2.pieces(&catalog.table, false).pieces.concat() == openapi::v2(schemas, &whole, &others));
-        assert!(v2.pieces(&catalog.table, true).pieces.concat() == openapi::v2_protobuf(schemas, &whole, &others));
+        assert!(
+            v2.pieces(&catalog.table, false).pieces.concat()
+                == openapi::Release("v1.36.0").v2(schemas, &whole, &others)
+        );
+        assert!(
+            v2.pieces(&catalog.table, true).pieces.concat()
+                == openapi::Release("v1.36.0").v2_protobuf(schemas, &whole, &others)
+        );
         let (_, v3) = catalog.documents.packed_v3(&catalog);
         for (group, _) in names {
             let served = v3[&format!("apis/{group}/v1")].json();
-            let (served, expected) = (&served[..], &openapi::v3(schemas, &whole, group, "v1")[..]);
+            let (served, expected) = (&served[..], &openapi::Release("v1.36.0").v3(schemas, &whole, group, "v1")[..]);
             let parse = |json| serde_json::from_slice::<serde_json::Value>(json).expect("JSON");
             assert!(served.len() == expected.len() && parse(served) == parse(expected), "{group}");
         }

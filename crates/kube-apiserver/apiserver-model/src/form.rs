@@ -1,4 +1,4 @@
-//! What a body is read as: a kind, and the model by which its objects are decoded, merged and owned.
+//! The schema with which a request body is decoded and merged, and by which field ownership is tracked.
 
 use api::table::Resource;
 use schema::{Custom, DecodeError, FieldValidation, Gvk, Node, Schemas};
@@ -14,7 +14,7 @@ pub struct Form<'a> {
 enum Model<'a> {
     Typed(&'a Node),
     Custom(&'a Custom),
-    /// Nothing is known of it.
+    /// There is no schema.
     Free,
 }
 
@@ -32,7 +32,7 @@ impl<'a> Form<'a> {
         Gvk::new(&self.row.group, &self.row.version, &self.row.kind)
     }
 
-    /// The model by which fields have owners.
+    /// Returns the schema by which field ownership is tracked.
     pub fn node(self) -> Option<&'a Node> {
         match self.model {
             Model::Typed(node) => Some(node),
@@ -41,7 +41,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// The same, where merging by strategy is known.
+    /// Like [`Self::node`], but only for kinds that support strategic merge patches.
     pub fn typed(self) -> Option<&'a Node> {
         match self.model {
             Model::Typed(node) => Some(node),
@@ -49,7 +49,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// An object that a client sent, and what to warn it of.
+    /// Decodes an object that a client sent. Also returns warnings for the client.
     pub fn decode_json(self, bytes: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), DecodeError> {
         match self.model {
             Model::Typed(node) => schema::decode_json(bytes, &self.gvk(), node, validation),
@@ -57,13 +57,13 @@ impl<'a> Form<'a> {
             Model::Free => {
                 let unrecognized = |e: serde_json::Error| schema::unrecognized(bytes, &self.gvk(), e.to_string());
                 let mut object = serde_json::from_slice(bytes).map_err(unrecognized)?;
-                api::meta::set_type(&mut object, self.row);
+                self.row.set_type(&mut object);
                 Ok((object, Vec::new()))
             }
         }
     }
 
-    /// The same of an object in hand, such as the result of a patch.
+    /// Like [`Self::decode_json`], for a parsed object such as the result of a patch.
     pub fn decode_value(self, value: &Value, validation: FieldValidation) -> Result<(Value, Vec<String>), DecodeError> {
         match self.model {
             Model::Typed(node) => schema::decode_value(value, &self.gvk(), node, validation),
@@ -72,7 +72,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// The same of the result of an apply.
+    /// Like [`Self::decode_value`], for the result of a server-side apply.
     pub fn decode_applied(self, value: &Value) -> Result<Value, DecodeError> {
         match self.model {
             Model::Custom(custom) => custom.decode_applied(value),

@@ -1,17 +1,22 @@
-//! `matchConditions`: expressions that must all hold for anybody to be asked.
+//! `matchConditions`: CEL expressions that must all be true for a webhook to be called.
 
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
 use schema::Schemas;
-use schema::cel::{Expression, Misfit, Models, Scope, Variables, Wanted};
+use schema::cel::{CheckError, Expression, Models, ResultType, Scope, Variables};
 
 pub fn compile(list: &Option<Vec<MatchCondition>>, scope: Scope) -> Result<Vec<Expression>, String> {
     let made = list.iter().flatten().map(|condition| Expression::compile(&condition.expression, scope));
     made.collect::<Result<_, _>>().map_err(|e| e.to_string())
 }
 
-/// An expression of a configuration file, which has one name. With the definition of what that names, a misspelt field is refused
-/// here; else it would fail each request.
-pub fn about(name: &'static str, definition: Option<&str>, text: &str, wanted: Wanted) -> Result<Expression, Misfit> {
+/// Compiles an expression from a configuration file, with the single variable `name`. If the variable's OpenAPI
+/// `definition` is given, a misspelt field is rejected here instead of failing every request.
+pub fn about(
+    name: &'static str,
+    definition: Option<&str>,
+    text: &str,
+    wanted: ResultType,
+) -> Result<Expression, CheckError> {
     let (mut models, scope) = (Models::default(), Scope { only: Some(name), ..Scope::default() });
     if let Some(definition) = definition {
         models.name(name, Schemas::builtin().definition(definition).expect("it is built in").node());
@@ -20,7 +25,7 @@ pub fn about(name: &'static str, definition: Option<&str>, text: &str, wanted: W
     Ok(Expression::compile(text, scope)?)
 }
 
-/// One that does not hold settles it, whatever the others come to.
+/// Returns whether all conditions are true. One false condition decides the result, even if others fail.
 pub fn hold(conditions: &[Expression], variables: &Variables) -> Result<bool, String> {
     let (mut hold, mut errors) = (true, Vec::new());
     for condition in conditions {

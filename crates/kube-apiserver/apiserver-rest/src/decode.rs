@@ -33,7 +33,7 @@ pub(crate) fn audit_defaults(request: &Request, kind: &Kind, object: &Value) {
         }
         let mut object = object.clone();
         if kind.strategy.default(&mut object).is_ok() {
-            meta::set_type(&mut object, &kind.row);
+            kind.row.set_type(&mut object);
             trail.decoded(&object);
         }
     });
@@ -81,7 +81,7 @@ fn from_protobuf(form: Form<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
     schema::check_claim(unknown.api_version, unknown.kind, &form.gvk())?;
     let node = form.typed().ok_or_else(|| unrecognized(row, bytes, "protobuf is not supported for this kind"))?;
     let mut object = Value::Object(protobuf::decode(unknown.raw, node).map_err(undecodable)?);
-    meta::set_type(&mut object, row);
+    row.set_type(&mut object);
     Ok(object)
 }
 

@@ -17,7 +17,7 @@ use apiserver_model::egress::Network;
 use apiserver_model::webhook::Clients;
 use apiserver_request::flow_control::{Flow, SeatLimits};
 use apiserver_rest::bootstrap::control_plane;
-use apiserver_rest::proxy::{AnyCertificate, Backend};
+use apiserver_rest::proxy::Backend;
 use apiserver_rest::write::allocation::{ServiceAllocator, cluster_ips};
 use apiserver_storage::cache::Caches;
 use apiserver_storage::keyed_mutex::KeyedMutex;
@@ -25,8 +25,8 @@ use apiserver_storage::store::{self, Store};
 use arc_swap::ArcSwap;
 use daemon::CancellationToken;
 use daemon::health::Health;
+use daemon::tls::trust::ClientTrust;
 use daemon::tls::{self, ReloadingCert};
-use daemon::trust::ClientTrust;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
@@ -242,7 +242,7 @@ async fn first_panic(tasks: &mut JoinSet<()>) -> Option<tokio::task::JoinError> 
 fn backend(config: &Config) -> Result<Backend, tls::Error> {
     let identity = config.kubelet_identity.as_ref().map(|(cert, key)| ReloadingCert::load(cert, key)).transpose()?;
     let kubelet = tls::client_config(&config.kubelet_ca, identity)?;
-    let verifier = Arc::new(AnyCertificate(tls::provider()));
+    let verifier = Arc::new(daemon::skip_verify::SkipVerify);
     let unverified = rustls::ClientConfig::builder_with_provider(tls::provider())
         .with_safe_default_protocol_versions()?
         .dangerous()

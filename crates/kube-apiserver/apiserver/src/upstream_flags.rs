@@ -57,5 +57,5 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 ];
 
 pub fn args() -> Vec<Arg> {
-    [daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat()
+    [daemon::flags::ignored(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat()
 }

@@ -11,7 +11,7 @@ use apiserver_model::egress::{Dialer, Network};
 use apiserver_storage::cache::Caches;
 use apiserver_storage::store::Store;
 use daemon::metrics::Metrics;
-use daemon::trust::ClientTrust;
+use daemon::tls::trust::ClientTrust;
 
 use crate::config::Config;
 use crate::etcd_overrides::SeparateStores;

@@ -73,7 +73,7 @@ fn feature_gates(text: &str) -> Result<Gates, String> {
 /// Runs the built-in Kubernetes controllers, which move the cluster's current state towards the desired state
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::build_info::version(), args_override_self = true)]
-#[command(args = daemon::flags::settled(&[SETTLED, client::secure_port::SETTLED].concat()))]
+#[command(args = daemon::flags::ignored(&[SETTLED, client::secure_port::IGNORED].concat()))]
 #[command(args = daemon::flags::refused(&[REFUSED, client::secure_port::REFUSED].concat()))]
 #[command(args = daemon::flags::common())]
 pub struct Args {

@@ -33,7 +33,7 @@ mod work;
 use std::sync::Arc;
 
 use clap::CommandFactory as _;
-use client::connect::{connect_accounts_at, connect_at};
+use client::connect::connect_at;
 use client::leader::{self, Election};
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -81,7 +81,7 @@ async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result
     let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
     let flags = Arc::new(flags.or_trusting(&trusted));
     let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
-    let as_accounts = || connect_accounts_at(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());
+    let as_accounts = || client::Accounts::connect(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
     daemon::z_pages::register(&health, NAME, Args::command);

@@ -16,7 +16,7 @@ pub struct Ownership {
 }
 
 fn reduced<'de, D: Deserializer<'de>>(metadata: D) -> Result<ObjectMeta, D::Error> {
-    client::sparing::decode(metadata, |_| &["annotations", "labels", "managedFields"])
+    client::skip_fields::decode(metadata, |_| &["annotations", "labels", "managedFields"])
 }
 
 impl Resource for Ownership {

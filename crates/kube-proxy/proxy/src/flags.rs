@@ -31,7 +31,7 @@ pub(crate) const REFUSED: &[(&str, &[&str], &str)] = &[
 /// The Kubernetes network proxy: maintains the iptables or nftables rules for Services on this node
 #[derive(Debug, clap::Parser)]
 #[command(name = "kube-proxy", version = daemon::build_info::version(), args_override_self = true)]
-#[command(args = [daemon::flags::settled(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat())]
+#[command(args = [daemon::flags::ignored(IGNORED), daemon::flags::refused(REFUSED), daemon::flags::common()].concat())]
 pub struct Flags {
     /// Path to a KubeProxyConfiguration file. Flags override its values
     #[arg(long)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use daemon::places::Places;
+use daemon::connection_limit::ConnectionLimiter;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::server::conn::http1;
@@ -44,7 +44,7 @@ pub(crate) async fn serve_on(
     handler: Handler,
     token: CancellationToken,
 ) {
-    let mut places = Places::new(MAX_CONNECTIONS);
+    let mut limiter = ConnectionLimiter::new(MAX_CONNECTIONS);
     loop {
         let accepted = tokio::select! {
             () = token.cancelled() => return,
@@ -56,7 +56,7 @@ pub(crate) async fn serve_on(
             continue;
         };
         if stream.local_addr().is_ok_and(|local| is_served(local.ip().to_canonical())) {
-            places.seat(peer.ip(), connection(stream, handler.clone()));
+            limiter.spawn(peer.ip(), connection(stream, handler.clone()));
         }
     }
 }

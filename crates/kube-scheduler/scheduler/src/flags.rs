@@ -23,8 +23,8 @@ fn feature_gates(text: &str) -> Result<Gates, String> {
 /// The Kubernetes scheduler: assigns pods to nodes
 #[derive(Debug, Parser)]
 #[command(name = "kube-scheduler", version = daemon::build_info::version(), args_override_self = true)]
-#[command(args = daemon::flags::settled(&[("leader-elect-resource-lock", &["leases"])]))]
-#[command(args = daemon::flags::settled(client::secure_port::SETTLED))]
+#[command(args = daemon::flags::ignored(&[("leader-elect-resource-lock", &["leases"])]))]
+#[command(args = daemon::flags::ignored(client::secure_port::IGNORED))]
 #[command(args = daemon::flags::refused(&[("write-config-to", &[], "the configuration cannot be exported")]))]
 #[command(args = daemon::flags::refused(client::secure_port::REFUSED))]
 #[command(args = daemon::flags::common())]

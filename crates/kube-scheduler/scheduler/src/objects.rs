@@ -43,7 +43,7 @@ pub struct Watched<T> {
 
 impl<'de, T: Reduced> Deserialize<'de> for Watched<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, object) = T::reduce(client::sparing::decode(deserializer, unread)?);
+        let (metadata, object) = T::reduce(client::skip_fields::decode(deserializer, unread)?);
         let metadata = ObjectMeta {
             name: metadata.name,
             namespace: metadata.namespace,

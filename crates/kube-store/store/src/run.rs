@@ -1,10 +1,10 @@
-//! From a checked configuration to a serving store, and back down.
+//! Starts the store, serves requests, and shuts down.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use daemon::health::Reserved;
+use daemon::health::BoundSocket;
 use daemon::tls::{ClientAuth, ReloadingCert};
 use daemon::tls_policy::Policy;
 use daemon::{CancellationToken, health};
@@ -28,7 +28,7 @@ use crate::service::{self, Context};
 use crate::shared::Shared;
 use crate::{compactor, corrupt_check, data_dir, disk_reserve, disk_watch, incarnations, leader_watch, lessor, side};
 
-/// At the end nothing that peers ask takes long, but to one of them who does not answer.
+/// The drain timeout of the peer port. At shutdown, peer requests are short unless a peer is unresponsive.
 const PEERS_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Runs until `stop` is cancelled or the node fails.
@@ -37,7 +37,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let peer_tls = tls(config.peer_tls.as_ref(), &config.tls_policy, &["h2"])?;
     let connector = Connector::new(peer_client_tls(config.peer_tls.as_ref(), &config.tls_policy)?, &config);
     let locks = data_dir::lock(&config)?;
-    // Who cannot have its addresses begins nothing under them.
+    // Bind the ports first, so that a member that cannot use its addresses creates no data for them.
     let clients = reserve(&config.clients)?;
     let peer_port = reserve(&config.peers)?;
     let side = reserve(&config.metrics)?;
@@ -100,14 +100,14 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
         room: Arc::default(),
         pages: health,
     };
-    // Open before this member asks anything of the cluster: a quorum may need its answers.
+    // Serve peers before this member sends any request to the cluster, because a quorum may need its responses.
     let talking = CancellationToken::new();
     let routes = service::peer_routes(hello, &context, peer_inputs, talking.clone());
     let bounds = (PEER_CONNECTIONS, Tuning { patience: PEERS_PATIENCE, ..Tuning::default() });
     let peer_server = peer_runtime.spawn(server::serve(peer_port, routes, Traffic::default(), bounds, talking.clone()));
     let served = serve(&config, &context, clients, &stop, &failed).await;
     drain.cancel();
-    // Its peers may still need one that was removed; the node knows for how long.
+    // Peers may still need a removed member. The Raft node ends when they no longer do.
     if context.shared.status.is_removed() {
         tokio::select! { () = failed.cancelled() => {}, () = stop.cancelled() => {} }
     }
@@ -117,11 +117,11 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     closing.close();
     served?;
     anyhow::ensure!(!context.shared.status.failed(), "the Raft node failed; see the earlier errors in the log");
-    // One that was removed has said so, and is done: whoever starts daemons again when they fail has nothing to do.
+    // A removed member has logged its removal, and exits successfully so that a supervisor does not restart it.
     Ok(())
 }
 
-/// The others would look for this member where it does not listen.
+/// Warns if the advertised peer URLs differ from those in the member list, which are the ones that peers use.
 fn say_if_known_elsewhere(config: &Config, shared: &Shared) {
     let state = shared.state.read();
     let Some(member) = state.members.get(&shared.member_id) else { return };
@@ -142,7 +142,7 @@ fn say_if_known_elsewhere(config: &Config, shared: &Shared) {
     }
 }
 
-/// The cluster to join; none if one is to be founded.
+/// Returns the members of the cluster to join, or `None` if a new cluster is to be bootstrapped.
 async fn find_cluster(config: &Config, connector: &Connector) -> Result<Option<MembersResponse>> {
     let joiner =
         Joiner { name: &config.name, own_urls: &config.advertise_peer_urls, initial_cluster: &config.initial_cluster };
@@ -194,21 +194,21 @@ async fn serve(
         () = removed.cancelled() => {}
         () = failed.cancelled() => {}
     }
-    // A node that has failed is gone already.
+    // This fails only if the node has already stopped.
     let _ = context.node.drain();
     ending.cancel();
     serving.await
 }
 
-/// Ends leases that have run out, through the log. What ran out while another led did not: it knows of renewals that
-/// this member does not, so a term's leases are ended in this term only.
+/// Revokes expired leases through the log. A revocation is proposed only in the term in which the lease expired,
+/// because another leader may have renewed the lease.
 async fn expire(shared: Arc<Shared>, node: Handle) {
     loop {
         shared.lessor.expired().await;
-        // Read first: should another term begin, what it has found to have run out is refused, and found again.
+        // Read the term before the leases. If a new term begins in between, the proposals are rejected and retried.
         let term = shared.status.term();
         let ids = shared.lessor.expired().await;
-        // Together: they share syncs of the log.
+        // Propose concurrently, so that the revocations share WAL syncs.
         let revoked = join_all(ids.into_iter().map(|id| end_lease(&shared, &node, term, id))).await;
         if let Some(error) = revoked.into_iter().find_map(Result::err) {
             tracing::warn!(%error, "failed to revoke an expired lease; retrying");
@@ -246,7 +246,7 @@ fn tls(tls: Option<&Tls>, policy: &Policy, alpn: &[&str]) -> Result<Option<Arc<S
     Ok(Some(Arc::new(server)))
 }
 
-/// A member shows the same certificate whether it calls or is called.
+/// A member uses the same certificate as a client and as a server.
 fn peer_client_tls(tls: Option<&Tls>, policy: &Policy) -> Result<Option<Arc<ClientConfig>>> {
     let Some(tls) = tls else {
         return Ok(None);
@@ -258,13 +258,13 @@ fn peer_client_tls(tls: Option<&Tls>, policy: &Policy) -> Result<Option<Arc<Clie
     Ok(Some(Arc::new(client)))
 }
 
-/// `only` is the name that certificates must have.
-fn reserve(endpoints: &[Endpoint]) -> Result<Vec<(Endpoint, Reserved)>> {
-    endpoints.iter().map(|endpoint| Ok((*endpoint, Reserved::new(endpoint.address)?))).collect()
+/// Binds the addresses without listening on them yet.
+fn reserve(endpoints: &[Endpoint]) -> Result<Vec<(Endpoint, BoundSocket)>> {
+    endpoints.iter().map(|endpoint| Ok((*endpoint, BoundSocket::new(endpoint.address)?))).collect()
 }
 
 fn listen(
-    reserved: Vec<(Endpoint, Reserved)>,
+    reserved: Vec<(Endpoint, BoundSocket)>,
     tls: Option<&Arc<ServerConfig>>,
     names: &Names,
 ) -> Result<Vec<Listener>> {

@@ -80,7 +80,7 @@ const REFUSED_FLAGS: &[(&str, &[&str], &str)] = &[
 ];
 
 pub fn flags() -> Vec<clap::Arg> {
-    [daemon::flags::settled(IGNORED_FLAGS), daemon::flags::refused(REFUSED_FLAGS), daemon::flags::common()].concat()
+    [daemon::flags::ignored(IGNORED_FLAGS), daemon::flags::refused(REFUSED_FLAGS), daemon::flags::common()].concat()
 }
 
 /// Periods of polls, limits of rates, profiles, and the cgroups of daemons, which are systemd's business.

@@ -38,7 +38,8 @@ impl Consumers {
     pub async fn find(settings: &Settings, cri: &cri::Client, signal: Signal) -> Self {
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let is_disk = matches!(signal.resource(), "ephemeral-storage" | "inodes");
-        let reported = if is_disk { cri.filesystems().await.unwrap_or_default() } else { Default::default() };
+        let reported =
+            if is_disk { cri.image_fs_info(Default::default()).await.unwrap_or_default() } else { Default::default() };
         let [images, layers] = reported.primary().map(|usage| device(usage?.fs_id.as_ref()?.mountpoint.as_ref()));
         Self::on_devices(signal, device(&settings.root_dir), layers, images)
     }

@@ -1,10 +1,11 @@
-//! Wakes pod workers: on the runtime's events at once, and by a slow relist for what they missed; without events, by a quick one.
+//! The pod lifecycle event generator (PLEG). It wakes pod workers on runtime events, and relists periodically to catch
+//! missed ones. Without an event stream it relists more often.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cri::events::{self, Event, Source};
+use cri::events::{Event, Source};
 use cri::v1::{
     ContainerState, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxState,
     PodSandboxStatusRequest,
@@ -31,7 +32,7 @@ dependencies! {
 
 const RELIST: Duration = Duration::from_secs(30);
 const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
-/// Longer than a runtime that hangs can hold up one relist.
+/// The time without a relist after which the health check fails. A hung runtime delays one relist for less than that.
 const STALLED: Duration = Duration::from_secs(300);
 const REFUSAL: Duration = Duration::from_millis(500);
 const RECONNECT: Duration = Duration::from_secs(1);
@@ -56,7 +57,7 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token
     }
 }
 
-/// By upstream's name for it.
+/// Registers the liveness check of the relist loop, under upstream's name `syncloop`.
 fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
     health.live("syncloop", move || {
         let since = last.borrow().elapsed();
@@ -68,7 +69,8 @@ fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
     });
 }
 
-/// `streams` counts those that are open. A runtime answers with its first event only, but refuses at once: silence is consent.
+/// Keeps one event stream subscribed. `streams` counts the open ones. A runtime responds only with its first event but
+/// refuses immediately, so a subscription counts as open if it has not failed within [`REFUSAL`].
 async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source, streams: &watch::Sender<u8>) {
     loop {
         let mut listening = std::pin::pin!(listen(deps, pods, source));
@@ -76,7 +78,7 @@ async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Sourc
             Ok(pause) => pause,
             Err(_) => {
                 streams.send_modify(|open| *open += 1);
-                // Whatever happened before the subscription is found by looking.
+                // Workers resync to catch events from before the subscription.
                 pods.wake_all();
                 let pause = listening.await;
                 streams.send_modify(|open| *open -= 1);
@@ -87,15 +89,16 @@ async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Sourc
         };
         tokio::time::sleep(pause).await;
         if pause == RELIST {
-            // It has no such events, and logs an error whenever it is asked. While its other stream lasts, it is the same runtime.
+            // The runtime lacks this stream, and logs an error on every attempt. It has not been replaced as long as
+            // its other stream stays open.
             streams.subscribe().wait_for(|open| *open == 0).await.map(drop).unwrap_or_default();
         }
     }
 }
 
-/// Until the stream ends; returns when it is worth asking again.
+/// Handles events until the stream ends. Returns the delay before the next subscription.
 async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> Duration {
-    let mut stream = match events::subscribe(deps.cri(), source).await {
+    let mut stream = match cri::subscription::subscribe(deps.cri(), source).await {
         Ok(stream) => stream,
         Err(error) => {
             tracing::debug!(%error, ?source, "failed to subscribe to container runtime events");
@@ -103,7 +106,7 @@ async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> D
         }
     };
     tracing::info!(?source, "subscribed to container runtime events");
-    // A runtime whose events are switched off ends CRI's stream without a word.
+    // A runtime with events disabled closes the CRI stream without sending any.
     let mut has_spoken = source == Source::Containerd;
     while let Some(event) = stream.next().await {
         has_spoken = true;
@@ -134,7 +137,7 @@ async fn settle(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
             Some((uid, true)) => return pods.wake(&uid),
             Some((uid, false)) if matches!(event, Event::OutOfMemory { .. }) => return pods.wake(&uid),
             Some(_) => tokio::time::sleep(pause).await,
-            // Somebody has removed it.
+            // The container was removed.
             None => {
                 return pods.all().iter().filter(|entry| entry.view().runtime.has(id)).for_each(|entry| entry.wake());
             }
@@ -158,7 +161,8 @@ fn log_oom_kill(deps: &dyn PlegDeps, pods: &Pods, id: &str) {
     }
 }
 
-/// The pod's uid and whether CRI reports the container or sandbox as ended. One that is quick ends while it counts as created.
+/// Returns the pod's UID, and whether CRI reports the container or sandbox as exited. A short-lived container can exit
+/// while CRI still reports it as created.
 async fn ended(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
     let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
     if let Ok(answer) = cri.container_status(request).await {
@@ -208,7 +212,7 @@ async fn unstage(deps: &dyn PlegDeps) {
     }
 }
 
-/// Apart from the relist, for it waits for drivers.
+/// Runs housekeeping. It is separate from the relist, because it waits for drivers.
 async fn sweep(deps: &dyn PlegDeps, pods: &Pods) {
     pods.sources_become_ready().await;
     loop {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use daemon::trust::Shown;
+use daemon::tls::trust::PeerCertificates;
 use http::{HeaderMap, Method, Response, StatusCode, header};
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
@@ -62,10 +62,10 @@ pub enum ClientCertificate {
 
 impl ClientCertificate {
     /// As of now: a connection may outlive its certificate.
-    pub fn of(shown: Option<&Shown>) -> ClientCertificate {
+    pub fn of(shown: Option<&PeerCertificates>) -> ClientCertificate {
         let named = shown.and_then(|shown| Some((shown, Identity::of(shown.certificate()?)?)));
         match named {
-            Some((shown, identity)) if shown.is_believed() => ClientCertificate::User(identity),
+            Some((shown, identity)) if shown.is_trusted() => ClientCertificate::User(identity),
             Some(_) => ClientCertificate::Refused,
             None => ClientCertificate::Nobody,
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::CommandFactory as _;
 use daemon::CancellationToken;
+use daemon::connection_limit::ConnectionLimiter;
 use daemon::health::Health;
 use daemon::idle::IdleTimer;
-use daemon::places::Places;
-use daemon::trust::{ClientTrust, Shown};
+use daemon::tls::trust::{ClientTrust, PeerCertificates};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -66,7 +66,7 @@ impl Server {
     pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
-        let mut strangers = Places::new(MAX_STRANGERS);
+        let mut strangers = ConnectionLimiter::new(MAX_STRANGERS);
         loop {
             let accepted =
                 tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
@@ -78,7 +78,7 @@ impl Server {
             let known = CancellationToken::new();
             let mut served =
                 Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), known.clone()));
-            strangers.seat(peer.ip(), async move {
+            strangers.spawn(peer.ip(), async move {
                 if known.run_until_cancelled(&mut served).await.is_none() {
                     tokio::spawn(served);
                 }
@@ -98,8 +98,8 @@ impl Server {
         let trusted = known.child_token();
         let stream = self.preauth.limit(stream, trusted.clone());
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
-        let shown = clients.map(|trust| Arc::new(Shown::new(trust, stream.get_ref().1.peer_certificates())));
-        if shown.as_ref().is_some_and(|shown| shown.certificate().is_some() && shown.is_believed()) {
+        let shown = clients.map(|trust| Arc::new(PeerCertificates::new(trust, stream.get_ref().1.peer_certificates())));
+        if shown.as_ref().is_some_and(|shown| shown.certificate().is_some() && shown.is_trusted()) {
             trusted.cancel();
         }
         let service = service_fn(move |request| {
@@ -121,7 +121,7 @@ impl Server {
     async fn handle(
         &self,
         request: Request<Incoming>,
-        shown: Option<&Shown>,
+        shown: Option<&PeerCertificates>,
         known: &CancellationToken,
     ) -> Response<Body> {
         if let Some(refusal) = daemon::framing::refusal(&request) {

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use daemon::tls::trust::ClientTrust;
 use daemon::tls::{ClientAuth, ReloadingCert, server_config_under};
-use daemon::trust::ClientTrust;
 use jiff::Timestamp;
 use kubelet_config::settings::Settings;
 use kubelet_node::certificates::{Role, replace};

@@ -1,26 +1,26 @@
-//! Kinds that are served in more than one version: an object is kept in one of them, and made into the others when it is
-//! asked for.
+//! Converts built-in kinds that are served in several versions. Objects are stored in one version, and converted on
+//! request.
 
 pub mod autoscaling;
 pub mod events;
 
 use serde_json::Value;
 
-/// How a kind that is not kept itself follows from the one that is.
+/// The conversion between a served version and the storage version.
 #[derive(Clone, Copy, Debug)]
 pub struct Conversion {
-    /// Group, version and plural of the kind that is kept.
-    pub kept: (&'static str, &'static str, &'static str),
-    pub from_kept: fn(Value) -> Value,
-    pub to_kept: fn(Value) -> Value,
+    /// The group, version and plural of the storage version.
+    pub storage: (&'static str, &'static str, &'static str),
+    pub from_storage: fn(Value) -> Value,
+    pub to_storage: fn(Value) -> Value,
 }
 
 /// Converts a resource between `resource.k8s.io/v1beta2` and v1, which differ only in `apiVersion`.
 pub(crate) fn beta_devices(plural: &'static str) -> Conversion {
     Conversion {
-        kept: ("resource.k8s.io", "v1", plural),
-        from_kept: |object| renamed(object, "resource.k8s.io/v1beta2", std::iter::empty()),
-        to_kept: |object| renamed(object, "resource.k8s.io/v1", std::iter::empty()),
+        storage: ("resource.k8s.io", "v1", plural),
+        from_storage: |object| renamed(object, "resource.k8s.io/v1beta2", std::iter::empty()),
+        to_storage: |object| renamed(object, "resource.k8s.io/v1", std::iter::empty()),
     }
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn promoted(group: &'static str, plural: &'static str) -> Conversion 
         let version = if object["kind"] == "DeviceTaintRule" { "v1beta2" } else { "v1beta1" };
         with_version(object, version)
     }
-    Conversion { kept: (group, "v1", plural), from_kept: beta, to_kept: |object| with_version(object, "v1") }
+    Conversion { storage: (group, "v1", plural), from_storage: beta, to_storage: |object| with_version(object, "v1") }
 }
 
 fn with_version(object: Value, version: &str) -> Value {
@@ -39,10 +39,10 @@ fn with_version(object: Value, version: &str) -> Value {
     renamed(object, &api_version, std::iter::empty())
 }
 
-/// Fields of the object itself that have another name in the other version.
+/// Pairs of top-level field names that differ between two versions.
 pub type Renames = &'static [(&'static str, &'static str)];
 
-/// With other names, and in another group and version.
+/// Renames top-level fields and sets `apiVersion`.
 fn renamed(mut object: Value, api_version: &str, names: impl Iterator<Item = (&'static str, &'static str)>) -> Value {
     let Some(members) = object.as_object_mut() else { return object };
     let taken: Vec<(&str, Value)> = names.filter_map(|(from, to)| Some((to, members.remove(from)?))).collect();

@@ -1,4 +1,4 @@
-//! Claims for devices (KEP-4381), as far as the scheduler and the controllers must read them alike.
+//! ResourceClaim helpers (KEP-4381) that the scheduler and the controllers share.
 
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
 use k8s_openapi::api::resource::v1::{
@@ -6,25 +6,25 @@ use k8s_openapi::api::resource::v1::{
     ResourceClaimConsumerReference,
 };
 
-/// The scheduler's, on a claim that it allocates: the controller takes the devices back before the claim goes.
+/// The scheduler adds this to a ResourceClaim that it allocates, so that the controller deallocates it before deletion.
 pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
-/// On a claim that was made from a template: the entry of its pod's `resourceClaims`.
+/// On a ResourceClaim created from a template, this annotation names the entry in the pod's `resourceClaims`.
 pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
-/// Of one claim.
+/// The limit of `reservedFor` entries in one ResourceClaim.
 pub const MAX_CONSUMERS: usize = 256;
-/// Of one claim.
+/// The limit of devices allocated to one ResourceClaim.
 pub const MAX_DEVICES: usize = 32;
 
-/// Which claim an entry of a pod's `resourceClaims` stands for.
+/// The ResourceClaim that an entry of a pod's `resourceClaims` refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Named<'a> {
-    /// One that anybody in the namespace may use.
+    /// An existing ResourceClaim, which any pod in the namespace may use.
     Shared(&'a str),
-    /// One that was made for this pod, and is owned by it.
+    /// A ResourceClaim that was created for this pod, and is owned by it.
     Own(&'a str),
-    /// It is still to be made from its template.
+    /// The ResourceClaim has not been created from its template yet.
     NotYet,
-    /// The pod's status says that it does without.
+    /// The pod's status says that no ResourceClaim is needed.
     Unneeded,
 }
 
@@ -41,7 +41,7 @@ pub fn entries(pod: &Pod) -> impl Iterator<Item = (&PodResourceClaim, Named<'_>)
     })
 }
 
-/// The names of the claims that a pod has so far.
+/// Returns the names of the ResourceClaims that a pod has so far.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = &str> {
     let named = entries(pod).filter_map(|(_, named)| match named {
         Named::Shared(name) | Named::Own(name) => Some(name),

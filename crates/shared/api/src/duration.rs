@@ -2,8 +2,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-/// A duration in the two units that matter at its size. Up to two seconds of skew between clocks count as nothing;
-/// more is `<invalid>`.
+/// Formats a duration in at most two units. A negative duration of up to two seconds is clock skew and counts as zero;
+/// a larger one is `<invalid>`.
 pub fn human(duration: SignedDuration) -> String {
     let seconds = duration.as_secs();
     let (minutes, hours) = (seconds / 60, seconds / 3600);

@@ -1,5 +1,5 @@
-//! Extended resources that a DeviceClass serves (KEP-5004): a pod asks for `example.com/gpu: 2`, and on a node where no device
-//! plugin offers that, the scheduler makes a claim for it.
+//! Extended resources backed by a DeviceClass (KEP-5004). If a pod requests `example.com/gpu: 2` on a node where no
+//! device plugin offers it, the scheduler creates a ResourceClaim.
 
 use std::cmp::Reverse;
 
@@ -8,14 +8,15 @@ use k8s_openapi::api::resource::v1::DeviceClass;
 
 use crate::names;
 
-/// On such a claim, with the value `true`.
+/// Marks such a ResourceClaim, with the value `true`.
 pub const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
-/// Before the name of a class: the resource that it serves without saying so.
+/// This prefix and the name of a DeviceClass form the resource name that every class serves implicitly.
 pub const IMPLICIT: &str = "deviceclass.resource.kubernetes.io/";
-/// Of a pod's name in that of its claim.
+/// The maximum length of the pod's name within the name of its ResourceClaim.
 const MAX_PREFIX: usize = 200;
 
-/// The name of the class that serves a resource. Of several that say so it is the youngest, and then the first by name.
+/// Returns the name of the DeviceClass that serves a resource. If several do, the newest wins, and then the first by
+/// name.
 pub fn class_of<'a>(resource: &str, classes: impl Iterator<Item = &'a DeviceClass>) -> Option<&'a str> {
     let serves = |class: &&DeviceClass| match resource.strip_prefix(IMPLICIT) {
         Some(name) => class.metadata.name.as_deref() == Some(name),
@@ -27,14 +28,15 @@ pub fn class_of<'a>(resource: &str, classes: impl Iterator<Item = &'a DeviceClas
     classes.filter(serves).max_by_key(rank)?.metadata.name.as_deref()
 }
 
-/// It looks generated, but a pod has only the one: no scheduler can make a second.
+/// Returns the name of the pod's ResourceClaim. The suffix derives from the UID, so no scheduler can create a second
+/// one.
 pub fn claim_name(pod: &str, uid: &str) -> String {
     let seed = uid.bytes().fold(0u64, |seed, byte| seed.wrapping_mul(131).wrapping_add(byte.into()));
     let prefix = pod.get(..MAX_PREFIX).unwrap_or(pod).trim_end_matches('.');
     format!("{prefix}-extended-resources-{}", names::random_suffix(5, seed))
 }
 
-/// Which claim it is, and which of its requests each container gets. The scheduler says so before it binds.
+/// Returns the pod's ResourceClaim and each container's requests in it. The scheduler sets this status before binding.
 pub fn status(pod: &Pod) -> Option<&PodExtendedResourceClaimStatus> {
     pod.status.as_ref()?.extended_resource_claim_status.as_ref()
 }

@@ -1,5 +1,5 @@
-//! Field paths and validation errors, worded as upstream's `field.Error` words them, since clients and people
-//! match on the text.
+//! Field paths and validation errors. The messages equal those of upstream's `field.Error`, because clients match on
+//! them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,12 +7,12 @@ use std::fmt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
 
-/// Every error repeats its path and may repeat a value, so that a small request could have a huge answer. No valid key of a
-/// built-in kind is this long.
+/// Every error repeats its path and may repeat a value, so a small request could cause a huge response. No valid key of
+/// a built-in kind is this long.
 const MAX_TEXT: usize = 512;
-/// Errors after so many are shortened.
+/// Errors beyond this count are shortened.
 const WHOLE_ERRORS: usize = 16;
-/// And after so many, dropped.
+/// Errors beyond this count are dropped.
 const MAX_ERRORS: usize = 1000;
 
 pub fn shortened(text: &str) -> &str {
@@ -106,7 +106,7 @@ impl Kind {
     }
 }
 
-/// One finding about one field.
+/// A validation error about one field.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Error {
     pub kind: Kind,
@@ -143,7 +143,7 @@ impl Error {
         Self::valued(Kind::NotFound, path, &value.into(), "")
     }
 
-    /// `not_found` that says where it was looked for.
+    /// Like `not_found`, with a detail that says where the value was looked up.
     pub fn not_found_in(path: &Path, value: impl Into<Value>, detail: &str) -> Self {
         Self::valued(Kind::NotFound, path, &value.into(), detail)
     }
@@ -188,7 +188,7 @@ impl Error {
         }
     }
 
-    /// Without the value.
+    /// Creates an error that does not show the value.
     pub fn plain(kind: Kind, path: &Path, detail: &str) -> Self {
         let body = if detail.is_empty() { kind.words().to_owned() } else { format!("{}: {detail}", kind.words()) };
         Self { kind, path: path.clone(), body }
@@ -198,7 +198,7 @@ impl Error {
         Self::shown(kind, path, &quote(value), detail)
     }
 
-    /// Any error about a value that is in JSON already.
+    /// Creates an error about a value that is already formatted as JSON.
     pub fn shown(kind: Kind, path: &Path, shown: &str, detail: &str) -> Self {
         let mut body = format!("{}: {shown}", kind.words());
         if !detail.is_empty() {
@@ -220,7 +220,7 @@ fn quote(value: &Value) -> String {
     value.to_string()
 }
 
-/// Findings in the order in which they were made.
+/// Validation errors, in the order in which they were found.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ErrorList(Vec<Error>);
 
@@ -247,7 +247,7 @@ impl ErrorList {
         self.0.is_empty()
     }
 
-    /// There may have been more.
+    /// Returns whether the limit was reached, so that further errors may have been dropped.
     pub fn is_full(&self) -> bool {
         self.0.len() >= MAX_ERRORS
     }

@@ -1,4 +1,4 @@
-//! Paths into objects, as CustomResourceDefinitions write them: `.spec.replicas`, `.metadata.labels['app\.io/name']`,
+//! The JSONPath subset that CRDs use: `.spec.replicas`, `.metadata.labels['app\.io/name']`,
 //! `.status.conditions[?(@.type=="Ready")].status`.
 
 use std::cmp::Ordering;
@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-/// Each member of a union may go through a whole list.
+/// Limits the size of a union, because each member may scan a whole list.
 const MAX_UNION: usize = 64;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -16,23 +16,23 @@ pub struct JsonPath(Vec<Step>);
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Field(String),
-    /// From the end, if it is negative.
+    /// A negative index counts from the end.
     Index(i64),
-    /// `[from:to]`, each counted as an index is.
+    /// `[from:to]`. Negative bounds count from the end.
     Slice(i64, i64),
     All,
-    /// `[0,2]`: what any member leads to, but once, or unions in a row would multiply what is found.
+    /// `[0,2]`. Each value is selected only once, because consecutive unions would otherwise multiply the results.
     Union(Vec<Step>),
     /// `..`: the value and everything in it.
     Descendants,
-    /// The items of a list that a comparison holds for.
+    /// The list items that satisfy a filter.
     Where(Condition),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct Condition {
     path: JsonPath,
-    /// Without one, that the path leads to something is enough.
+    /// Without a comparison, the filter tests that the path exists.
     compared: Option<(Operator, Operand)>,
 }
 
@@ -62,7 +62,7 @@ const OPERATORS: &[(&str, Operator)] = &[
     (">", Operator::Greater),
 ];
 
-/// What is no path, and from where on.
+/// A syntax error, with the remaining text from where parsing failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct BadPath(String);
 
@@ -82,7 +82,7 @@ impl std::str::FromStr for JsonPath {
 }
 
 impl JsonPath {
-    /// Everything that the path leads to, in order.
+    /// Returns all matches, in order.
     pub fn find<'a>(&self, root: &'a Value) -> Vec<&'a Value> {
         self.0.iter().fold(vec![root], |found, step| found.into_iter().flat_map(|value| step.follow(value)).collect())
     }
@@ -91,7 +91,7 @@ impl JsonPath {
         self.find(root).into_iter().next()
     }
 
-    /// The names on the way, if it is made of nothing else.
+    /// Returns the field names, if the path consists only of fields.
     pub fn fields(&self) -> Option<Vec<&str>> {
         fn name(step: &Step) -> Option<&str> {
             match step {
@@ -162,12 +162,13 @@ impl Condition {
     }
 }
 
-/// As much of a path as there is, and what follows. `is_outer`: it is in no filter, so it may have filters, and one `..`.
+/// Parses the longest possible path, and returns it with the remaining text. Only a path outside a filter (`is_outer`)
+/// may contain filters and one `..`.
 fn parse(mut rest: &str, is_outer: bool) -> Result<(JsonPath, &str), BadPath> {
     let mut steps = Vec::new();
     loop {
         let step;
-        // Each further one would multiply what is found.
+        // A second `..` would multiply the results.
         if rest.starts_with("..") && is_outer && !steps.contains(&Step::Descendants) {
             (step, rest) = (Step::Descendants, &rest[1..]);
         } else if let Some(after) = rest.strip_prefix('.') {
@@ -188,7 +189,7 @@ fn parse(mut rest: &str, is_outer: bool) -> Result<(JsonPath, &str), BadPath> {
     }
 }
 
-/// A name up to what cannot be in one; a backslash takes the next letter as it is.
+/// Parses a field name. A backslash escapes the next character.
 fn field(text: &str) -> Result<(Step, &str), BadPath> {
     let (mut name, mut letters) = (String::new(), text.char_indices());
     let mut end = text.len();
@@ -209,7 +210,7 @@ fn field(text: &str) -> Result<(Step, &str), BadPath> {
     }
 }
 
-/// What stands in brackets, from behind the opening one.
+/// Parses a bracket expression. `text` starts after the opening bracket.
 fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
     let bad = || BadPath(text.to_owned());
     if let Some(filter) = text.strip_prefix("?(") {
@@ -229,7 +230,7 @@ fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
     Err(bad())
 }
 
-/// A name in quotes, an index, a slice or `*`, and what follows.
+/// Parses a quoted name, an index, a slice or `*`, and returns the remaining text too.
 fn member(text: &str) -> Result<(Step, &str), BadPath> {
     let bad = || BadPath(text.to_owned());
     if text.starts_with(['\'', '"']) {
@@ -268,12 +269,12 @@ fn operand(text: &str) -> Result<(Operand, &str), BadPath> {
     Ok((Operand::Literal(value), &text[end..]))
 }
 
-/// A path from the item that a filter looks at, without its `@`.
+/// Strips the optional `@` from a path inside a filter.
 fn relative(text: &str) -> Option<&str> {
     text.strip_prefix('@').or(text.starts_with('.').then_some(text))
 }
 
-/// A text in quotes of either sort, and what follows.
+/// Parses a string in single or double quotes, and returns the remaining text too.
 fn quoted(text: &str) -> Result<(String, &str), BadPath> {
     let mut letters = text.char_indices();
     let quote = letters.next().map(|(_, quote)| quote);

@@ -1,5 +1,5 @@
-//! The vocabulary of the API, shared by every crate that speaks it: the resource table, `Status` errors, field
-//! paths, selectors, quantities, names and object metadata.
+//! API basics that all daemons share: the resource table, `Status` errors, field paths, selectors, quantities, names
+//! and object metadata.
 //!
 //! Pure: nothing here does IO, reads a clock or holds global state.
 

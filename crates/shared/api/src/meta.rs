@@ -7,9 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Map, Value};
 
-use crate::table::Resource;
-
-/// Of Unix: the beginning of the year 0. What is earlier has no form in RFC 3339, and no client could read it.
+/// The Unix time of the start of year 0. RFC 3339 cannot express earlier times, so no client could parse them.
 pub const FIRST_SECOND: i64 = -62_167_219_200;
 
 /// A string field of `metadata`, empty when absent.
@@ -21,7 +19,7 @@ pub fn name(object: &Value) -> &str {
     text(object, "name")
 }
 
-/// What a refusal calls an object, which may not have got its name yet.
+/// Returns the name for error messages, or `generateName` if no name has been generated yet.
 pub fn name_or_prefix(object: &Value) -> &str {
     Some(name(object)).filter(|name| !name.is_empty()).unwrap_or_else(|| text(object, "generateName"))
 }
@@ -81,7 +79,7 @@ pub fn controller(object: &Value) -> Option<&Value> {
     owners.iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)))
 }
 
-/// Makes a member of one object what it is in another, which may be absent.
+/// Copies a top-level field from one object to another, or removes it if the source lacks it.
 pub fn copy(to: &mut Value, from: &Value, member: &str) {
     match from.get(member) {
         Some(value) => as_object(to).insert(member.to_owned(), value.clone()),
@@ -89,7 +87,7 @@ pub fn copy(to: &mut Value, from: &Value, member: &str) {
     };
 }
 
-/// `metadata`, made when absent.
+/// Returns `metadata`, and creates it if it is absent.
 pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     let root = as_object(object);
     as_object(root.entry("metadata").or_insert_with(empty))
@@ -109,13 +107,6 @@ pub fn set_resource_version(object: &mut Value, revision: u64) {
     metadata_mut(object).insert("resourceVersion".to_owned(), revision.to_string().into());
 }
 
-/// Sets `apiVersion` and `kind` to what the row says.
-pub fn set_type(object: &mut Value, resource: &Resource) {
-    let root = as_object(object);
-    root.insert("apiVersion".to_owned(), resource.api_version().into());
-    root.insert("kind".to_owned(), resource.kind.clone().into_owned().into());
-}
-
 /// RFC 3339 in UTC with whole seconds, as `metav1.Time` is written.
 pub fn format_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
@@ -130,8 +121,8 @@ pub fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
-/// As [`time`]. People write the last day of 9999 for "never", which is a day beyond the last `Timestamp`; and Go
-/// reads any number of digits behind the point.
+/// Like [`time`], but also accepts the last day of 9999, which people use for "never" and which exceeds
+/// `Timestamp::MAX`. As in Go, any number of fractional digits is allowed.
 pub fn deadline(text: &str) -> Option<Timestamp> {
     let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
@@ -149,14 +140,14 @@ fn empty() -> Value {
 }
 
 /// The value as an object; anything else is replaced by an empty one.
-fn as_object(value: &mut Value) -> &mut Map<String, Value> {
+pub(crate) fn as_object(value: &mut Value) -> &mut Map<String, Value> {
     if !value.is_object() {
         *value = empty();
     }
     value.as_object_mut().expect("made an object just above")
 }
 
-/// The same questions, asked of the typed metadata.
+/// The same accessors for the typed `ObjectMeta`.
 pub trait Meta {
     fn name_str(&self) -> &str;
     fn namespace_str(&self) -> &str;
@@ -206,9 +197,9 @@ impl Meta for ObjectMeta {
     }
 }
 
-/// `1.0` is kept as `1`, as Go writes it: clients whose field is an integer cannot read the former.
+/// Rewrites numbers such as `1.0` as `1`, as Go does, because clients cannot decode `1.0` into an integer field.
 pub fn whole_numbers(value: &mut Value) {
-    /// Beyond, not every whole number has a floating one.
+    /// Above 2^53, an `f64` cannot represent every integer.
     const EXACT: f64 = 9_007_199_254_740_992.0;
     match value {
         Value::Number(number) if number.is_f64() => {

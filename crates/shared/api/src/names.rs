@@ -1,5 +1,5 @@
-//! What things may be called. Each rule returns upstream's complaints, with the regular expression quoted; nothing
-//! means the name is fine.
+//! Validates names. Each rule returns upstream's error messages, which quote its regular expression. An empty list
+//! means that the name is valid.
 
 use std::fmt::Write as _;
 
@@ -7,10 +7,10 @@ pub const LABEL_MAX: usize = 63;
 pub const SUBDOMAIN_MAX: usize = 253;
 pub const QUALIFIED_NAME_MAX: usize = 63;
 pub const PORT_NAME_MAX: usize = 15;
-/// What is kept of `generateName`, so that the result still fits a label.
+/// `generateName` is truncated to this length, so that the generated name is still a valid DNS label.
 const GENERATED_BASE_MAX: usize = LABEL_MAX - GENERATED_SUFFIX;
 const GENERATED_SUFFIX: usize = 5;
-/// No vowels and no lookalikes, so that no word and no misreading comes out.
+/// Has no vowels or look-alike characters, so that generated names contain no words and are not misread.
 const GENERATED_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 const LABEL: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
@@ -39,7 +39,7 @@ impl NameRule {
         if self == Self::PathSegment {
             return path_segment(name, prefix);
         }
-        // Something will follow the prefix, so its last dash counts as the middle of a name.
+        // A suffix will be appended, so a trailing dash is valid.
         let masked = match name.as_bytes() {
             [start @ .., _, b'-'] if prefix => format!("{}a", String::from_utf8_lossy(start)),
             _ => name.to_owned(),
@@ -55,148 +55,147 @@ impl NameRule {
 }
 
 pub fn dns_1123_label(value: &str) -> Vec<String> {
-    const WORDS: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
+    const MESSAGE: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must \
                          start and end with an alphanumeric character";
-    let mut complaints = too_long(value, LABEL_MAX);
+    let mut errors = too_long(value, LABEL_MAX);
     if value.contains('.') && is_subdomain(value) {
-        complaints.push("must not contain dots".to_owned());
+        errors.push("must not contain dots".to_owned());
     } else if !is_label(value) {
-        complaints.push(regex_error(WORDS, LABEL, &["my-name", "123-abc"]));
+        errors.push(regex_error(MESSAGE, LABEL, &["my-name", "123-abc"]));
     }
-    complaints
+    errors
 }
 
 pub fn dns_1123_subdomain(value: &str) -> Vec<String> {
-    const WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
+    const MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
                          and must start and end with an alphanumeric character";
-    let mut complaints = too_long(value, SUBDOMAIN_MAX);
+    let mut errors = too_long(value, SUBDOMAIN_MAX);
     if !is_subdomain(value) {
-        complaints.push(regex_error(WORDS, SUBDOMAIN, &["example.com"]));
+        errors.push(regex_error(MESSAGE, SUBDOMAIN, &["example.com"]));
     }
-    complaints
+    errors
 }
 
 pub fn dns_1035_label(value: &str) -> Vec<String> {
-    const WORDS: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an \
+    const MESSAGE: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an \
                          alphabetic character, and end with an alphanumeric character";
-    let mut complaints = too_long(value, LABEL_MAX);
+    let mut errors = too_long(value, LABEL_MAX);
     if !(is_label(value) && value.starts_with(|c: char| c.is_ascii_lowercase())) {
-        complaints.push(regex_error(WORDS, DNS_1035, &["my-name", "abc-123"]));
+        errors.push(regex_error(MESSAGE, DNS_1035, &["my-name", "abc-123"]));
     }
-    complaints
+    errors
 }
 
 pub fn wildcard_dns_1123_subdomain(value: &str) -> Vec<String> {
-    const WORDS: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
+    const MESSAGE: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
                          must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric \
                          character";
-    let mut complaints = too_long(value, SUBDOMAIN_MAX);
+    let mut errors = too_long(value, SUBDOMAIN_MAX);
     if !value.strip_prefix("*.").is_some_and(is_subdomain) {
-        complaints.push(regex_error(WORDS, WILDCARD, &["*.example.com"]));
+        errors.push(regex_error(MESSAGE, WILDCARD, &["*.example.com"]));
     }
-    complaints
+    errors
 }
 
 /// `example.com/name`: label keys, annotation keys, finalizers, resource names.
 pub fn qualified_name(value: &str) -> Vec<String> {
-    const WORDS: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an \
+    const MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an \
                          alphanumeric character";
     const EXAMPLES: &[&str] = &["MyName", "my.name", "123-abc"];
-    let mut complaints = Vec::new();
+    let mut errors = Vec::new();
     let name = match value.split('/').collect::<Vec<_>>()[..] {
         [name] => name,
         [prefix, name] => {
             if prefix.is_empty() {
-                complaints.push("prefix part must be non-empty".to_owned());
+                errors.push("prefix part must be non-empty".to_owned());
             } else {
-                complaints
-                    .extend(dns_1123_subdomain(prefix).into_iter().map(|c| format!("prefix part {}", in_bytes(c))));
+                errors.extend(dns_1123_subdomain(prefix).into_iter().map(|c| format!("prefix part {}", in_bytes(c))));
             }
             name
         }
         _ => {
-            let words = regex_error(&format!("a qualified name {WORDS}"), QUALIFIED, EXAMPLES);
+            let words = regex_error(&format!("a qualified name {MESSAGE}"), QUALIFIED, EXAMPLES);
             let suffix = " with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')";
             return vec![format!("{words}{suffix}")];
         }
     };
     if name.is_empty() {
-        complaints.push("name part must be non-empty".to_owned());
+        errors.push("name part must be non-empty".to_owned());
     } else if name.len() > QUALIFIED_NAME_MAX {
-        complaints.push(format!("name part must be no more than {QUALIFIED_NAME_MAX} bytes"));
+        errors.push(format!("name part must be no more than {QUALIFIED_NAME_MAX} bytes"));
     }
     if !is_name_part(name) {
-        complaints.push(regex_error(&format!("name part {WORDS}"), QUALIFIED, EXAMPLES));
+        errors.push(regex_error(&format!("name part {MESSAGE}"), QUALIFIED, EXAMPLES));
     }
-    complaints
+    errors
 }
 
 pub fn label_value(value: &str) -> Vec<String> {
-    const WORDS: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', \
+    const MESSAGE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', \
                          and must start and end with an alphanumeric character";
-    let mut complaints: Vec<_> = too_long(value, LABEL_MAX).into_iter().map(in_bytes).collect();
+    let mut errors: Vec<_> = too_long(value, LABEL_MAX).into_iter().map(in_bytes).collect();
     if !value.is_empty() && !is_name_part(value) {
-        complaints.push(regex_error(WORDS, LABEL_VALUE, &["MyValue", "my_value", "12345"]));
+        errors.push(regex_error(MESSAGE, LABEL_VALUE, &["MyValue", "my_value", "12345"]));
     }
-    complaints
+    errors
 }
 
 pub fn c_identifier(value: &str) -> Vec<String> {
-    const WORDS: &str = "a valid C identifier must start with alphabetic character or '_', followed by a string of \
+    const MESSAGE: &str = "a valid C identifier must start with alphabetic character or '_', followed by a string of \
                          alphanumeric characters or '_'";
     let starts = value.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     if starts && value.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
         return Vec::new();
     }
-    vec![regex_error(WORDS, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
+    vec![regex_error(MESSAGE, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
 }
 
 /// Names of environment variables: anything printable but `=`.
 pub fn env_var_name(value: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut errors = Vec::new();
     if value.is_empty() {
-        complaints.push("environment variable name must be non-empty".to_owned());
+        errors.push("environment variable name must be non-empty".to_owned());
     }
     if value.chars().any(|c| !(' '..='~').contains(&c) || c == '=') {
-        complaints.push(
+        errors.push(
             "a valid environment variable name must consist only of printable ASCII characters other than '='"
                 .to_owned(),
         );
     }
-    complaints
+    errors
 }
 
 /// Keys of ConfigMaps and Secrets, which become file names.
 pub fn config_map_key(value: &str) -> Vec<String> {
-    const WORDS: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
-    let mut complaints = too_long(value, SUBDOMAIN_MAX);
+    const MESSAGE: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
+    let mut errors = too_long(value, SUBDOMAIN_MAX);
     if value.is_empty() || !value.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) {
-        complaints.push(regex_error(WORDS, "[-._a-zA-Z0-9]+", &["key.name", "KEY_NAME", "key-name"]));
+        errors.push(regex_error(MESSAGE, "[-._a-zA-Z0-9]+", &["key.name", "KEY_NAME", "key-name"]));
     }
     match value {
-        "." | ".." => complaints.push(format!("must not be '{value}'")),
-        _ if value.starts_with("..") => complaints.push("must not start with '..'".to_owned()),
+        "." | ".." => errors.push(format!("must not be '{value}'")),
+        _ if value.starts_with("..") => errors.push("must not start with '..'".to_owned()),
         _ => {}
     }
-    complaints
+    errors
 }
 
 /// Names of container ports (`IANA_SVC_NAME`).
 pub fn port_name(value: &str) -> Vec<String> {
-    let mut complaints = too_long(value, PORT_NAME_MAX);
+    let mut errors = too_long(value, PORT_NAME_MAX);
     if value.is_empty() || !value.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-') {
-        complaints.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
+        errors.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
     }
     if !value.chars().any(|c| c.is_ascii_lowercase()) {
-        complaints.push("must contain at least one letter (a-z)".to_owned());
+        errors.push("must contain at least one letter (a-z)".to_owned());
     }
     if value.contains("--") {
-        complaints.push("must not contain consecutive hyphens".to_owned());
+        errors.push("must not contain consecutive hyphens".to_owned());
     }
     if value.starts_with('-') || value.ends_with('-') {
-        complaints.push("must not begin or end with a hyphen".to_owned());
+        errors.push("must not begin or end with a hyphen".to_owned());
     }
-    complaints
+    errors
 }
 
 pub fn port_number(port: i64) -> Vec<String> {
@@ -204,20 +203,20 @@ pub fn port_number(port: i64) -> Vec<String> {
 }
 
 pub fn http_header_name(value: &str) -> Vec<String> {
-    const WORDS: &str = "a valid HTTP header must consist of alphanumeric characters or '-'";
+    const MESSAGE: &str = "a valid HTTP header must consist of alphanumeric characters or '-'";
     if !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
         return Vec::new();
     }
-    vec![regex_error(WORDS, "[-A-Za-z0-9]+", &["X-Header-Name"])]
+    vec![regex_error(MESSAGE, "[-A-Za-z0-9]+", &["X-Header-Name"])]
 }
 
 pub fn percent(value: &str) -> Vec<String> {
-    const WORDS: &str = "a valid percent string must be a numeric string followed by an ending '%'";
+    const MESSAGE: &str = "a valid percent string must be a numeric string followed by an ending '%'";
     let digits = value.strip_suffix('%').unwrap_or_default();
     if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
         return Vec::new();
     }
-    vec![regex_error(WORDS, "[0-9]+%", &["1%", "93%"])]
+    vec![regex_error(MESSAGE, "[0-9]+%", &["1%", "93%"])]
 }
 
 pub fn path_segment(name: &str, prefix: bool) -> Vec<String> {
@@ -256,9 +255,9 @@ pub fn safe_encode(text: &str) -> String {
     text.bytes().map(|b| char::from(GENERATED_ALPHABET[usize::from(b) % GENERATED_ALPHABET.len()])).collect()
 }
 
-/// Of the keys and values of labels upstream counts bytes, of all other names characters.
-fn in_bytes(complaint: String) -> String {
-    complaint.strip_suffix(" characters").map(|start| format!("{start} bytes")).unwrap_or(complaint)
+/// Upstream's messages say "bytes" for label keys and values, and "characters" for all other names.
+fn in_bytes(error: String) -> String {
+    error.strip_suffix(" characters").map(|start| format!("{start} bytes")).unwrap_or(error)
 }
 
 pub fn regex_error(words: &str, regex: &str, examples: &[&str]) -> String {

@@ -1,4 +1,4 @@
-//! What a kubelet says that it can do, in `status.declaredFeatures` of its Node (KEP-5328).
+//! The features that a kubelet declares in its Node's `status.declaredFeatures` (KEP-5328).
 
 pub const POD_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
 pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers";

@@ -1,4 +1,4 @@
-//! What every object's metadata must satisfy, on create and on update, in upstream's words.
+//! Validates object metadata on create and update, with upstream's error messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +69,7 @@ pub fn validate_update(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> Error
     errors
 }
 
-/// Keeps the first of owner references that are equal. If there were others, the warning for the client.
+/// Removes duplicate owner references. Returns a warning for the client if there were any.
 pub fn drop_repeated_owners(object: &mut Value) -> Option<String> {
     let owners = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut().filter(|all| all.len() > 1)?;
     let mut seen = BTreeSet::new();
@@ -142,7 +142,7 @@ fn validate_owners(owners: &[OwnerReference], path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     owners.iter().for_each(|owner| errors.extend(validate_owner(owner, path)));
     let mut controllers = owners.iter().filter(|owner| owner.controller == Some(true));
-    // Said once, as it shows the whole list.
+    // Reported only once, because the error shows the whole list.
     if let (Some(first), Some(second)) = (controllers.next(), controllers.next()) {
         let both = [first, second].map(|of| format!("{}/{}", of.kind, of.name)).join(" and ");
         let detail =
@@ -171,7 +171,8 @@ fn validate_owner(owner: &OwnerReference, path: &Path) -> ErrorList {
     errors
 }
 
-/// What built-in kinds ask of finalizers beyond what all do. Custom resources and their definitions take short names.
+/// The additional finalizer check for built-in kinds. Custom resources and CRDs may use finalizer names without a
+/// domain.
 pub fn validate_known_finalizers(meta: &ObjectMeta, path: &Path) -> ErrorList {
     let path = path.child("finalizers");
     meta.finalizers

@@ -5,7 +5,6 @@ pub mod admission;
 pub mod aggregation;
 pub mod autoscaling;
 pub mod batch;
-mod cell;
 pub mod certificates;
 pub mod config;
 pub(crate) mod crd;
@@ -28,33 +27,55 @@ use serde_json::{Map, Value};
 
 use crate::meta;
 use crate::selector::Selector;
-use crate::table::{CellMaker, Cells, Column, Printer};
-pub use cell::{Cell, Line};
+use crate::table::{Cell, CellMaker, Cells, Column, Line, Printer, Resource};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
 const UNSET: &str = "<unset>";
 
-const NAME_WORDS: &str = "Name must be unique within a namespace. Is required when creating resources, although some \
+const NAME_DESCRIPTION: &str = "Name must be unique within a namespace. Is required when creating resources, although some \
     resources may allow a client to request the generation of an appropriate name automatically. Name is primarily \
     intended for creation idempotence and configuration definition. Cannot be updated. More info: \
     https://kubernetes.io/docs/concepts/overview/working-with-objects/names#names";
 
-const AGE_WORDS: &str = "CreationTimestamp is a timestamp representing the server time when this object was created. It \
+const AGE_DESCRIPTION: &str = "CreationTimestamp is a timestamp representing the server time when this object was created. It \
     is not guaranteed to be set in happens-before order across separate operations. Clients may not set this value. It \
     is represented in RFC3339 form and is in UTC.\n\nPopulated by the system. Read-only. Null for lists. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
 
-/// What a kind without columns of its own shows.
-pub(crate) fn default_columns() -> Vec<Column> {
-    vec![name_column(), column("Created At", "date", AGE_WORDS)]
+impl Cells {
+    pub fn of(&self, object: &Value) -> Vec<Cell> {
+        match self {
+            Self::Builtin(cells) => cells(object),
+            Self::Paths(paths) => custom::cells(paths, object),
+        }
+    }
 }
 
-pub(crate) fn default_cells(object: &Value) -> Vec<Cell> {
+impl Resource {
+    /// The columns of the kind, or name and creation time for a kind that has none of its own.
+    pub fn columns(&self) -> Vec<Column> {
+        self.printer.as_ref().map_or_else(default_columns, |p| p.columns.clone())
+    }
+
+    pub fn line(&self, object: &Value) -> Line {
+        Line::new(&match &self.printer {
+            Some(printer) => printer.cells.of(object),
+            None => default_cells(object),
+        })
+    }
+}
+
+/// Returns the columns of a kind that defines none.
+fn default_columns() -> Vec<Column> {
+    vec![name_column(), column("Created At", "date", AGE_DESCRIPTION)]
+}
+
+fn default_cells(object: &Value) -> Vec<Cell> {
     vec![meta::name(object).into(), meta::text(object, "creationTimestamp").into()]
 }
 
-/// The name first, then these.
+/// Returns a printer with the Name column, followed by `columns`.
 fn printer(columns: Vec<Column>, cells: CellMaker) -> Printer {
     let columns = std::iter::once(name_column()).chain(columns).collect();
     Printer { columns, cells: Cells::Builtin(cells) }
@@ -70,11 +91,11 @@ fn wide(name: &'static str, kind: &'static str, description: &'static str) -> Co
 }
 
 fn name_column() -> Column {
-    Column { format: "name".into(), ..column("Name", "string", NAME_WORDS) }
+    Column { format: "name".into(), ..column("Name", "string", NAME_DESCRIPTION) }
 }
 
 fn age_column() -> Column {
-    column("Age", "string", AGE_WORDS)
+    column("Age", "string", AGE_DESCRIPTION)
 }
 
 /// The age of the object.
@@ -82,7 +103,7 @@ fn age(object: &Value) -> Cell {
     since(meta::text(object, "creationTimestamp"))
 }
 
-/// How long ago a time was that is written so; nothing is `<unknown>`.
+/// Returns the age of an RFC 3339 time, or `<unknown>` if it is empty or invalid.
 fn since(time: &str) -> Cell {
     meta::time(time).map_or_else(|| UNKNOWN.into(), Cell::Age)
 }
@@ -165,7 +186,7 @@ fn selector_column() -> Column {
     wide("Selector", "string", "The label query over pods that should match.")
 }
 
-/// At most three of a list; how many more there are follows.
+/// Joins the first three items, and appends the number of the remaining ones.
 fn at_most_three(items: &[String]) -> String {
     const SHOWN: usize = 3;
     match items.len().checked_sub(SHOWN) {

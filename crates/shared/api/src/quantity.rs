@@ -14,7 +14,7 @@ const MAX: i128 = (i64::MAX as i128) * NANO;
 /// How many digits can be read before a value is capped or vanishes below a billionth.
 const MAX_DIGITS: usize = 64;
 
-/// Which family of suffixes a quantity was written with, and is written with again.
+/// The suffix family of a quantity, which formatting preserves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// `n u m k M G T P E`
@@ -112,7 +112,7 @@ impl Ord for Quantity {
 }
 
 impl AddAssign for Quantity {
-    /// Zero takes over the format of what is added to it.
+    /// Adding to zero adopts the format of the other quantity.
     fn add_assign(&mut self, other: Self) {
         if self.is_zero() {
             self.format = other.format;
@@ -225,7 +225,7 @@ impl Scale {
         }
     }
 
-    /// The magnitude in billionths, what lies below one rounded up, what lies above the maximum capped.
+    /// Returns the magnitude in billionths, rounded up and capped at the maximum.
     fn apply(&self, whole: &str, fraction: &str) -> i128 {
         if let ("", Ok(whole), Ok(exponent @ 0..=27)) =
             (fraction, whole.parse::<u64>(), u32::try_from(self.decimal.saturating_add(9)))

@@ -1,4 +1,4 @@
-//! Aggregated ClusterRoles, which API server and controller manager must fill alike.
+//! ClusterRole aggregation, which the API server and the controller manager must compute identically.
 
 use std::collections::HashSet;
 
@@ -6,9 +6,9 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 
 use crate::selector::Selector;
 
-/// The rules of every role that the aggregation selects, each once. An aggregated role stands for those that it selects
-/// (admin for edit for view), not for what it holds now: in a ring, rules would be passed round for ever.
-/// `all` are in the order of their names.
+/// Returns the deduplicated rules of all roles that an aggregated role selects. A selected role that is itself
+/// aggregated (admin selects edit, which selects view) is expanded through its selectors. Using its current rules would
+/// keep removed rules circulating in a cycle forever. `all` must be sorted by name.
 pub fn gathered(role: &ClusterRole, all: &[&ClusterRole]) -> Vec<PolicyRule> {
     let (mut left, mut seen) = (vec![role], HashSet::new());
     let mut rules: Vec<PolicyRule> = Vec::new();

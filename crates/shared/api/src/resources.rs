@@ -17,7 +17,14 @@ use serde_json::Value;
 
 use crate::conversion::Conversion;
 use crate::names::NameRule;
-use crate::table::{FieldGetter, FieldReader, Printer, Resource, Scope, Sub, Verbs};
+use crate::table::{FieldGetter, FieldReader, Printer, Resource, Scope, Sub, Table, Verbs};
+
+impl Table {
+    /// Returns the table of [`all`] built-in kinds.
+    pub fn builtin() -> Self {
+        Self::new(all())
+    }
+}
 
 /// Returns the built-in kinds that every version serves, in the order in which discovery lists groups.
 pub fn all() -> Vec<Resource> {
@@ -36,7 +43,7 @@ pub fn all() -> Vec<Resource> {
     groups.into_iter().flat_map(|rows| rows()).collect()
 }
 
-/// The kinds of `scheduling.k8s.io/v1alpha2`, which are served only where they are asked for.
+/// Returns the kinds of `scheduling.k8s.io/v1alpha2`, which are served only if they are enabled.
 pub fn workloads() -> Vec<Resource> {
     policy::workloads()
 }
@@ -129,13 +136,13 @@ impl Resource {
         self
     }
 
-    /// Its objects are kept in another version.
-    fn kept_as(mut self, conversion: Conversion) -> Self {
+    /// Stores the objects in another version.
+    fn stored_as(mut self, conversion: Conversion) -> Self {
         self.conversion = Some(conversion);
         self
     }
 
-    /// As `since` and, for those who look for what to use now, `instead`.
+    /// Marks the kind as deprecated in version `since`. The warning recommends `instead`.
     fn deprecated(mut self, since: &str, instead: &str) -> Self {
         let named = format!("{} {}", self.api_version(), self.kind);
         self.deprecated = Some(format!("{named} is deprecated in {since}+; use {instead}").into());

@@ -16,10 +16,10 @@ use crate::names;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// What stands between the requirements is not one comma.
+    /// The requirements are not separated by single commas.
     #[error("{0}")]
     List(String),
-    /// A requirement does not follow the grammar, or its key or a value is not one.
+    /// A requirement has a syntax error, or an invalid key or value.
     #[error("unable to parse requirement: {0}")]
     Parse(String),
     #[error("{0:?} is not a valid label selector operator")]
@@ -50,7 +50,7 @@ pub struct Requirement {
     pub values: Vec<String>,
 }
 
-/// All of some conditions on labels, or nothing at all.
+/// A label selector. It matches if all requirements do, unless it is the selector that matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     /// Sorted by key. Empty matches everything, unless `nothing`.
@@ -182,7 +182,7 @@ impl Requirement {
 }
 
 impl Operator {
-    /// Why so many values do not go with the operator.
+    /// Returns the error message if the operator does not allow this number of values.
     fn refuses(self, values: &[String]) -> Option<&'static str> {
         match self {
             Self::In | Self::NotIn if values.is_empty() => {

@@ -1,5 +1,5 @@
-//! The one error type of the API: everything a handler can refuse with, carried as the `metav1.Status` that the
-//! client will read. Constructors carry upstream's codes, reasons and words.
+//! The error type of API handlers, which wraps the `metav1.Status` that the client receives. The constructors use
+//! upstream's codes, reasons and messages.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Status, StatusCause, Status
 
 use crate::field::ErrorList;
 
-/// A resource in words: `pods`, `deployments.apps`.
+/// A resource as error messages name it: `pods`, `deployments.apps`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupResource<'a> {
     pub group: &'a str,
@@ -24,13 +24,13 @@ impl fmt::Display for GroupResource<'_> {
     }
 }
 
-/// A refusal, ready to be written as a `Status`.
+/// An API error, which is returned to the client as a `Status`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiError(Box<Status>);
 
 impl std::error::Error for ApiError {}
 
-/// A refusal in somebody else's words.
+/// Wraps a `Status` from another server.
 impl From<Status> for ApiError {
     fn from(status: Status) -> Self {
         Self(Box::new(status))
@@ -62,7 +62,7 @@ impl ApiError {
         self.0.reason.as_deref().unwrap_or_default()
     }
 
-    /// The message, where it is fit for a log. Other refusals may quote the object, or what a patch has made of it.
+    /// Returns the message if it is safe to log. Other errors may quote the object or the result of a patch.
     pub fn discreet_message(&self) -> Option<&str> {
         self.0.message.as_deref().filter(|_| matches!(self.code(), 401 | 403 | 404))
     }
@@ -95,7 +95,7 @@ impl ApiError {
         self
     }
 
-    /// A 410 for a page of a list may say where the client can go on, inconsistently.
+    /// Adds the token with which a client can continue an expired list inconsistently.
     #[must_use]
     pub fn with_continue(mut self, token: String) -> Self {
         self.0.metadata.continue_ = Some(token);
@@ -108,7 +108,7 @@ impl ApiError {
         self
     }
 
-    /// The server's general refusals have details, and nothing to tell in them.
+    /// Sets empty `details`, as upstream's generic errors have.
     #[must_use]
     pub fn without_details(self) -> Self {
         self.details(StatusDetails::default())
@@ -153,7 +153,7 @@ impl ApiError {
         Self::new(401, "Unauthorized", "Unauthorized")
     }
 
-    /// Admission or a rule of the API says no; the authorizer's own refusal is worded by the authorizer.
+    /// A rejection by admission or by a rule of the API. The authorizer builds its own message.
     pub fn forbidden(gr: GroupResource<'_>, name: &str, why: &str) -> Self {
         let subject = match (gr.resource, name) {
             ("", _) => "forbidden".to_owned(),
@@ -163,13 +163,13 @@ impl ApiError {
         Self::new(403, "Forbidden", format!("{subject}: {why}")).about(gr, name)
     }
 
-    /// There is no such route: the path is known, but not with this method.
+    /// The path exists, but does not support this method.
     pub fn method_not_allowed() -> Self {
         let message = "the server does not allow this method on the requested resource";
         Self::new(405, "MethodNotAllowed", message).details(StatusDetails::default())
     }
 
-    /// The media type is known, but not what is asked of it.
+    /// The media type is supported, but the requested representation is not.
     pub fn no_such_form(supported: &[&str]) -> Self {
         let message = format!("only the following media types are accepted: {}", supported.join(", "));
         Self::new(406, "NotAcceptable", message)
@@ -192,7 +192,7 @@ impl ApiError {
         Self::new(413, "RequestEntityTooLarge", message)
     }
 
-    /// A watch or continue token points before what is kept.
+    /// A watch or continue token refers to a compacted resourceVersion.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(410, "Expired", message)
     }

@@ -1,6 +1,8 @@
 //! The resource table: one row per kind. Routing, discovery, OpenAPI, storage keys, printed tables and RBAC verbs
 //! are all derived from it; adding a kind touches no handler and no router.
 
+mod cell;
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -11,8 +13,8 @@ use serde_json::Value;
 use crate::conversion::Conversion;
 use crate::jsonpath::JsonPath;
 use crate::names::NameRule;
-use crate::printers::{Cell, Line};
 use crate::status::GroupResource;
+pub use cell::{Cell, Line};
 
 /// Text of a row: static for built-in kinds, owned for kinds that are defined at run time.
 pub type Text = Cow<'static, str>;
@@ -81,7 +83,7 @@ impl Sub {
         }
     }
 
-    /// The kind that the subresource speaks, as (group, version, kind).
+    /// Returns the group, version and kind of the subresource's objects.
     pub fn kind(self, of: &Resource) -> (Text, Text, Text) {
         let own = || (of.group.clone(), of.version.clone(), of.kind.clone());
         let other = |g: &'static str, v: &'static str, k: &'static str| (g.into(), v.into(), k.into());
@@ -106,7 +108,7 @@ impl Sub {
 pub enum Verbs {
     /// create delete deletecollection get list patch update watch
     Stored,
-    /// Made when it is asked for: get list
+    /// Computed on request: get and list.
     Read,
     /// A review: only `create`, nothing is stored (TokenReview, SubjectAccessReview, ...).
     Create,
@@ -122,7 +124,7 @@ impl Verbs {
     }
 }
 
-/// One cell of a printed row.
+/// One column of a printed table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
     pub name: Text,
@@ -141,7 +143,7 @@ pub type CellMaker = fn(object: &Value) -> Vec<Cell>;
 #[derive(Clone, Debug)]
 pub enum Cells {
     Builtin(CellMaker),
-    /// The name, and one for each of these.
+    /// The name, followed by one cell for each path.
     Paths(Vec<CellPath>),
 }
 
@@ -152,16 +154,8 @@ pub struct CellPath {
     pub kind: Text,
 }
 
-impl Cells {
-    pub fn of(&self, object: &Value) -> Vec<Cell> {
-        match self {
-            Self::Builtin(cells) => cells(object),
-            Self::Paths(paths) => crate::printers::custom::cells(paths, object),
-        }
-    }
-}
-
-/// Reads a selectable field out of an object (`spec.nodeName`); absent is the empty string. It is shown no lists.
+/// Reads a selectable field such as `spec.nodeName`. An absent field is the empty string. Lists may have been removed
+/// from the object, so it must not read them.
 pub type FieldReader = fn(object: &Value) -> String;
 
 #[derive(Clone, Debug)]
@@ -174,8 +168,17 @@ impl FieldGetter {
     pub fn read(&self, object: &Value) -> String {
         match self {
             Self::Builtin(read) => read(object),
-            Self::Path(path) => path.first(object).map(crate::printers::custom::text).unwrap_or_default(),
+            Self::Path(path) => path.first(object).map(as_text).unwrap_or_default(),
         }
+    }
+}
+
+/// A value as text: strings as they are, everything else as JSON.
+pub(crate) fn as_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
     }
 }
 
@@ -205,15 +208,15 @@ pub struct Resource {
     /// Beside `metadata.name` and `metadata.namespace`, which every kind has.
     pub selectable: Vec<(Text, FieldGetter)>,
     pub printer: Option<Printer>,
-    /// What everyone who uses the kind is warned of.
+    /// The warning that every request for this kind receives.
     pub deprecated: Option<Text>,
-    /// For a kind whose objects are kept in another version.
+    /// Set if the objects are stored in another version.
     pub conversion: Option<Conversion>,
-    /// For a kind that came with a CustomResourceDefinition.
+    /// Set for a kind that a CRD defines.
     pub custom: Option<Arc<Custom>>,
 }
 
-/// What a CustomResourceDefinition says of a kind in one version, beside its row.
+/// The additional settings of one version of a CRD.
 #[derive(Clone, Debug)]
 pub struct Custom {
     pub list_kind: Text,
@@ -236,6 +239,13 @@ impl Resource {
     /// `v1` or `apps/v1`
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
+    }
+
+    /// Sets an object's `apiVersion` and `kind` to those of this row.
+    pub fn set_type(&self, object: &mut Value) {
+        let root = crate::meta::as_object(object);
+        root.insert("apiVersion".to_owned(), self.api_version().into());
+        root.insert("kind".to_owned(), self.kind.clone().into_owned().into());
     }
 
     pub fn group_resource(&self) -> GroupResource<'_> {
@@ -263,18 +273,6 @@ impl Resource {
     /// `DeploymentList`
     pub fn list_kind(&self) -> String {
         self.custom.as_ref().map_or_else(|| format!("{}List", self.kind), |custom| custom.list_kind.to_string())
-    }
-
-    /// The columns of the kind, or name and creation time for a kind that has none of its own.
-    pub fn columns(&self) -> Vec<Column> {
-        self.printer.as_ref().map_or_else(crate::printers::default_columns, |p| p.columns.clone())
-    }
-
-    pub fn line(&self, object: &Value) -> Line {
-        Line::new(&match &self.printer {
-            Some(printer) => printer.cells.of(object),
-            None => crate::printers::default_cells(object),
-        })
     }
 
     /// Whether a deletion answers with the object and not with a Status.
@@ -320,11 +318,6 @@ impl Table {
         Self::from_shared(rows.into_iter().map(Arc::new).collect())
     }
 
-    /// Every kind that is built in.
-    pub fn builtin() -> Self {
-        Self::new(crate::resources::all())
-    }
-
     pub fn from_shared(rows: Vec<Arc<Resource>>) -> Self {
         let sorted = |key: fn(&Resource) -> Key<'_>| {
             let mut order: Vec<u32> = (0..u32::try_from(rows.len()).expect("fewer than 2^32 kinds")).collect();
@@ -346,7 +339,7 @@ impl Table {
         self.find(&self.by_kind, kind_key, (group, version, kind))
     }
 
-    /// Every (group, version), in the order of the rows: what discovery and OpenAPI have one document each for.
+    /// Returns every group and version, in row order. Discovery and OpenAPI have one document for each.
     pub fn group_versions(&self) -> Vec<(&str, &str)> {
         let mut seen = BTreeSet::new();
         self.rows.iter().map(|row| (&*row.group, &*row.version)).filter(|pair| seen.insert(*pair)).collect()

@@ -1,4 +1,4 @@
-//! Which PersistentVolume can be whose: the scheduler asks it of nodes, the controller of claims.
+//! Matches PVCs with PVs. The scheduler and the PV controller share these rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::quantity::Quantity;
 use crate::selector::Selector;
 
-/// The claim has been bound; what is missing since is lost.
+/// Marks a PVC whose binding has completed. If its PV disappears afterwards, the PVC is lost.
 pub const BOUND: &str = "pv.kubernetes.io/bind-completed";
-/// It was not its owner who said whose a volume is to be.
+/// Marks a binding that the controller made, as opposed to one that the user specified.
 pub const BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// Either makes a StorageClass the default.
 pub const DEFAULT_MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-/// Where the scheduler wants the volume of a claim that waits for its first pod.
+/// The node that the scheduler chose for a `WaitForFirstConsumer` PVC.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The provisioner that is built in.
 pub const LOCAL: &str = "coxswain.io/local";
-/// Of classes whose volumes are made by hand.
+/// The provisioner of StorageClasses whose PVs are created manually.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
-/// Where old clients name the class.
+/// The annotation in which old clients name the StorageClass.
 pub const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
 fn annotation<'m>(meta: &'m ObjectMeta, key: &str) -> Option<&'m str> {
@@ -52,7 +52,7 @@ pub fn claim_ref(volume: &PersistentVolume) -> Option<&ObjectReference> {
     volume.spec.as_ref()?.claim_ref.as_ref()
 }
 
-/// The claim that one of a pod's volumes is; an ephemeral one has its own, named after both.
+/// Returns the name of a pod volume's PVC. An ephemeral volume's PVC is named after the pod and the volume.
 pub fn claim_of(pod: &Pod, volume: &Volume) -> Option<String> {
     match &volume.persistent_volume_claim {
         Some(claim) => Some(claim.claim_name.clone()),
@@ -63,7 +63,7 @@ pub fn claim_of(pod: &Pod, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Whose a volume is to be. A reference without a uid was written by hand, before there was the claim.
+/// Returns whether the PV's `claimRef` names this PVC. A reference without a UID was written before the PVC existed.
 pub fn is_promised(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let meta = &claim.metadata;
     claim_ref(volume).is_some_and(|of| {
@@ -72,8 +72,9 @@ pub fn is_promised(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> 
     })
 }
 
-/// Why a volume cannot be a claim's. One that is promised to it may be of any class: the claim may have got the default unasked.
-pub fn misfit(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+/// Returns why a PV cannot be bound to a PVC. A PV that is pre-bound to the PVC may have any class, because the PVC may
+/// have received the default class automatically.
+pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return Some("the PV or PVC has no spec") };
     let class = annotation(&volume.metadata, OLD_CLASS).or(has.storage_class_name.as_deref()).unwrap_or_default();
     let modes = has.access_modes.as_deref().unwrap_or_default();
@@ -99,13 +100,13 @@ fn storage(of: Option<&BTreeMap<String, k8s_openapi::apimachinery::pkg::api::res
     of?.get("storage")?.0.parse().ok()
 }
 
-/// Those that a claim could have: what is promised to it before what is free, the smaller before the larger.
+/// Returns the PVs that a PVC can bind to: pre-bound ones before free ones, then smaller before larger.
 pub fn candidates<'v>(
     claim: &PersistentVolumeClaim,
     volumes: impl Iterator<Item = &'v Arc<PersistentVolume>>,
 ) -> Vec<&'v Arc<PersistentVolume>> {
     let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-    // An empty selector wants nothing in particular; one that cannot be read has been refused before.
+    // An empty selector matches everything. Validation has already rejected invalid ones.
     let selector =
         selector.map(|selector| Selector::from_label_selector(Some(selector)).unwrap_or_else(|_| Selector::nothing()));
     let can = |volume: &&Arc<PersistentVolume>| {
@@ -113,7 +114,7 @@ pub fn candidates<'v>(
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         let is_free = claim_ref(volume).is_none() && !matches!(phase, Some("Released" | "Failed"));
         let open = is_promised(volume, claim) || (is_free && selected());
-        volume.metadata.deletion_timestamp.is_none() && open && misfit(volume, claim).is_none()
+        volume.metadata.deletion_timestamp.is_none() && open && mismatch(volume, claim).is_none()
     };
     let mut found: Vec<_> = volumes.filter(can).collect();
     let size = |volume: &PersistentVolume| storage(volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()));

@@ -1,6 +1,7 @@
-//! Clients that speak as service accounts, so that each part of a daemon may do what it needs and no more. Their tokens are
-//! asked for by the daemon itself, an account that is missing is made, and all share connections.
+//! Clients that authenticate as ServiceAccounts, so that each part of a daemon has only the permissions that it needs.
+//! The daemon requests their tokens and creates missing ServiceAccounts. All these clients share connections.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,15 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tower::BoxError;
 
-use crate::connect::{Transport, addressed};
+use crate::connect::{Transport, addressed, load};
+use crate::outbound::User;
+use crate::pool::Restrict;
 
 const LIFETIME_SECONDS: i64 = 3600;
 /// A token is renewed when four fifths of its life are over.
 const RENEW_AFTER: Duration = Duration::from_secs(2880);
-/// How soon a renewal that has failed is tried again; the old token goes on meanwhile.
-const ASK_AGAIN: Duration = Duration::from_secs(30);
+/// The delay before a failed renewal is retried. The old token is used in the meantime.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 #[error("failed to get a token for ServiceAccount {account}")]
@@ -29,13 +32,13 @@ struct NoToken {
     source: BoxError,
 }
 
-/// Cheap to clone.
+/// Creates clients for the ServiceAccounts of one namespace. Cheap to clone.
 #[derive(Clone)]
 pub struct Accounts {
-    /// Without a certificate of its own.
-    pub(crate) transport: Transport,
-    pub(crate) own: kube::Client,
-    pub(crate) namespace: &'static str,
+    /// Has no credentials, so that only the token authenticates a request.
+    transport: Transport,
+    own: kube::Client,
+    namespace: &'static str,
 }
 
 impl std::fmt::Debug for Accounts {
@@ -45,7 +48,20 @@ impl std::fmt::Debug for Accounts {
 }
 
 impl Accounts {
-    /// A client for the account of this name.
+    /// Connects like [`connect_at`](crate::connect::connect_at), for the ServiceAccounts of `namespace`. `own` requests
+    /// their tokens.
+    pub fn connect(
+        kubeconfig: &Path,
+        master: &str,
+        user_agent: &str,
+        namespace: &'static str,
+        own: kube::Client,
+    ) -> anyhow::Result<Self> {
+        let anonymous: Restrict = |context| context.settings.user = User::default();
+        Ok(Self { transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?, own, namespace })
+    }
+
+    /// Returns a client for the ServiceAccount with this name.
     pub fn client(&self, name: &str) -> kube::Client {
         let api = Api::namespaced(self.own.clone(), self.namespace);
         let account = Arc::new(Account { name: name.to_owned(), api, token: Mutex::default() });
@@ -57,7 +73,7 @@ impl Accounts {
                 request.headers_mut().insert(header::AUTHORIZATION, token);
                 let answer = pool.send(request).await?;
                 if answer.status() == StatusCode::UNAUTHORIZED {
-                    // The account was made anew, say.
+                    // The token is no longer valid, for example because the ServiceAccount was recreated.
                     *account.token.lock() = None;
                 }
                 Ok::<_, BoxError>(answer)
@@ -72,7 +88,7 @@ impl Accounts {
 struct Account {
     name: String,
     api: Api<ServiceAccount>,
-    /// The token, and when to ask for another.
+    /// The token, and when to renew it.
     token: Mutex<Option<(HeaderValue, Instant)>>,
 }
 
@@ -84,11 +100,11 @@ impl Account {
         {
             return Ok(token.clone());
         }
-        let (token, renew) = match (self.ask().await, known) {
+        let (token, renew) = match (self.request_token().await, known) {
             (Ok(token), _) => (token, RENEW_AFTER),
             (Err(error), Some((token, _))) => {
                 tracing::warn!(account = self.name, error, "failed to renew ServiceAccount token; will retry");
-                (token, ASK_AGAIN)
+                (token, RETRY_AFTER)
             }
             (Err(source), None) => return Err(NoToken { account: self.name.clone(), source }.into()),
         };
@@ -96,24 +112,24 @@ impl Account {
         Ok(token)
     }
 
-    async fn ask(&self) -> Result<HeaderValue, BoxError> {
+    async fn request_token(&self) -> Result<HeaderValue, BoxError> {
         let spec = TokenRequestSpec { expiration_seconds: Some(LIFETIME_SECONDS), ..Default::default() };
         let (wanted, params) = (TokenRequest { spec: Some(spec), ..Default::default() }, PostParams::default());
-        let ask = || self.api.create_token_request(&self.name, &params, &wanted);
-        let answer = match ask().await {
+        let request_token = || self.api.create_token_request(&self.name, &params, &wanted);
+        let answer = match request_token().await {
             Err(kube::Error::Api(status)) if status.code == 404 => {
-                self.make().await?;
-                ask().await?
+                self.create_account().await?;
+                request_token().await?
             }
             asked => asked?,
         };
         header(&answer)
     }
 
-    async fn make(&self) -> kube::Result<()> {
+    async fn create_account(&self) -> kube::Result<()> {
         let metadata = ObjectMeta { name: Some(self.name.clone()), ..Default::default() };
         match self.api.create(&PostParams::default(), &ServiceAccount { metadata, ..Default::default() }).await {
-            // Somebody else was faster.
+            // Another client created it first.
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
             made => made.map(drop),
         }

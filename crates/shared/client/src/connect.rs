@@ -13,11 +13,10 @@ use kube::client::Body;
 use kube::client::middleware::BaseUriLayer;
 use tower::{BoxError, Service, ServiceBuilder};
 
-use crate::accounts::Accounts;
 use crate::in_cluster;
 use crate::kubeconfig::{Context, Kubeconfig};
-use crate::outbound::{self, User};
-use crate::pool::{Narrow, Pool, ResponseBody};
+use crate::outbound;
+use crate::pool::{Pool, ResponseBody, Restrict};
 
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
 pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
@@ -34,7 +33,7 @@ pub fn connect_at(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::
 
 /// Connects to other servers of the cluster, such as kubelets, with the same user and CAs. Requests have absolute URLs.
 pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
-    let without_api_server: Narrow = |Context { config, settings, .. }| {
+    let without_api_server: Restrict = |Context { config, settings, .. }| {
         config.others.clear();
         (settings.server_name, settings.proxy, settings.insecure) = (None, None, false);
     };
@@ -44,29 +43,7 @@ pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<k
     }))
 }
 
-/// Connects as service accounts of a namespace. `own` asks for their tokens.
-pub fn connect_accounts(
-    kubeconfig: &Path,
-    user_agent: &str,
-    namespace: &'static str,
-    own: kube::Client,
-) -> anyhow::Result<Accounts> {
-    connect_accounts_at(kubeconfig, "", user_agent, namespace, own)
-}
-
-/// Like [`connect_accounts`], with the `master` of [`connect_at`].
-pub fn connect_accounts_at(
-    kubeconfig: &Path,
-    master: &str,
-    user_agent: &str,
-    namespace: &'static str,
-    own: kube::Client,
-) -> anyhow::Result<Accounts> {
-    let anonymous: Narrow = |context| context.settings.user = User::default();
-    Ok(Accounts { transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?, own, namespace })
-}
-
-fn load(kubeconfig: &Path, master: &str) -> anyhow::Result<Context> {
+pub(crate) fn load(kubeconfig: &Path, master: &str) -> anyhow::Result<Context> {
     let mut context = if kubeconfig.as_os_str().is_empty() {
         Context::complete(in_cluster::unless_kubeconfig(kubeconfig)?)?
     } else {
@@ -131,23 +108,23 @@ fn versioned(user_agent: &str) -> anyhow::Result<HeaderValue> {
     Ok(HeaderValue::from_str(&format!("{user_agent}/{}", daemon::VERSION))?)
 }
 
-/// Connections, and what all requests over them have in common.
+/// A connection pool, and the settings that all its requests share.
 #[derive(Clone)]
 pub(crate) struct Transport {
     pub pool: Pool,
-    /// Where requests go that do not say it.
+    /// The base URL of requests that have only a path.
     pub server: Option<http::Uri>,
     pub namespace: String,
     pub agent: HeaderValue,
 }
 
 impl Transport {
-    fn new(context: Context, narrow: Narrow, user_agent: &str) -> anyhow::Result<Self> {
+    pub fn new(context: Context, restrict: Restrict, user_agent: &str) -> anyhow::Result<Self> {
         Ok(Self {
             server: Some(context.config.server.clone()),
             namespace: context.config.namespace.clone(),
             agent: versioned(user_agent)?,
-            pool: Pool::new(context, narrow)?,
+            pool: Pool::new(context, restrict)?,
         })
     }
 }
@@ -157,7 +134,7 @@ fn client(transport: Transport) -> kube::Client {
     addressed(transport, tower::service_fn(move |request| pool.clone().send(request)))
 }
 
-/// A client whose requests say where they go and who sends them.
+/// Returns a client that adds the server URL and the `User-Agent` header to each request.
 pub(crate) fn addressed<S>(transport: Transport, service: S) -> kube::Client
 where
     S: Service<http::Request<Body>, Response = http::Response<ResponseBody>, Error = BoxError> + Send + 'static,

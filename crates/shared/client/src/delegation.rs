@@ -1,4 +1,5 @@
-//! Who may read a daemon's side port. The API server says whose a token is, and whether they, or a certificate's subject, may `get` the path.
+//! Delegated authentication and authorization for a daemon's health and metrics port. The API server identifies the
+//! user of a token, and decides whether that user or a certificate's subject may `get` the path.
 //! https://kubernetes.io/docs/concepts/cluster-administration/system-metrics/
 
 use std::path::PathBuf;
@@ -12,10 +13,10 @@ use tokio::sync::Semaphore;
 
 use crate::connect::connect_at;
 
-/// Reviews of tokens under way: strangers cannot have more than that asked of the API server in this daemon's name.
-static AT_A_TIME: Semaphore = Semaphore::const_new(2);
-/// The same for reviews of known users, who do not wait behind strangers.
-static OF_USERS: Semaphore = Semaphore::const_new(2);
+/// Limits concurrent TokenReviews, so that unauthenticated clients cannot flood the API server through this daemon.
+static TOKEN_REVIEWS: Semaphore = Semaphore::const_new(2);
+/// Limits concurrent SubjectAccessReviews separately, so that they do not wait behind unauthenticated clients.
+static ACCESS_REVIEWS: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, clap::Args)]
 #[group(id = "delegation")]
@@ -37,11 +38,11 @@ impl Args {
     pub fn guard(&self, health: &Health, name: &'static str) -> anyhow::Result<()> {
         let Some(first) = &self.authentication_kubeconfig else { return Ok(()) };
         let tokens = Api::all(connect_at(first, "", name)?);
-        let rights = Api::all(connect_at(self.authorization_kubeconfig.as_ref().unwrap_or(first), "", name)?);
-        health.review_with(move |shown, path| {
-            let (tokens, rights) = (tokens.clone(), rights.clone());
+        let access = Api::all(connect_at(self.authorization_kubeconfig.as_ref().unwrap_or(first), "", name)?);
+        health.review_with(move |credential, path| {
+            let (tokens, access) = (tokens.clone(), access.clone());
             Box::pin(async move {
-                review(&tokens, &rights, shown, path).await.unwrap_or_else(|error| {
+                review(&tokens, &access, credential, path).await.unwrap_or_else(|error| {
                     tracing::warn!(
                         %error,
                         "delegated authentication or authorization request to the API server failed"
@@ -70,11 +71,11 @@ fn named(subject: pki::Facts) -> Option<UserInfo> {
     })
 }
 
-async fn user(tokens: &Api<TokenReview>, shown: Credential) -> kube::Result<Option<UserInfo>> {
-    match shown {
+async fn user(tokens: &Api<TokenReview>, credential: Credential) -> kube::Result<Option<UserInfo>> {
+    match credential {
         Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().and_then(named)),
         Credential::Token(token) => {
-            let _turn = AT_A_TIME.acquire().await;
+            let _permit = TOKEN_REVIEWS.acquire().await;
             let asked = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
             let status = tokens.create(&PostParams::default(), &asked).await?.status.unwrap_or_default();
             Ok(status.user.filter(|_| status.authenticated == Some(true)))
@@ -84,12 +85,12 @@ async fn user(tokens: &Api<TokenReview>, shown: Credential) -> kube::Result<Opti
 
 async fn review(
     tokens: &Api<TokenReview>,
-    rights: &Api<SubjectAccessReview>,
-    shown: Credential,
+    access: &Api<SubjectAccessReview>,
+    credential: Credential,
     path: String,
 ) -> kube::Result<StatusCode> {
-    let Some(user) = user(tokens, shown).await? else { return Ok(StatusCode::UNAUTHORIZED) };
-    // They get in while the API server is away, too.
+    let Some(user) = user(tokens, credential).await? else { return Ok(StatusCode::UNAUTHORIZED) };
+    // Administrators are allowed even while the API server is unreachable.
     if user.groups.iter().flatten().any(|group| group == "system:masters") {
         return Ok(StatusCode::OK);
     }
@@ -101,8 +102,8 @@ async fn review(
         non_resource_attributes: Some(NonResourceAttributes { path: Some(path), verb: Some("get".to_owned()) }),
         resource_attributes: None,
     };
-    let _turn = OF_USERS.acquire().await;
-    let answer = rights.create(&PostParams::default(), &SubjectAccessReview { spec, ..Default::default() }).await?;
+    let _permit = ACCESS_REVIEWS.acquire().await;
+    let answer = access.create(&PostParams::default(), &SubjectAccessReview { spec, ..Default::default() }).await?;
     Ok(if answer.status.is_some_and(|status| status.allowed) { StatusCode::OK } else { StatusCode::FORBIDDEN })
 }
 

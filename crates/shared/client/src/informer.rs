@@ -1,8 +1,7 @@
-//! A local copy of one kind, kept current by a watch, with callbacks for what changed.
+//! Informers: a local cache of one kind, kept current by a watch, with handlers for changes.
 //!
-//! Invariants: readers never wait for the network; a callback sees every difference between two states of the copy,
-//! with the old object at hand; after an expired watch the copy is re-listed and the differences are reported like
-//! any other change, deletions included.
+//! Readers never wait for the network. A handler sees every change of the cache, together with the old object. After a
+//! watch expires, the informer relists and reports the differences like any other change, including deletions.
 
 mod cached;
 mod newer_fields;
@@ -32,7 +31,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::backoff::wait;
 pub use cached::Cached;
 use cached::Decoder;
-use reflector::{Ask, Cache, Reflector};
+use reflector::{Cache, CatchUp, Reflector};
 pub use skim::Fields;
 
 /// An informer packs objects only while it has at least this many.
@@ -42,8 +41,8 @@ const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Makes [`Informer::catch_up`] ask the server for the current resourceVersion of its own resource.
 pub const LATEST: u64 = u64::MAX;
 
-/// The events of a watch that never ends. After an error it is asked again later and later, until something has come: that it
-/// has begun anew is nothing.
+/// Returns an endless stream of watch events, with exponential backoff after errors. Any event except `Init` resets the
+/// backoff, because `Init` only says that a relist is starting.
 pub fn events<K>(api: Api<K>, config: watcher::Config) -> impl Stream<Item = watcher::Result<Event<K>>> + Send
 where
     K: Resource + Clone + DeserializeOwned + Debug + Send + 'static,
@@ -96,7 +95,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// A difference between two states of the copy.
+/// A change of one object in the cache.
 #[derive(Debug)]
 pub enum Change<K> {
     Added(Arc<K>),
@@ -105,7 +104,7 @@ pub enum Change<K> {
 }
 
 impl<K> Change<K> {
-    /// The newest form known.
+    /// Returns the latest known version of the object.
     pub fn object(&self) -> &Arc<K> {
         match self {
             Self::Added(object) | Self::Deleted(object) | Self::Updated { new: object, .. } => object,
@@ -117,14 +116,14 @@ pub type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
 type Trim<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
 type Objects<K> = BTreeMap<String, HashMap<Box<str>, Cached<K>>>;
 
-/// A handle on the copy; cheap to clone.
+/// A handle to the cache. Cheap to clone.
 pub struct Informer<K> {
     objects: Arc<RwLock<Objects<K>>>,
-    /// Held from a change of the objects until all have heard of it.
+    /// Locked from a change of the cache until all handlers have been called.
     handlers: Arc<Mutex<Vec<Handler<K>>>>,
     is_listing: Arc<AtomicBool>,
     synced: watch::Receiver<bool>,
-    asks: mpsc::Sender<Ask>,
+    catch_ups: mpsc::Sender<CatchUp>,
 }
 
 impl<K> Clone for Informer<K> {
@@ -135,7 +134,7 @@ impl<K> Clone for Informer<K> {
             handlers,
             is_listing: self.is_listing.clone(),
             synced: self.synced.clone(),
-            asks: self.asks.clone(),
+            catch_ups: self.catch_ups.clone(),
         }
     }
 }
@@ -146,7 +145,7 @@ impl<K> Debug for Informer<K> {
     }
 }
 
-/// Handlers are set here, before anything is received, so that none misses a change.
+/// Configures an informer. Handlers are added before it starts, so that none misses a change.
 pub struct Builder<K> {
     api: Api<K>,
     config: watcher::Config,
@@ -187,12 +186,12 @@ where
         all.iter().map(Cached::get).collect()
     }
 
-    /// Waits until the handlers have heard of all changes up to a resourceVersion of this resource, or the informer is
+    /// Waits until the handlers have processed all changes up to a resourceVersion of this resource, or the informer is
     /// stopped. [`LATEST`] includes every write that completed before the call.
     pub async fn catch_up(&self, revision: u64) {
         let (waits, done) = oneshot::channel();
-        // In both cases the answer is that it is dropped.
-        drop(self.asks.send((revision, waits)).await);
+        // The reflector drops the sender both when it has caught up and when it stops.
+        drop(self.catch_ups.send((revision, waits)).await);
         drop(done.await);
     }
 
@@ -204,10 +203,10 @@ where
         self.len() == 0
     }
 
-    /// Reads what handlers keep, once they have heard of all that is in the copy. `None` in the middle of a list, when some objects
-    /// are new and others as they were.
+    /// Calls `read` once the handlers have processed everything in the cache, so that their state matches it. Returns
+    /// `None` during a list, when only some objects have been updated.
     pub fn settled<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
-        let _told = self.handlers.lock();
+        let _handlers = self.handlers.lock();
         (!self.is_listing.load(Ordering::SeqCst)).then(read)
     }
 
@@ -221,10 +220,10 @@ where
         *self.synced.borrow()
     }
 
-    /// Waits until it has; returns at once when the informer has been stopped.
+    /// Waits for the first full list. Returns immediately if the informer has been stopped.
     pub async fn synced(&self) {
         let mut synced = self.synced.clone();
-        // An error means that the sender is gone: nothing will ever come.
+        // An error means that the informer has stopped.
         let _ = synced.wait_for(|synced| *synced).await;
     }
 }
@@ -240,7 +239,7 @@ where
         self
     }
 
-    /// Drops what the daemon never reads, before the object is kept.
+    /// Sets a function that clears unused fields before an object is cached.
     #[must_use]
     pub fn trim(mut self, trim: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
         self.trim = Some(Arc::new(trim));
@@ -261,10 +260,15 @@ where
 
     /// Runs until the token is cancelled.
     pub fn start(self, token: CancellationToken) -> Informer<K> {
-        let ((sender, synced), (asks, asked)) = (watch::channel(false), mpsc::channel(1));
+        let ((sender, synced), (catch_ups, asked)) = (watch::channel(false), mpsc::channel(1));
         let handlers = Arc::new(Mutex::new(self.handlers));
-        let informer =
-            Informer { objects: Arc::default(), handlers: handlers.clone(), is_listing: Arc::default(), synced, asks };
+        let informer = Informer {
+            objects: Arc::default(),
+            handlers: handlers.clone(),
+            is_listing: Arc::default(),
+            synced,
+            catch_ups,
+        };
         let packing = self.is_packed.then(|| {
             let trim = self.trim.clone();
             let decoder = Arc::new(Decoder::new(Box::new(move |json| {
@@ -300,7 +304,7 @@ struct State<K> {
     objects: Arc<RwLock<Objects<K>>>,
     handlers: Arc<Mutex<Vec<Handler<K>>>>,
     trim: Option<Trim<K>>,
-    /// The keys seen in the list under way, unless the copy was empty before it.
+    /// The keys seen in the current list. `None` if the cache was empty when the list began.
     fresh: Option<HashSet<Key>>,
     fields: Option<Fields>,
     packing: Option<(Packer, Arc<Decoder<K>>)>,
@@ -393,20 +397,21 @@ impl<K: Resource + Clone> State<K> {
         let packing = self.packing.as_mut().filter(|_| self.count >= PACK_FROM);
         let cached = match packing.and_then(|(packer, decoder)| Some((packer.pack(&[], json?)?, decoder))) {
             Some((json, decoder)) => Cached::packed(Arc::new(object), json, decoder),
-            // A decoder leaves room for four items in every list, and items are hundreds of bytes. A copy has none to spare.
+            // The decoder reserves capacity for four items in every list, and items take hundreds of bytes. A clone has
+            // no spare capacity.
             None => Arc::new(codec::clone(&object)).into(),
         };
         self.count += usize::from(old.is_none());
         let (new, handlers) = (cached.peek(), self.handlers.lock());
         self.objects.write().entry(key.namespace).or_default().insert(key.name.into(), cached);
         match old {
-            // Or a namesake, which no handler is to take for the same object.
+            // The object was deleted and recreated with the same name. Handlers must not see that as an update.
             Some(old) if old.meta().uid != new.meta().uid => {
-                tell(&handlers, &Change::Deleted(old));
-                tell(&handlers, &Change::Added(new));
+                notify(&handlers, &Change::Deleted(old));
+                notify(&handlers, &Change::Added(new));
             }
-            Some(old) => tell(&handlers, &Change::Updated { old, new }),
-            None => tell(&handlers, &Change::Added(new)),
+            Some(old) => notify(&handlers, &Change::Updated { old, new }),
+            None => notify(&handlers, &Change::Added(new)),
         }
     }
 
@@ -423,7 +428,7 @@ impl<K: Resource + Clone> State<K> {
         };
         if let Some(removed) = removed {
             self.count -= 1;
-            tell(&handlers, &Change::Deleted(last.map_or_else(|| removed.peek(), Arc::new)));
+            notify(&handlers, &Change::Deleted(last.map_or_else(|| removed.peek(), Arc::new)));
         }
     }
 }
@@ -435,7 +440,7 @@ fn trimmed<K>(mut object: K, trim: Option<&Trim<K>>) -> K {
     object
 }
 
-fn tell<K>(handlers: &[Handler<K>], change: &Change<K>) {
+fn notify<K>(handlers: &[Handler<K>], change: &Change<K>) {
     handlers.iter().for_each(|handler| handler(change));
 }
 
@@ -470,7 +475,7 @@ mod tests {
         assert_eq!(*seen.lock(), expected);
     }
 
-    /// A kind that is not served is not asked for ten times a second.
+    /// A kind that is not served must not be requested ten times a second.
     #[tokio::test(start_paused = true)]
     async fn what_always_fails_is_asked_for_less_and_less() {
         let asked = Arc::new(Mutex::new(0));

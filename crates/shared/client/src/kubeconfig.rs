@@ -15,11 +15,10 @@ use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
 use self::file::{AuthInfo, Cluster, File, NamedUser};
-use self::sources::{Sources, certificates, identity};
+use self::sources::{Credentials, Sources, certificates, identity};
 use crate::outbound::{Credential, Proxy, Settings, User, is_https};
 
 pub use self::file::Error;
-pub use self::sources::Credentials;
 
 const SERVERS: &str = "coxswain.io/servers";
 
@@ -27,7 +26,7 @@ const SERVERS: &str = "coxswain.io/servers";
 #[derive(Clone, Debug)]
 pub struct Kubeconfig {
     pub server: http::Uri,
-    /// API servers that stand in for it: the extension `coxswain.io/servers`.
+    /// Fallback API servers, from the extension `coxswain.io/servers`.
     pub others: Vec<SocketAddr>,
     pub namespace: String,
     pub ca: Vec<CertificateDer<'static>>,
@@ -165,25 +164,14 @@ pub fn read(path: &Path) -> Result<Kubeconfig, Error> {
     Context::read(path).map(|context| context.config)
 }
 
-/// Returns the [`Context::config`] of [`Context::read_webhook`].
-pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
-    Context::read_webhook(path).map(|context| context.config)
-}
-
-/// Returns the static credentials of every user in a file, by name.
-pub fn read_users(path: &Path) -> Result<Vec<(String, Credentials)>, Error> {
-    map_users(path, |_, info| sources_of(path).credentials(info))
-}
-
 /// Returns every user in a file, by name.
 pub fn read_webhook_users(path: &Path) -> Result<Vec<(String, User)>, Error> {
-    map_users(path, |name, info| Ok(auth::resolve(name, info, &mut sources_of(path), &[path.to_owned()], None)?.1))
-}
-
-fn map_users<T>(path: &Path, read: impl Fn(&str, &AuthInfo) -> anyhow::Result<T>) -> Result<Vec<(String, T)>, Error> {
-    let read = |NamedUser { name, user }: &NamedUser| match read(name.as_str(), &user.clone().unwrap_or_default()) {
-        Ok(user) => Ok((name.as_str().to_owned(), user)),
-        Err(error) => Err(Error::Invalid(path.to_owned(), format!("user {:?}: {error:#}", name.as_str()))),
+    let read = |NamedUser { name, user }: &NamedUser| {
+        let (name, info) = (name.as_str(), user.clone().unwrap_or_default());
+        match auth::resolve(name, &info, &mut sources_of(path), &[path.to_owned()], None) {
+            Ok((_, user)) => Ok((name.to_owned(), user)),
+            Err(error) => Err(Error::Invalid(path.to_owned(), format!("user {name:?}: {error:#}"))),
+        }
     };
     File::read(path)?.users.iter().flatten().map(read).collect()
 }
@@ -206,7 +194,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("coxswain-webhook-{}", std::process::id()));
         let text = "{clusters: [{name: c, cluster: {server: 'http://a/b'}}], contexts: [{name: x, context: {cluster: c}}], current-context: x}";
         std::fs::write(&path, text).expect("writable");
-        let of_webhook = read_webhook(&path);
+        let of_webhook = Context::read_webhook(&path).map(|context| context.config);
         std::fs::write(&path, text.replacen('{', "{users: [{user: {token: t}}], ", 1)).expect("writable");
         let of_api = read(&path);
         std::fs::remove_file(&path).expect("written above");

@@ -1,9 +1,9 @@
-//! Leader election by a Lease: one process of several does the work. Holding is proven by renewing; a holder that
-//! cannot renew within the deadline stops its work before another may start. Who waits watches the Lease: one that is given
-//! back is taken at once, one that is no longer renewed when it has run out.
+//! Leader election with a Lease. A leader that cannot renew the Lease within the deadline stops its work before another
+//! instance may start. Standbys watch the Lease, and acquire it as soon as it is released or expires.
 //!
-//! Taking over is work. On a slow machine it can cost a short lease, and again the next time, for ever. So who has failed to renew
-//! asks for twice as long next time, until its renewals have been prompt for a while.
+//! On a slow machine, the work of taking over can make a new leader miss its renewals, and then do so again in every
+//! term. An instance that has failed to renew therefore doubles its lease duration for the next term, until its
+//! renewals have been on time for a while.
 
 pub mod candidate;
 
@@ -28,10 +28,10 @@ use crate::recorder::{Recorder, Type, reference};
 pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 pub const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 pub const RETRY_PERIOD: Duration = Duration::from_secs(2);
-/// No lease is stretched beyond this.
-const LONGEST: Duration = Duration::from_secs(16);
-/// Prompt renewals in a row, after which a lease is as short as it was configured.
-const CALM: u32 = 120;
+/// The limit for doubling the lease duration.
+const MAX_DOUBLED_DURATION: Duration = Duration::from_secs(16);
+/// After this many consecutive prompt renewals, the lease duration returns to the configured value.
+const RESET_AFTER_RENEWALS: u32 = 120;
 /// A standby sets this Lease annotation, and each new term clears it.
 const STANDBY: &str = "coxswain.io/standby";
 /// Renewals without a standby before the leader asks for the solo duration.
@@ -53,18 +53,18 @@ pub struct Election {
     pub tenure: Tenure,
 }
 
-/// Until when a leader may write; clones share it. A process that was frozen wakes with writes to make before it has noticed
-/// that it leads no more.
+/// The time until which the leader may write. Clones share it. A process that was suspended can resume with pending
+/// writes before it notices that it has lost the Lease, so writers check this deadline.
 #[derive(Clone, Debug, Default)]
 pub struct Tenure(Arc<Mutex<Option<Instant>>>);
 
 impl Tenure {
-    /// One that nobody extends.
+    /// Returns a tenure with a fixed end.
     pub fn until(end: Instant) -> Self {
         Self(Arc::new(Mutex::new(Some(end))))
     }
 
-    /// Never without an election.
+    /// Returns whether the deadline has passed. Always false without leader election.
     pub fn has_lapsed(&self) -> bool {
         self.0.lock().is_some_and(|until| Instant::now() >= until)
     }
@@ -74,7 +74,7 @@ impl Tenure {
         *until = until.map(|until| until.min(Instant::now() + limit));
     }
 
-    /// Returns when it has.
+    /// Waits until the deadline has passed.
     pub async fn lapse(&self) {
         while !self.has_lapsed() {
             let until = *self.0.lock();
@@ -124,22 +124,25 @@ impl Election {
         configured * (1 << self.doublings.load(Ordering::Relaxed))
     }
 
-    /// Between two terms only: a deadline must not be longer than the lease that others have seen.
+    /// Doubles the lease duration and the renew deadline. Call it only between terms, because the deadline must not
+    /// exceed the duration that other instances have seen.
     fn stretch(&self) {
-        if 2 * self.stretched(self.lease_duration) <= LONGEST {
+        if 2 * self.stretched(self.lease_duration) <= MAX_DOUBLED_DURATION {
             self.doublings.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-/// What another holder's lease looked like when it was first seen like that; its own clock is never compared with ours.
+/// The last observed state of the Lease. Expiry counts from when we first saw that state, so the holder's clock is
+/// never compared with ours.
 #[derive(Debug, Default)]
 struct Observed {
     version: Option<String>,
     since: Option<Instant>,
-    /// How long it is held from then on, unless it is renewed.
+    /// How long the Lease is held from then on, unless it is renewed.
     duration: Duration,
-    /// When our last write was sent. Others count from when it took effect, which may be long before its answer.
+    /// When our last write was sent. Other instances count from when it took effect, which may be long before the
+    /// response arrived.
     sent: Option<Instant>,
     /// Whether the Lease had the [`STANDBY`] annotation when it was last read.
     has_standby: bool,
@@ -166,7 +169,7 @@ impl Observed {
         }
     }
 
-    /// How long the holder can still be there.
+    /// Returns the time until the Lease expires.
     fn left(&self) -> Duration {
         self.since.map_or(Duration::ZERO, |since| self.duration.saturating_sub(since.elapsed()))
     }
@@ -180,9 +183,9 @@ fn holder(lease: &Lease) -> &str {
     lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
 }
 
-/// Waits to become the leader, runs `work` with a token that is cancelled when leadership is lost, and gives the
-/// lease back on the way out so that the next leader need not wait. Returns when `token` is cancelled or leadership
-/// is lost; true means lost.
+/// Waits to become the leader, and runs `work` with a token that is cancelled when leadership is lost. Releases the
+/// Lease on exit, so that the next leader need not wait. Returns true if leadership was lost, and false if `token` was
+/// cancelled or the work finished.
 pub async fn run<F, Fut>(client: kube::Client, election: Election, token: CancellationToken, work: F) -> bool
 where
     F: FnOnce(CancellationToken) -> Fut,
@@ -224,7 +227,7 @@ where
     election.solo(if observed.began_solo { solo } else { Duration::ZERO }).extend_tenure(&observed);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone()));
-    // Who is told to stop renews no more: a write that hangs must not keep the standby waiting longer than a death would.
+    // Renewals stop at shutdown, so that a hanging write delays the standby no longer than a crash would.
     let term = async {
         if token.run_until_cancelled(hold(&api, &election, solo, &mut observed)).await.is_none() {
             election.tenure.end_within(election.stretched(election.renew_deadline));
@@ -241,7 +244,7 @@ where
         return false;
     }
     announce(&client, &election, false);
-    // What is under way when the lease runs out is dropped: another may have begun.
+    // Work that is still running when the Lease expires is dropped, because another leader may have started.
     if !is_done {
         drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
     }
@@ -262,10 +265,10 @@ fn announce(client: &kube::Client, election: &Election, leads: bool) {
     );
 }
 
-/// Returns when the lease may be free, or after a while when that cannot be seen.
+/// Waits until the Lease may be free, or for a retry period if it cannot be watched.
 async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) {
     if observed.left().is_zero() {
-        // It was free, and somebody else was faster; or the API server does not answer.
+        // Another instance acquired the free Lease first, or the API server is unreachable.
         return tokio::time::sleep(election.retry_period.min(ACQUIRE_RETRY)).await;
     }
     let params = WatchParams::default().fields(&format!("metadata.name={}", election.name));
@@ -292,7 +295,7 @@ async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &
     }
 }
 
-/// Returns when the lease could not be renewed in time, or is somebody else's.
+/// Renews the Lease until a renewal misses the deadline or another instance holds it.
 async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &mut Observed) {
     let sent = |observed: &Observed| observed.sent.expect("the lease has been written");
     let (mut renewed, mut prompt) = (sent(observed), 0);
@@ -307,9 +310,12 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
         match tokio::time::timeout(left(), attempt(api, requested, Role::Passive, observed)).await {
             Ok(Ok(true)) => {
                 let took = std::mem::replace(&mut renewed, sent(observed)).elapsed();
-                prompt =
-                    if took < (current.retry_period + current.renew_deadline) / 2 { CALM.min(prompt + 1) } else { 0 };
-                if prompt == CALM {
+                prompt = if took < (current.retry_period + current.renew_deadline) / 2 {
+                    RESET_AFTER_RENEWALS.min(prompt + 1)
+                } else {
+                    0
+                };
+                if prompt == RESET_AFTER_RENEWALS {
                     election.doublings.store(0, Ordering::Relaxed);
                 }
                 alone = if observed.has_standby { 0 } else { (alone + 1).min(SOLO_AFTER + 1) };
@@ -322,7 +328,7 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
                 why = "another instance holds the Lease".to_owned();
                 break;
             }
-            // Also when somebody else wrote to it: whose it is then is seen the next time.
+            // This includes conflicts. The next attempt shows who holds the Lease.
             Ok(Err(error)) => (why, pause) = (error.to_string(), election.retry_period.min(ACQUIRE_RETRY)),
             Err(_) => break,
         }
@@ -330,7 +336,7 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
     tracing::warn!(lease = election.name, why, "lost leadership");
 }
 
-/// Takes or renews the lease; false when somebody else holds it.
+/// Acquires or renews the Lease. Returns false if another instance holds it.
 async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) -> kube::Result<bool> {
     let found = api.get_opt(&election.name).await?;
     // Relisting at the start of a term can outlast the short deadline on a slow host.
@@ -386,12 +392,13 @@ fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseS
 async fn release(api: &Api<Lease>, election: &Election) {
     let give_back = async {
         match vacate(api, election).await {
-            // A renewal was on its way when the work ended, and has come between. There is only one.
+            // A renewal that was in flight when the work ended caused the conflict. There is at most one.
             Err(kube::Error::Api(status)) if status.code == 409 => vacate(api, election).await,
             outcome => outcome,
         }
     };
-    // Upstream's bound: the API server may be between two leaders of its store. Where there is none this ends at once.
+    // Upstream's timeout, which outlasts a leader election in the store. If the API server is down, the request fails
+    // immediately.
     match tokio::time::timeout(election.renew_deadline, give_back).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(lease = election.name, %error, "failed to release leader election Lease"),
@@ -499,9 +506,9 @@ mod tests {
         }
     }
 
-    /// Here: on a slow machine a controller manager lost its lease some seconds after each time that it had taken it.
+    /// Regression test: on a slow machine, a controller manager lost its Lease a few seconds after every takeover.
     #[tokio::test(start_paused = true)]
-    async fn who_has_lost_asks_for_longer_until_it_is_calm() {
+    async fn a_lost_lease_doubles_the_duration_until_renewals_are_prompt() {
         // Three renewals fail after each of the first two take-overs.
         let (client, _) = server(|write| matches!(write, 1..=3 | 5..=7));
         let [lease_duration, renew_deadline, retry_period] = [2_000, 1_400, 500].map(Duration::from_millis);

@@ -1,5 +1,5 @@
-//! One way to talk to the API server: a client from a kubeconfig whose certificates are reloaded, informers, a work
-//! queue, leader election and events. Thin over kube-rs.
+//! The API client of all daemons, built on kube-rs: connections with reloaded certificates, informers, a work queue,
+//! leader election and Events.
 
 pub mod accounts;
 pub mod backoff;
@@ -16,23 +16,23 @@ pub mod queue;
 pub mod rate;
 pub mod recorder;
 pub mod secure_port;
-pub mod sparing;
+pub mod skip_fields;
 mod streams;
 
 pub use accounts::Accounts;
-pub use connect::{connect, connect_accounts, connect_anywhere};
+pub use connect::{connect, connect_anywhere};
 pub use informer::{Change, Informer, Key};
 pub use kube;
 pub use queue::Queue;
 pub use recorder::Recorder;
 
-/// Whether a patch that names a uid was refused because another object has that name by now.
+/// Returns whether a patch with a UID was rejected because the object was deleted and recreated.
 pub fn is_replaced(refusal: &kube::core::Status) -> bool {
     let mut causes = refusal.details.iter().flat_map(|details| &details.causes);
     refusal.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
 }
 
-/// The body of an answer from a peer that is not trusted to keep it short.
+/// Reads a response body from an untrusted server. Fails if it exceeds `most_bytes`.
 pub async fn text_within(body: kube::client::Body, most_bytes: usize) -> kube::Result<String> {
     use http_body_util::{BodyExt as _, Limited};
     let whole = Limited::new(body, most_bytes).collect().await.map_err(kube::Error::Service)?.to_bytes();

@@ -1,4 +1,4 @@
-//! client-go's metrics, of all clients of the process.
+//! client-go's metrics, for all clients of the process.
 
 use std::sync::OnceLock;
 use std::time::Instant;
@@ -25,7 +25,7 @@ struct Metrics {
 
 static METRICS: OnceLock<Metrics> = OnceLock::new();
 
-/// Nothing is counted before.
+/// Registers the metrics. Nothing is recorded before this call.
 pub fn register(registry: &daemon::metrics::Metrics) {
     let bytes: fn() -> Histogram =
         || Histogram::new([64.0, 256.0, 512.0].into_iter().chain(exponential_buckets(1024.0, 4.0, 8)));
@@ -62,7 +62,7 @@ pub(crate) fn lead(lease: &str, is_leader: bool) {
     }
 }
 
-/// A request that is under way.
+/// A request in flight.
 pub(crate) struct Call {
     metrics: &'static Metrics,
     host: String,

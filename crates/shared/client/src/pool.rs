@@ -1,5 +1,5 @@
-//! The connections of one client. They are made anew when its kubeconfig changes, because a connection is known by the
-//! certificate that it was opened with; what is under way, watches too, ends on the old ones.
+//! The connections of one client. They are replaced when the kubeconfig changes, because the server identifies a
+//! connection by the certificate that opened it. Requests and watches in flight finish on the old connections.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -18,14 +18,15 @@ use crate::kubeconfig::Context;
 use crate::outbound::Transport;
 use crate::streams::{Connections, Stream};
 
-/// As client-go: a silent connection is pinged, and dropped when the ping is not answered within as long.
+/// As in client-go, a connection is pinged after this much idle time, and closed if the ping takes as long again.
 const PING: Duration = Duration::from_secs(15);
-/// Where another server could answer meanwhile.
-const PING_AMONG_SEVERAL: Duration = Duration::from_secs(3);
-/// The kernel accepts connections for a server that is frozen.
+/// The shorter ping interval for clients that can fail over to another server.
+const PING_WITH_FAILOVER: Duration = Duration::from_secs(3);
+/// The minimum connect timeout. It covers the handshake, because the kernel still accepts connections for a hung
+/// server.
 const HANDSHAKE: Duration = Duration::from_secs(6);
-/// A server that fails requests, cut off from its store perhaps, is left for the next; but not more often than this.
-const STAY: Duration = Duration::from_secs(5);
+/// The minimum time between failovers from a server that fails requests, for example because it has lost its store.
+const FAILOVER_INTERVAL: Duration = Duration::from_secs(5);
 /// The HTTP/2 windows are fixed. An adaptive window stays small while a busy server is slow to answer pings, so that
 /// watches fall behind and expire.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
@@ -34,7 +35,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const ANY_SERVER: &str = "kubernetes";
 
 /// Removes the parts of a kubeconfig that a client must not use.
-pub type Narrow = fn(&mut Context);
+pub type Restrict = fn(&mut Context);
 
 /// The body of a response. Its stream counts as open until it is dropped.
 pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
@@ -45,37 +46,37 @@ pub struct Pool(Arc<Mutex<State>>);
 
 struct State {
     context: Context,
-    /// Which server is tried first.
-    turn: usize,
+    /// The index of the server that is tried first.
+    first_server: usize,
     since: Instant,
     template: Arc<Transport>,
     connections: Connections<Arc<Transport>>,
 }
 
 impl State {
-    fn new(context: Context, turn: usize) -> anyhow::Result<Self> {
+    fn new(context: Context, first_server: usize) -> anyhow::Result<Self> {
         let (config, mut settings) = (&context.config, context.settings.clone());
         if !config.others.is_empty() {
             let servers = &mut settings.servers;
             servers.push(config.server.clone());
             let others = config.others.iter().filter_map(|other| format!("https://{other}").parse::<http::Uri>().ok());
             servers.extend(others.filter(|other| *other != config.server));
-            let first = turn % servers.len();
+            let first = first_server % servers.len();
             servers.rotate_left(first);
             settings.server_name.get_or_insert_with(|| ANY_SERVER.to_owned());
         }
-        let ping = if config.others.is_empty() { PING } else { PING_AMONG_SEVERAL };
+        let ping = if config.others.is_empty() { PING } else { PING_WITH_FAILOVER };
         (settings.http2, settings.connect_timeout) = (true, ping.max(HANDSHAKE));
         settings
             .builder
             .http2_keep_alive_interval(ping)
             .http2_keep_alive_timeout(ping)
-            // hyper takes a connection for idle when one watch is all that is left of it.
+            // hyper considers a connection idle if its only remaining stream is a watch.
             .http2_keep_alive_while_idle(true)
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let template = Transport::new(settings)?;
-        Ok(Self { context, turn, since: Instant::now(), template, connections: Connections::new() })
+        Ok(Self { context, first_server, since: Instant::now(), template, connections: Connections::new() })
     }
 
     fn open_stream(&mut self) -> (Arc<Transport>, Stream) {
@@ -84,14 +85,14 @@ impl State {
 }
 
 impl Pool {
-    /// Follows the files that the configuration was read from.
-    pub fn new(mut context: Context, narrow: Narrow) -> anyhow::Result<Self> {
+    /// Creates a pool that reloads the files that the configuration was read from.
+    pub fn new(mut context: Context, restrict: Restrict) -> anyhow::Result<Self> {
         let files = context.config.files.clone();
-        narrow(&mut context);
+        restrict(&mut context);
         let pool = Arc::new(Mutex::new(State::new(context, 0)?));
         if let Some(path) = files.first() {
             match Watch::new(files.iter().map(PathBuf::as_path)) {
-                Ok(watch) => drop(tokio::spawn(follow(path.clone(), narrow, Arc::downgrade(&pool), watch))),
+                Ok(watch) => drop(tokio::spawn(follow(path.clone(), restrict, Arc::downgrade(&pool), watch))),
                 Err(error) => {
                     tracing::warn!(%error, "failed to watch kubeconfig for changes; restart to apply any change");
                 }
@@ -121,31 +122,31 @@ impl Pool {
     fn move_on(&self) {
         let mut state = self.0.lock();
         if !state.context.config.others.is_empty()
-            && state.since.elapsed() > STAY
-            && let Ok(next) = State::new(state.context.clone(), state.turn + 1)
+            && state.since.elapsed() > FAILOVER_INTERVAL
+            && let Ok(next) = State::new(state.context.clone(), state.first_server + 1)
         {
             *state = next;
         }
     }
 }
 
-async fn follow(path: PathBuf, narrow: Narrow, pool: Weak<Mutex<State>>, mut watch: Watch) {
+async fn follow(path: PathBuf, restrict: Restrict, pool: Weak<Mutex<State>>, mut watch: Watch) {
     while watch.changed().await.is_ok() {
         let Some(pool) = pool.upgrade() else { return };
-        if let Err(error) = reload(&path, narrow, &pool) {
+        if let Err(error) = reload(&path, restrict, &pool) {
             tracing::warn!(error = format!("{error:#}"), "failed to reload kubeconfig; keeping the previous one");
         }
     }
 }
 
-fn reload(path: &std::path::Path, narrow: Narrow, state: &Mutex<State>) -> anyhow::Result<()> {
+fn reload(path: &std::path::Path, restrict: Restrict, state: &Mutex<State>) -> anyhow::Result<()> {
     let server = state.lock().context.config.server.clone();
     let mut new =
         if path.is_dir() { Context::complete(crate::in_cluster::load(path, server)?)? } else { Context::read(path)? };
-    narrow(&mut new);
+    restrict(&mut new);
     let mut state = state.lock();
     if !new.is_same_as(&state.context) {
-        *state = State::new(new, state.turn)?;
+        *state = State::new(new, state.first_server)?;
         tracing::info!(kubeconfig = %path.display(), "reloaded kubeconfig");
     }
     Ok(())

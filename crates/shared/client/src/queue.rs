@@ -1,6 +1,7 @@
-//! A work queue of keys. Invariants: a key waits at most once; a key being worked on is not handed out again until it
-//! is done, and one added meanwhile is handed out once more afterwards; failures come back later and later.
-//! Keys may be in lanes, which take turns: a namespace with ten thousand changes does not hold up one with a single change.
+//! A work queue of keys, like client-go's. A key is queued at most once. A key that is being processed is not given to
+//! another worker; if it is added meanwhile, it is processed again afterwards. Failed keys are retried with exponential
+//! backoff. Keys can be split into lanes that are served round-robin, so that a namespace with ten thousand changes
+//! does not delay one with a single change.
 
 mod backlog;
 mod lanes;
@@ -26,22 +27,22 @@ use lanes::Lanes;
 const RETRY_FIRST: Duration = Duration::from_millis(5);
 const RETRY_MOST: Duration = Duration::from_secs(60);
 
-/// What a worker wants next for its key.
+/// The result of processing a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing until something changes.
+    /// Do not requeue.
     Done,
-    /// Look again after this time.
+    /// Requeue after this delay.
     After(Duration),
-    /// Failed: again with back-off.
+    /// Processing failed. Requeue with backoff.
     Retry,
-    /// Failed, and something is due after this time however long the back-off has grown.
+    /// Processing failed. Requeue with backoff, but after this delay at the latest.
     RetryWithin(Duration),
 }
 
-/// Of a key that is being worked on.
+/// The timing of a key that is being processed.
 #[derive(Clone, Copy)]
-struct Turn {
+struct InProgress {
     begun: Instant,
     waited: Duration,
 }
@@ -52,7 +53,7 @@ struct Inner<T> {
     is_held: bool,
     is_backlogs_turn: bool,
     waiting: HashSet<T>,
-    active: HashMap<T, Turn>,
+    active: HashMap<T, InProgress>,
     shared_workers: usize,
     max_temporary_workers: usize,
     /// Notified whenever at least `saturated_at` keys are active.
@@ -89,7 +90,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Default for Queue<T> {
 }
 
 impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
-    /// With a single lane.
+    /// Creates a queue with a single lane.
     pub fn new() -> Self {
         Self::in_lanes(|_| "")
     }
@@ -114,19 +115,19 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         Self { inner: Arc::new(Mutex::new(inner)), wake: Arc::new(Notify::new()) }
     }
 
-    /// What is added until it is [run](Self::run) is a backlog, which takes turns with what comes afterwards.
+    /// Collects the keys added before [`Self::run`] in a backlog, which is then served alternately with new keys.
     #[must_use]
     pub fn held(self) -> Self {
         self.inner.lock().is_held = true;
         self
     }
 
-    /// While so many keys are worked on, a further one is handed out only of a lane that has none among them.
+    /// While `shared_workers` keys are being processed, only lanes without an active key get a further worker.
     pub fn limit_lanes(&self, shared_workers: usize) {
         self.inner.lock().shared_workers = shared_workers;
     }
 
-    /// `None` unless it is held.
+    /// Returns the size of the backlog, or `None` if the queue is not [held](Self::held).
     pub fn held_keys(&self) -> Option<usize> {
         let inner = self.inner.lock();
         inner.is_held.then(|| inner.backlog.len())
@@ -137,7 +138,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.wake.notify_one();
     }
 
-    /// The earlier of two times wins.
+    /// Adds a key after a delay. If it is already scheduled, the earlier time applies.
     pub fn add_after(&self, key: T, delay: Duration) {
         if delay.is_zero() {
             return self.add(key);
@@ -146,22 +147,22 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.wake.notify_one();
     }
 
-    /// Keys that are ready to be worked on.
+    /// Returns the number of keys that are ready for processing.
     pub fn depth(&self) -> usize {
         self.inner.lock().depth()
     }
 
-    /// How long a key that is being worked on was ready before.
+    /// Returns how long an active key waited in the queue.
     pub fn waited(&self, key: &T) -> Option<Duration> {
         self.inner.lock().active.get(key).map(|turn| turn.waited)
     }
 
-    /// For how long each key that is being worked on has been.
+    /// Returns how long each active key has been processed so far.
     pub fn under_way(&self) -> Vec<Duration> {
         self.inner.lock().active.values().map(|turn| turn.begun.elapsed()).collect()
     }
 
-    /// How often this key has failed in a row.
+    /// Returns the number of consecutive failures of a key.
     pub fn failures(&self, key: &T) -> u32 {
         self.inner.lock().failures.get(key).copied().unwrap_or(0)
     }
@@ -212,7 +213,8 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.wake.notify_one();
     }
 
-    /// Works with up to `workers` tasks, each begun with its first key, until the token is cancelled; work under way is completed.
+    /// Processes keys with up to `workers` tasks, which start on demand, until the token is cancelled. Keys that are
+    /// being processed are finished.
     pub async fn run<F, Fut>(&self, workers: usize, token: &CancellationToken, work: F)
     where
         F: Fn(T) -> Fut + Clone + Send + 'static,
@@ -239,10 +241,10 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     }
 
     async fn complete(&self, key: T, work: impl Future<Output = Outcome>) {
-        // A few objects that meet a bug would else take all workers, and nobody would notice.
+        // Without this, a few objects that trigger a panic would silently terminate all workers.
         let outcome = AssertUnwindSafe(work).catch_unwind().await;
         self.finish(key, outcome.unwrap_or(Outcome::Retry));
-        // Keys that need nothing done never wait, and would keep the thread from watches and answers.
+        // Keys that need no work never await, and would starve watches and responses on this thread.
         tokio::task::yield_now().await;
     }
 
@@ -255,7 +257,7 @@ fn backoff(failures: u32) -> Duration {
     jittered(RETRY_FIRST.saturating_mul(1 << failures.min(20)).min(RETRY_MOST))
 }
 
-/// Up to a tenth longer, so that failures together are not retried together.
+/// Adds up to 10% of jitter, so that keys that failed together are not retried together.
 pub fn jittered(base: Duration) -> Duration {
     base + base.mul_f64(rand::random::<f64>() * 0.1)
 }
@@ -321,7 +323,7 @@ impl<T: Clone + Eq + Hash> Inner<T> {
         let (key, since) = old.or_else(|| self.ready.pop(&is_open)).or_else(|| self.backlog.pop(&is_open))?;
         self.waiting.remove(&key);
         let begun = Instant::now();
-        self.active.insert(key.clone(), Turn { begun, waited: begun - since });
+        self.active.insert(key.clone(), InProgress { begun, waited: begun - since });
         if self.active.len() >= self.saturated_at {
             self.saturated.notify_one();
         }

@@ -23,7 +23,7 @@ impl Args {
     }
 }
 
-/// Time is given out in slots of `1/qps`; up to `burst` slots may be saved.
+/// A rate limiter that admits one request every `1/qps` seconds, with bursts of up to `burst` requests.
 #[derive(Debug)]
 pub struct Rate {
     interval: Duration,
@@ -39,7 +39,7 @@ impl Rate {
         Rate { interval, saved, next: Mutex::new(next) }
     }
 
-    /// Waits for the caller's turn.
+    /// Waits until the next request is allowed.
     pub async fn turn(&self) {
         let at = {
             let mut next = self.next.lock();

@@ -40,7 +40,7 @@ impl Type {
     }
 }
 
-/// What events.k8s.io knows of an event besides: what was being done, and another object that had a part in it.
+/// The additional fields of an `events.k8s.io` Event: the action, and a related object.
 #[derive(Clone, Debug)]
 pub struct Action {
     pub action: &'static str,
@@ -71,7 +71,8 @@ impl std::fmt::Debug for Recorder {
 }
 
 impl Recorder {
-    /// `component` is the daemon's name; `host` the node it speaks for, when it runs on one. Events with an [`Action`] need one.
+    /// `component` is the daemon's name, and `host` is its node, if it runs on one. Events with an [`Action`] need a
+    /// host.
     pub fn new(client: Client, component: &str, host: Option<&str>) -> Self {
         let source = EventSource { component: Some(component.to_owned()), host: host.map(ToOwned::to_owned) };
         Self::counting(Writer::new(client, source), PENDING.clone())

@@ -16,8 +16,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ResolvesServerCert;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-/// For [`daemon::flags::settled`]. No front proxy is believed, no review is kept, and nothing is looked up in the cluster.
-pub const SETTLED: &[(&str, &[&str])] = &[
+/// Flags without effect, for [`daemon::flags::ignored`]. This port trusts no front proxy, caches no reviews, and reads
+/// no configuration from the cluster.
+pub const IGNORED: &[(&str, &[&str])] = &[
     ("authentication-skip-lookup", &["true", "false"]),
     ("authentication-token-webhook-cache-ttl", &[]),
     ("authentication-tolerate-lookup-failure", &["true", "false"]),
@@ -72,7 +73,7 @@ pub struct Args {
     #[arg(long, value_delimiter = ',')]
     authorization_always_allow_paths: Vec<String>,
     #[command(flatten)]
-    spoken: daemon::tls_policy::Args,
+    tls_policy: daemon::tls_policy::Args,
     #[command(flatten)]
     delegation: crate::delegation::Args,
 }
@@ -86,7 +87,8 @@ impl Args {
         }
     }
 
-    /// Binds now, so that a port that is taken stops the start; serves until the token is cancelled. Port 0 serves nothing.
+    /// Binds immediately, so that startup fails if the port is in use, and serves until the token is cancelled. Port 0
+    /// disables serving.
     pub async fn serve(
         &self,
         name: &'static str,
@@ -114,9 +116,10 @@ impl Args {
         };
         let clients = self.client_ca_file.as_deref().map_or(ClientAuth::None, ClientAuth::Optional);
         let alpn: &[&str] = if self.disable_http2_serving { &["http/1.1"] } else { &["h2", "http/1.1"] };
-        let config = tls::server_config_under(&self.spoken.policy()?, certificate, clients, alpn)?;
-        let listener = health::Reserved::with_port_sharing((self.bind_address, port).into(), self.permit_port_sharing)?
-            .listen()?;
+        let config = tls::server_config_under(&self.tls_policy.policy()?, certificate, clients, alpn)?;
+        let listener =
+            health::BoundSocket::with_port_sharing((self.bind_address, port).into(), self.permit_port_sharing)?
+                .listen()?;
         tokio::spawn(health::serve(listener, Some(Arc::new(config)), health.clone(), token.clone()));
         Ok(())
     }
@@ -145,7 +148,7 @@ fn generate(name: &str, address: IpAddr) -> anyhow::Result<[String; 2]> {
     Ok([format!("{}{}", pair.cert_pem, ca.cert_pem), pair.key_pem])
 }
 
-/// Good enough for probes, which do not verify; kept in memory only.
+/// Generates a certificate in memory. It suffices for probes, which do not verify it.
 fn self_signed(name: &str, address: IpAddr) -> anyhow::Result<SingleCertAndKey> {
     let [cert, key] = generate(name, address)?;
     let chain = CertificateDer::pem_slice_iter(cert.as_bytes()).collect::<Result<Vec<_>, _>>()?;

@@ -1,4 +1,4 @@
-//! The calls the kubelet makes, one thin method each.
+//! The CRI calls that the kubelet makes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request};
 
@@ -18,11 +17,11 @@ use crate::v1::*;
 
 /// Upstream's `runtimeRequestTimeout`.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// A sandbox waits for its network.
+/// Longer, because creating a sandbox includes its network setup.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
 /// A pull has no useful bound of its own; this one only catches a hung runtime.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Ten years. A pod may ask for any, but gRPC cannot say every time, nor Go count it.
+/// Ten years. A pod can request any timeout, but larger ones overflow gRPC's encoding and Go's durations.
 const MAX_WAIT_SECONDS: i64 = 10 * 365 * 86_400;
 /// Lists of a full node exceed gRPC's default of 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
@@ -31,7 +30,7 @@ const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 pub enum Error {
     #[error("container runtime endpoint {0:?}: only unix sockets are supported")]
     Endpoint(String),
-    /// The runtime's own words, as upstream shows them.
+    /// The runtime's error, formatted as upstream does.
     #[error("rpc error: code = {code} desc = {message}")]
     Rpc { call: &'static str, code: &'static str, not_found: bool, unimplemented: bool, message: String },
 }
@@ -47,7 +46,7 @@ impl Error {
         matches!(self, Error::Rpc { unimplemented: true, .. })
     }
 
-    /// The runtime gave up because the time it was given was over.
+    /// Returns whether the call exceeded its deadline.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Error::Rpc { code: "DeadlineExceeded", .. })
     }
@@ -100,27 +99,9 @@ pub fn socket_path(endpoint: &str) -> Result<PathBuf> {
     if path.starts_with('/') { Ok(PathBuf::from(path)) } else { Err(Error::Endpoint(endpoint.to_owned())) }
 }
 
-/// Hears of every call when it has ended.
+/// Is notified of every completed call.
 pub trait Observer: Send + Sync {
     fn called(&self, call: &'static str, took: Duration, has_failed: bool);
-}
-
-/// The complete response to `ImageFsInfo`. [`ImageFsInfoResponse`] has only its first field.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Filesystems {
-    /// The filesystems that hold images.
-    #[prost(message, repeated, tag = "1")]
-    pub images: Vec<FilesystemUsage>,
-    /// The filesystems that hold writable layers. May be empty if these are stored with the images.
-    #[prost(message, repeated, tag = "2")]
-    pub containers: Vec<FilesystemUsage>,
-}
-
-impl Filesystems {
-    /// Returns the main filesystem of images and that of writable layers, which may be the same.
-    pub fn primary(&self) -> [Option<&FilesystemUsage>; 2] {
-        [self.images.first(), self.containers.first().or(self.images.first())]
-    }
 }
 
 /// Cheap to clone; all clones share one HTTP/2 connection.
@@ -133,7 +114,7 @@ pub struct Client {
     pub(crate) fake: Option<Arc<dyn FakeRuntime>>,
 }
 
-/// A connection to a socket, dialed when it is first used and again after a failure.
+/// Returns a channel to a Unix socket. It connects on first use, and reconnects after a failure.
 pub fn lazy_channel(path: &Path) -> Channel {
     let path = path.to_owned();
     // The URI is never resolved: the connector dials the socket.
@@ -158,12 +139,12 @@ macro_rules! calls {
 }
 
 impl Client {
-    /// Whether [`Client::new`] would take it.
+    /// Validates an endpoint as [`Client::new`] does.
     pub fn check_endpoint(endpoint: &str) -> Result<()> {
         socket_path(endpoint).map(drop)
     }
 
-    /// Dials nothing yet.
+    /// Creates a client without connecting.
     pub fn new(endpoint: &str) -> Result<Client> {
         let channel = lazy_channel(&socket_path(endpoint)?);
         Ok(Client {
@@ -251,21 +232,6 @@ impl Client {
         images.image_fs_info(ImageFsInfoRequest) -> ImageFsInfoResponse within CALL_TIMEOUT;
     }
 
-    /// Like [`Client::image_fs_info`], and includes the container filesystems.
-    pub async fn filesystems(&self) -> Result<Filesystems> {
-        let mut request = Request::new(ImageFsInfoRequest {});
-        request.set_timeout(CALL_TIMEOUT);
-        let mut grpc = tonic::client::Grpc::new(self.channel());
-        let sent = self.send("image_fs_info", request, |request| {
-            Box::pin(async move {
-                grpc.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-                let path = PathAndQuery::from_static("/runtime.v1.ImageService/ImageFsInfo");
-                grpc.unary(request, path, tonic_prost::ProstCodec::<ImageFsInfoRequest, Filesystems>::default()).await
-            })
-        });
-        self.call("image_fs_info", CALL_TIMEOUT, sent).await
-    }
-
     /// Sends the stop signal and kills after `grace_seconds`; returns when the container is gone.
     pub async fn stop_container(&self, container_id: &str, grace_seconds: i64) -> Result<()> {
         let grace_seconds = grace_seconds.min(MAX_WAIT_SECONDS);
@@ -289,7 +255,7 @@ impl Client {
         self.call("checkpoint_container", limit, sent).await.map(drop)
     }
 
-    /// Runs a command to its end; a zero `timeout` means none.
+    /// Runs a command and waits for it to exit. A zero `timeout` means no timeout.
     pub async fn exec_sync(&self, container_id: &str, cmd: Vec<String>, timeout: Duration) -> Result<ExecSyncResponse> {
         let timeout = timeout.min(Duration::from_secs(MAX_WAIT_SECONDS.unsigned_abs()));
         let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);

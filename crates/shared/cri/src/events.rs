@@ -1,83 +1,15 @@
-//! The runtime's events as streams of "something about this container changed".
-//!
-//! They tell only whom to look at: state itself is always read through CRI.
+//! The container events that a runtime reports.
 
-use containerd_client::events::{TaskExit, TaskOom};
-use containerd_client::services::v1::SubscribeRequest;
-use containerd_client::services::v1::events_client::EventsClient;
-use futures::future::ready;
-use futures::stream::{BoxStream, StreamExt};
-use prost::Message;
-use tonic::Streaming;
-
-use crate::client::Client;
-use crate::v1::{ContainerEventType, GetEventsRequest};
-
-/// The containerd namespace CRI keeps everything in.
-pub(crate) const CRI_NAMESPACE: &str = "k8s.io";
-
-/// One noteworthy event; ids are those of containers and of sandboxes alike.
+/// An event that the kubelet acts on. The ID can be that of a container or a sandbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     Exited { id: String },
     OutOfMemory { id: String },
 }
 
-/// Where events come from. A runtime may have both, one or none (docs/design/node.md).
+/// An API that provides events. A runtime may have both, one or neither (docs/design/node.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Cri,
     Containerd,
-}
-
-/// Subscribes; the stream ends when the connection does, and the caller subscribes again. A runtime may not answer before its first event.
-pub async fn subscribe(client: &Client, source: Source) -> Result<BoxStream<'static, Event>, tonic::Status> {
-    if let Some(fake) = &client.fake {
-        return fake.subscribe(source);
-    }
-    if source == Source::Cri {
-        let stream = client.runtime.clone().get_container_events(GetEventsRequest {}).await?;
-        return Ok(noteworthy(stream.into_inner(), |event| {
-            let has_stopped = event.container_event_type() == ContainerEventType::ContainerStoppedEvent;
-            has_stopped.then_some(Event::Exited { id: event.container_id })
-        }));
-    }
-    let filters = ["/tasks/exit", "/tasks/oom"]
-        .map(|topic| format!("topic==\"{topic}\",namespace==\"{CRI_NAMESPACE}\""))
-        .to_vec();
-    let stream = EventsClient::new(client.channel()).subscribe(SubscribeRequest { filters }).await?;
-    Ok(noteworthy(stream.into_inner(), |envelope| decode(&envelope.topic, &envelope.event?.value)))
-}
-
-fn noteworthy<T: Send + 'static>(stream: Streaming<T>, read: fn(T) -> Option<Event>) -> BoxStream<'static, Event> {
-    stream.take_while(|item| ready(item.is_ok())).filter_map(move |item| ready(item.ok().and_then(read))).boxed()
-}
-
-/// An exec's exit is no news: only the container's first process counts.
-fn decode(topic: &str, body: &[u8]) -> Option<Event> {
-    match topic {
-        "/tasks/exit" => {
-            let exit = TaskExit::decode(body).ok()?;
-            (exit.id == exit.container_id).then_some(Event::Exited { id: exit.container_id })
-        }
-        "/tasks/oom" => Some(Event::OutOfMemory { id: TaskOom::decode(body).ok()?.container_id }),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_init_process_counts() {
-        let check = |topic: &str, container: &str, process: &str, expected: Option<Event>| {
-            let exit = TaskExit { container_id: container.into(), id: process.into(), ..TaskExit::default() };
-            assert_eq!(decode(topic, &exit.encode_to_vec()), expected, "{topic} {process}");
-        };
-        check("/tasks/exit", "a", "a", Some(Event::Exited { id: "a".into() }));
-        check("/tasks/exit", "a", "exec-1", None);
-        check("/tasks/oom", "a", "", Some(Event::OutOfMemory { id: "a".into() }));
-        check("/tasks/start", "a", "a", None);
-    }
 }

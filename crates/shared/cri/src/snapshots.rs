@@ -1,5 +1,5 @@
-//! The files of an image without a container of it. CRI mounts images and parts of them since containerd 2.2 only; the
-//! runtime's own snapshots have been there since 1.0.
+//! Mounts the files of an image without a container, through containerd's snapshot service. CRI can mount images and
+//! their subpaths only from containerd 2.2 on, but snapshots have existed since 1.0.
 
 use std::collections::HashMap;
 
@@ -9,9 +9,9 @@ use containerd_client::types::Mount;
 use tonic::Request;
 
 use crate::client::{CALL_TIMEOUT, Client, Error, Result};
-use crate::events::CRI_NAMESPACE;
+use crate::subscription::CRI_NAMESPACE;
 
-/// What containerd's garbage collection leaves alone.
+/// The label that protects a snapshot from containerd's garbage collection.
 const ROOT_LABEL: &str = "containerd.io/gc.root";
 
 /// Makes a request in the namespace that CRI uses.
@@ -21,8 +21,8 @@ pub(crate) fn named<T>(message: T) -> Request<T> {
     request
 }
 
-/// How to mount what lies behind `parent`, the chain id of an image's layers, so that it can be read and not written. It
-/// stays until [`remove`].
+/// Creates a read-only view of `parent`, the chain ID of an image's layers, and returns its mounts. The view exists
+/// until [`remove`] is called.
 pub async fn view(client: &Client, snapshotter: &str, key: &str, parent: &str) -> Result<Vec<Mount>> {
     let mut service = SnapshotsClient::new(client.channel());
     let asked = ViewSnapshotRequest {
@@ -43,7 +43,7 @@ pub async fn view(client: &Client, snapshotter: &str, key: &str, parent: &str) -
     }
 }
 
-/// What is not there is removed.
+/// Removes a snapshot. A missing one is not an error.
 pub async fn remove(client: &Client, snapshotter: &str, key: &str) -> Result<()> {
     let asked = RemoveSnapshotRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
     let mut service = SnapshotsClient::new(client.channel());

@@ -1,7 +1,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use serde_json::{Value, from_value, json};
 
-use crate::{inline, persistent};
+use crate::translate::{inline, persistent};
 
 /// Each line has a PV or a pod's volume, and the spec that upstream v1.36 translates it to, or null for an error.
 #[test]

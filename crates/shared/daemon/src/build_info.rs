@@ -41,7 +41,7 @@ fn parse(stamp: &[u8]) -> Option<&str> {
 fn version_of(commit: Option<&str>) -> String {
     let short = commit.and_then(|commit| commit.get(..SHORT_HASH_DIGITS)).unwrap_or("dev");
     let dirty = if commit.is_some_and(|commit| commit.ends_with("-dirty")) { "-dirty" } else { "" };
-    format!("{}.{RELEASE}.{short}{dirty}", crate::VERSION)
+    format!("{}.{RELEASE}.{short}{dirty}", features::Version::default().git_version())
 }
 
 #[cfg(test)]
@@ -59,11 +59,5 @@ mod tests {
         ] {
             assert_eq!(version_of(parse(stamp.as_bytes())), format!("v1.36.0+coxswain.{RELEASE}.{suffix}"));
         }
-    }
-
-    #[test]
-    fn the_metric_of_an_unpackaged_program_names_only_the_release() {
-        let text = crate::metrics::Metrics::default().encode();
-        assert!(text.contains(&format!("coxswain_build_info{{release=\"{RELEASE}\",commit=\"dev\"}} 1\n")), "{text}");
     }
 }

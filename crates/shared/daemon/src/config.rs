@@ -43,7 +43,7 @@ struct TypeMeta {
 
 /// Reads a component configuration of one kind. `T` should `deny_unknown_fields` and hold `apiVersion` and `kind`.
 pub fn load<T: DeserializeOwned>(path: &Path, api_version: &'static str, kind: &'static str) -> Result<T, Error> {
-    let text = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
+    let text = crate::text::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
     let parse = |source: serde_saphyr::Error| Error::Parse { path: path.to_owned(), source: Box::new(source) };
     let meta: TypeMeta = yaml(&text).map_err(parse)?;
     if meta.api_version != api_version || meta.kind != kind {
@@ -58,7 +58,7 @@ pub fn load<T: DeserializeOwned>(path: &Path, api_version: &'static str, kind: &
     yaml(&text).map_err(parse)
 }
 
-/// The same for a kind whose versions are alike, the newest first.
+/// Like [`load`], for a kind whose API versions have the same fields. `versions` starts with the newest.
 pub fn load_any<T: DeserializeOwned>(path: &Path, versions: &[&'static str], kind: &'static str) -> Result<T, Error> {
     let mut loaded = load(path, versions[0], kind);
     for version in &versions[1..] {
@@ -76,6 +76,25 @@ pub fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
     text.split_terminator('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
+/// Splits YAML into its documents that are not empty, each with the number of lines above it.
+///
+/// The parser cannot do this: it stops at the first error, and at JSON that is not also YAML.
+pub fn documents(text: &str) -> Vec<(usize, String)> {
+    let mut all = vec![(0, String::new())];
+    for (above, line) in lines(text).enumerate() {
+        // Concatenated files have a byte order mark in the middle.
+        let line = line.trim_start_matches('\u{feff}');
+        let after_marker = line.strip_prefix("---").filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t']));
+        match (after_marker.map(str::trim_start), all.last_mut()) {
+            (None, Some((_, document))) => document.extend([line, "\n"]),
+            (Some(node), _) if !node.is_empty() && !node.starts_with('#') => all.push((above, format!("{node}\n"))),
+            _ => all.push((above + 1, String::new())),
+        }
+    }
+    all.retain(|(_, document)| document.lines().any(|line| !line.trim().is_empty() && !line.trim().starts_with('#')));
+    all
+}
+
 /// YAML as Kubernetes reads it: YAML 1.1 booleans and octal numbers, null for an empty collection, duplicate keys refused.
 pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
@@ -85,7 +104,7 @@ pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
         .map(|NullAsEmpty(value)| value)
 }
 
-/// What [`yaml`] finds wrong, in the words of Go's decoder where clients look for them.
+/// Formats an error of [`yaml`]. Errors that clients match on use the message of Go's decoder.
 pub fn yaml_fault(error: &serde_saphyr::Error) -> String {
     match error.without_snippet() {
         serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {
@@ -151,5 +170,25 @@ mod tests {
             assert!(lines(&text).eq(text.replace("\r\n", "\n").replace('\r', "\n").lines()), "{text:?}");
         }
         check("# a comment\rapiVersion: x/v1\rkind: Example\rport: 80\r", Ok(80));
+    }
+
+    #[derive(Debug, Default, PartialEq, serde::Deserialize)]
+    #[serde(default)]
+    struct Tree {
+        list: Vec<Tree>,
+        map: BTreeMap<String, Tree>,
+        optional: Option<Box<Tree>>,
+    }
+
+    #[test]
+    fn every_spelling_of_null_is_empty_at_any_depth() {
+        let parse = |text: &str| yaml::<Tree>(text).expect(text);
+        let expected = parse("{list: [{}, {}], map: {a: {}}, optional: {}}");
+        for null in ["", "~", "null", "Null"] {
+            let text = "list:\n- _\n- list: _\nmap:\n  a: _\noptional:\n  map: _\n  optional: _\n";
+            assert_eq!(parse(&text.replace('_', null)), expected, "{null}");
+            assert_eq!(parse(&format!("--- {null}\n")), Tree::default(), "{null}");
+        }
+        assert!(yaml::<Tree>("list: 'null'").is_err());
     }
 }

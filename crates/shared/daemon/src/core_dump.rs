@@ -1,12 +1,12 @@
-//! Keeps a daemon's memory, and with it Secrets and keys, out of core dumps, however it was started.
+//! Excludes a daemon's memory, and so its Secrets and keys, from core dumps, however it was started.
 //!
-//! A limit of their size does not hold when `core_pattern` is a pipe, and `PR_SET_DUMPABLE` would close much of `/proc/PID` to
-//! the daemon's own user. The filter holds for every dump and changes nothing else. Programs that the daemon runs inherit it;
-//! containers do not, being children of the runtime.
+//! `RLIMIT_CORE` does not apply when `core_pattern` is a pipe, and `PR_SET_DUMPABLE` would hide much of `/proc/PID`
+//! from the daemon's own user. `coredump_filter` applies to every dump and has no other effect. Child processes inherit
+//! it. Containers do not, because the runtime starts them.
 
 const FILTER: &str = "/proc/self/coredump_filter";
 
-/// To be called once there is a log. A kernel that makes no dumps has no filter, so failing is no reason to stop.
+/// Call this after logging is set up. A failure is not fatal, because a kernel without core dumps has no filter.
 pub fn omit_memory() {
     if let Err(error) = std::fs::write(FILTER, "0") {
         tracing::warn!(%error, "failed to write {FILTER}; core dumps may contain secrets");

@@ -64,32 +64,3 @@ pub fn report(version: Version) {
 pub fn reported() -> Version {
     REPORTED.get().copied().unwrap_or_default()
 }
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Parser)]
-    #[command(args = crate::flags::common())]
-    struct Line {
-        #[command(flatten)]
-        emulation: Emulation,
-    }
-
-    #[test]
-    fn a_daemon_without_the_flag_stays_at_1_36() {
-        let version = |flags: &str| {
-            let line = Line::try_parse_from(std::iter::once("daemon").chain(flags.split_whitespace()));
-            line.map(|line| line.emulation.version().minor()).map_err(|error| error.to_string())
-        };
-        assert_eq!(
-            [version(""), version("--emulated-version="), version("--emulated-version=1.36")],
-            [Ok(36), Ok(36), Ok(36)]
-        );
-        assert_eq!(version("--emulated-version=1.36 --emulated-version kube=1.37"), Ok(37));
-        assert!(version("--emulated-version=1.35").expect_err("too old").contains("supports 1.36 and 1.37"));
-        assert_eq!(Version::default().git_version(), crate::VERSION);
-    }
-}

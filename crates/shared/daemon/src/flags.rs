@@ -1,4 +1,4 @@
-//! What the command lines of several daemons have in common.
+//! Flags and flag helpers that several daemons share.
 
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 
@@ -35,7 +35,7 @@ fn compatibility_flag(name: &'static str) -> Arg {
 
 /// Declares upstream flags without effect, each with the values that match this daemon's behavior. Other values are
 /// refused. A flag that lists no values, or both booleans, accepts any value and logs one warning.
-pub fn settled(table: &[(&'static str, &'static [&'static str])]) -> Vec<Arg> {
+pub fn ignored(table: &[(&'static str, &'static [&'static str])]) -> Vec<Arg> {
     let flag = |&(name, values): &(&'static str, &'static [&'static str])| {
         let warn = move |value: String| {
             crate::telemetry::warn_once(format!("flag --{name} has no effect"));
@@ -82,7 +82,7 @@ pub fn refused(table: &[(&'static str, &'static [&'static str], &'static str)]) 
 /// The logging, metrics and version flags that upstream's daemons share.
 pub fn common() -> Vec<Arg> {
     const RELABEL: &str = "metrics cannot be filtered; use relabeling in the scraper";
-    let mut flags = settled(&[
+    let mut flags = ignored(&[
         ("log-flush-frequency", &[]),
         ("log-json-info-buffer-size", &[]),
         ("log-text-info-buffer-size", &[]),
@@ -139,9 +139,10 @@ impl<P: clap::Parser> clap::FromArgMatches for Validatable<P> {
 
 impl<P: clap::Parser> clap::Parser for Validatable<P> {}
 
-/// The address of that family that packets for `host:port` would come from, or else those for far away; none is sent.
+/// Returns the source address for packets to `towards` (`host:port`), or else that of the default route. No packet is
+/// sent.
 pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAddr> {
-    // Addresses that are nobody's (RFC 3849, RFC 5737), and so behind the default route.
+    // Documentation addresses (RFC 3849, RFC 5737), which only the default route matches.
     let (any, far_away) = if is_ipv6 { ("[::]:0", "[2001:db8::1]:9") } else { ("0.0.0.0:0", "203.0.113.1:9") };
     let socket = UdpSocket::bind(any)?;
     let others = towards.into_iter().chain([far_away]).flat_map(|other| other.to_socket_addrs().into_iter().flatten());
@@ -152,7 +153,7 @@ pub fn own_address(is_ipv6: bool, towards: Option<&str>) -> anyhow::Result<IpAdd
     Ok(own)
 }
 
-/// As the kernel has it; empty if that cannot be read.
+/// Returns the kernel's host name, or an empty string if it cannot be read.
 pub fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
@@ -164,7 +165,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    #[command(args = settled(&[("profiling", &["false"])]))]
+    #[command(args = ignored(&[("profiling", &["false"])]))]
     struct Flags {
         #[arg(long, default_value_t = false, boolean())]
         on: bool,
@@ -194,5 +195,26 @@ mod tests {
             let error = parse(line).expect_err(line).to_string();
             assert!(error.contains(reason), "{error}");
         }
+    }
+
+    #[derive(Parser)]
+    #[command(args = common())]
+    struct EmulationLine {
+        #[command(flatten)]
+        emulation: crate::emulation::Emulation,
+    }
+
+    #[test]
+    fn a_daemon_without_the_flag_stays_at_1_36() {
+        let version = |flags: &str| {
+            let line = EmulationLine::try_parse_from(std::iter::once("daemon").chain(flags.split_whitespace()));
+            line.map(|line| line.emulation.version().minor()).map_err(|error| error.to_string())
+        };
+        assert_eq!(
+            [version(""), version("--emulated-version="), version("--emulated-version=1.36")],
+            [Ok(36), Ok(36), Ok(36)]
+        );
+        assert_eq!(version("--emulated-version=1.36 --emulated-version kube=1.37"), Ok(37));
+        assert!(version("--emulated-version=1.35").expect_err("too old").contains("supports 1.36 and 1.37"));
     }
 }

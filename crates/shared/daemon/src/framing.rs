@@ -1,10 +1,11 @@
-//! Requests of HTTP/1 that hyper takes, and that a proxy in front might read otherwise (RFC 9112, sections 3.2 and 6.1).
+//! Rejects HTTP/1 requests that hyper accepts but a proxy in front might parse differently, which would allow request
+//! smuggling (RFC 9112, sections 3.2 and 6.1).
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, TRANSFER_ENCODING};
 use http::{HeaderValue, Request, Response, StatusCode, Version};
 
-/// The answer to such a one, in plain text as upstream's. It ends the connection.
+/// Returns the response that rejects such a request and closes the connection. It is plain text, like upstream's.
 pub fn refusal<B>(request: &Request<B>) -> Option<Response<Bytes>> {
     if request.version() > Version::HTTP_11 {
         return None;

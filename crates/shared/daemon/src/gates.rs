@@ -72,7 +72,7 @@ fn check(name: &str, value: bool, allow_unknown: bool) -> Result<Option<String>,
 pub struct Gates(BTreeSet<&'static str>, BTreeMap<Gate, bool>);
 
 impl Gates {
-    /// Reads `Name=true,Other=false`. `known` are the gates that this daemon has.
+    /// Parses `Name=true,Other=false`. `known` are the gates that this daemon has.
     pub fn parse(text: &str, known: &[&'static str]) -> Result<Self, String> {
         let supported = || if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let mut on = BTreeSet::new();

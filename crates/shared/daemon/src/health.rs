@@ -1,6 +1,8 @@
-//! The side port every daemon serves: `/healthz`, `/livez`, `/readyz` with named checks, `/metrics`, and whatever
-//! debug pages a daemon adds. Over plain HTTP on a loopback or node address, or over TLS, where everything but the
-//! health paths wants a verified client certificate, or a token where the daemon has them reviewed.
+//! The health and metrics server of every daemon: `/healthz`, `/livez` and `/readyz` with named checks, `/metrics`, and
+//! a daemon's own debug pages.
+//!
+//! It serves plain HTTP on a loopback or node address, or HTTPS. With HTTPS, all paths except the health checks need a
+//! verified client certificate, or a bearer token if the daemon delegates authentication.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,35 +25,35 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use crate::connection_limit::ConnectionLimiter;
 use crate::exposition;
 use crate::metrics::{self, Indicators, Metrics};
-use crate::places::Places;
 
-/// For a handshake, and for the head of a request of HTTP/1. Who idles otherwise stays until the place is needed.
+/// The timeout of a TLS handshake, and of HTTP/1 request headers. Other idle connections stay until they are evicted.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Side ports serve a handful of scrapers.
+/// The connection limit without TLS. Such ports serve only a few scrapers.
 const MAX_CONNECTIONS: usize = 64;
-/// With TLS, of those who have shown no certificate, or not yet: an API server may come with hundreds of requests at once.
-const MAX_STRANGERS: usize = 512;
-/// What a connection without a certificate can make a daemon hold: answers, and bytes of a request.
+/// The limit of TLS connections that have not presented a certificate. An API server can open hundreds at once.
+const MAX_UNAUTHENTICATED: usize = 512;
+/// Limits on concurrent requests and header size, which bound the memory of a connection without a certificate.
 const MAX_STREAMS: u32 = 4;
 const MAX_HEAD: usize = 64 << 10;
-/// Connections that wait to be accepted.
+/// The length of the listen queue.
 const BACKLOG: u32 = 1_024;
 
 type Check = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
-/// Given path and query, finds out what checks and pages will tell.
+/// Takes a path and query, and updates the state that checks and pages report.
 type Preparation = Arc<dyn Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync>;
-/// Given path and query, answers what is no check and no page.
+/// Takes a path and query, and serves a request that matches no check or page.
 type Resource = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
-/// Given a credential and a path, tells whether it may be read: 200, or the code to refuse with.
+/// Authorizes a credential for a path. Returns 200, or the status code of the rejection.
 type Reviewer = Arc<dyn Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
-/// The code, the content type and the body.
+/// A response: status code, content type and body.
 pub type Answer = (StatusCode, &'static str, String);
-/// Given the query, tells the code, the content type and the body.
+/// Takes the query, and returns the status code, content type and body.
 type Page = Arc<dyn Fn(&str) -> (StatusCode, &'static str, String) + Send + Sync>;
 
-/// What a client has shown.
+/// The credential that a client presented.
 #[derive(Clone)]
 pub enum Credential {
     Token(String),
@@ -72,7 +74,7 @@ struct Inner {
     startup: RwLock<BTreeMap<String, (std::time::Instant, Duration, Check)>>,
     /// Checks with the endpoints that they count for.
     selective: RwLock<BTreeMap<String, (&'static [&'static str], Check)>>,
-    /// By check: another name that excludes it.
+    /// The group of each check. `?exclude=` accepts it in place of the check's name.
     groups: RwLock<BTreeMap<String, &'static str>>,
     pages: RwLock<BTreeMap<String, Page>>,
     preparation: RwLock<Option<Preparation>>,
@@ -94,7 +96,7 @@ impl Health {
         Self::default()
     }
 
-    /// Lets anybody read these paths; one that ends in `*` stands for all that begin so.
+    /// Allows anonymous access to these paths. A trailing `*` matches any suffix.
     pub fn open(&self, paths: Vec<String>) {
         *self.inner.open.write() = paths;
     }
@@ -116,7 +118,8 @@ impl Health {
         self.inner.live.write().insert(name.to_owned(), Arc::new(check));
     }
 
-    /// Counts for `/readyz`. One named `poststarthook/...` also counts for `/healthz`, by which older tools await a start.
+    /// Counts for `/readyz`. A check named `poststarthook/...` also counts for `/healthz`, which older tools poll
+    /// during startup.
     pub fn ready(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.ready.write().insert(name.to_owned(), Arc::new(check));
     }
@@ -141,12 +144,12 @@ impl Health {
         self.inner.groups.write().insert(name.to_owned(), group);
     }
 
-    /// What has to be waited for before a request can be answered.
+    /// Sets an async hook that runs before each request is served.
     pub fn prepare(&self, preparation: impl Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
         *self.inner.preparation.write() = Some(Arc::new(preparation));
     }
 
-    /// Answers that have to be worked out, for clients with a certificate.
+    /// Sets an async handler for other paths. Only authenticated clients reach it.
     pub fn resource(
         &self,
         resource: impl Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync + 'static,
@@ -154,7 +157,7 @@ impl Health {
         *self.inner.resource.write() = Some(Arc::new(resource));
     }
 
-    /// Without this, every certificate that the handshake takes lets its client in, and no token does.
+    /// Sets the authorizer. Without one, every verified client certificate is allowed and every token is rejected.
     pub fn review_with(
         &self,
         reviewer: impl Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
@@ -165,12 +168,12 @@ impl Health {
     fn review<B>(&self, request: &Request<B>) -> Option<BoxFuture<'static, StatusCode>> {
         let path = Some(request.uri().path()).filter(|path| !is_health(path) && !self.is_open(path))?;
         let token = || request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ");
-        let shown =
+        let credential =
             request.extensions().get().cloned().or_else(|| Some(Credential::Token(token()?.trim().to_owned())))?;
-        Some(self.inner.reviewer.read().as_ref()?(shown, path.to_owned()))
+        Some(self.inner.reviewer.read().as_ref()?(credential, path.to_owned()))
     }
 
-    /// A page of its own: returns content type and body.
+    /// Adds a page. The function returns the content type and the body.
     pub fn page(&self, path: &str, page: impl Fn() -> (&'static str, String) + Send + Sync + 'static) {
         self.status_page(path, move |_| {
             let (kind, body) = page();
@@ -178,7 +181,7 @@ impl Health {
         });
     }
 
-    /// A page that is given the query, and decides about its status code too.
+    /// Adds a page whose function receives the query and also returns the status code.
     pub fn status_page(
         &self,
         path: &str,
@@ -220,7 +223,7 @@ impl Health {
         checks
     }
 
-    /// `/readyz/etcd` asks for one check alone.
+    /// Serves a single check, such as `/readyz/etcd`.
     fn check_one(&self, path: &str) -> Option<Answer> {
         let (endpoint, name) = path.strip_prefix('/')?.split_once('/')?;
         let checks = is_health(&path[..=endpoint.len()]).then(|| self.checks(endpoint))?;
@@ -232,7 +235,7 @@ impl Health {
         })
     }
 
-    /// `?verbose` asks for a line of each check, `?exclude=NAME` leaves one out.
+    /// Runs the checks of an endpoint. `?verbose` lists each check, and `?exclude=NAME` skips one.
     fn check(&self, endpoint: &str, query: &str) -> Answer {
         let plain = "text/plain; charset=utf-8";
         let verbose = query.split('&').any(|part| part.starts_with("verbose"));
@@ -258,7 +261,7 @@ impl Health {
         }
     }
 
-    /// The answer to any request, once what it tells is known.
+    /// Serves a request, including the async steps: authorization, the preparation hook and the resource handler.
     pub async fn answer<B>(&self, request: &Request<B>, mut trusted: bool) -> Response<Full<Bytes>> {
         trusted |= self.is_open(request.uri().path());
         if let Some(review) = self.review(request) {
@@ -281,7 +284,7 @@ impl Health {
         self.handle(request, trusted)
     }
 
-    /// The answer to any request, by what is known. Who is not trusted is told no more than whether the daemon is well.
+    /// Serves a request from the current state. Clients that are not `trusted` can read only the health checks.
     fn handle<B>(&self, request: &Request<B>, trusted: bool) -> Response<Full<Bytes>> {
         let path = request.uri().path();
         let plain = "text/plain; charset=utf-8";
@@ -313,23 +316,23 @@ fn response((code, kind, body): Answer) -> Response<Full<Bytes>> {
 
 /// Binds, naming the address in the error.
 pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
-    Reserved::new(address)?.listen()
+    BoundSocket::new(address)?.listen()
 }
 
-/// An address that nobody else can have any more, and at which nobody is let in yet.
-pub struct Reserved {
+/// An address that is bound but not listening yet.
+pub struct BoundSocket {
     address: SocketAddr,
     socket: TcpSocket,
 }
 
-impl Reserved {
+impl BoundSocket {
     /// Needs a runtime.
-    pub fn new(address: SocketAddr) -> anyhow::Result<Reserved> {
+    pub fn new(address: SocketAddr) -> anyhow::Result<BoundSocket> {
         Self::with_port_sharing(address, false)
     }
 
     /// With `share_port`, sets `SO_REUSEPORT`, so that other processes of this user can listen on the address too.
-    pub fn with_port_sharing(address: SocketAddr, share_port: bool) -> anyhow::Result<Reserved> {
+    pub fn with_port_sharing(address: SocketAddr, share_port: bool) -> anyhow::Result<BoundSocket> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
         let bound = socket.and_then(|socket| {
             socket.set_reuseaddr(true)?;
@@ -337,7 +340,7 @@ impl Reserved {
             socket.bind(address)?;
             Ok(socket)
         });
-        Ok(Reserved { address, socket: bound.with_context(|| cannot_listen(address))? })
+        Ok(BoundSocket { address, socket: bound.with_context(|| cannot_listen(address))? })
     }
 
     pub fn listen(self) -> anyhow::Result<TcpListener> {
@@ -351,7 +354,7 @@ fn cannot_listen(address: SocketAddr) -> String {
 
 /// Serves until the token is cancelled.
 pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health: Health, token: CancellationToken) {
-    let mut places = Places::new(if tls.is_some() { MAX_STRANGERS } else { MAX_CONNECTIONS });
+    let mut limiter = ConnectionLimiter::new(if tls.is_some() { MAX_UNAUTHENTICATED } else { MAX_CONNECTIONS });
     let acceptor = tls.map(TlsAcceptor::from);
     while let Some(accepted) = token.run_until_cancelled(listener.accept()).await {
         let Ok((stream, peer)) = accepted else {
@@ -359,7 +362,7 @@ pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        places.seat(peer.ip(), connection(stream, acceptor.clone(), health.clone(), token.clone()));
+        limiter.spawn(peer.ip(), connection(stream, acceptor.clone(), health.clone(), token.clone()));
     }
 }
 
@@ -369,25 +372,27 @@ async fn connection(stream: TcpStream, acceptor: Option<TlsAcceptor>, health: He
     let own = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     match own.map(|der| Credential::Certificate(der.to_vec())) {
         None => http(TokioIo::new(stream), health, false, None).await,
-        // It gives up its place, and so cannot be displaced.
-        shown => drop(tokio::spawn(token.run_until_cancelled_owned(http(TokioIo::new(stream), health, true, shown)))),
+        // An authenticated connection moves to its own task, so that the limiter cannot evict it.
+        credential => {
+            drop(tokio::spawn(token.run_until_cancelled_owned(http(TokioIo::new(stream), health, true, credential))))
+        }
     }
 }
 
-async fn http<I>(io: I, health: Health, trusted: bool, shown: Option<Credential>)
+async fn http<I>(io: I, health: Health, trusted: bool, credential: Option<Credential>)
 where
     I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    if shown.is_none() {
+    if credential.is_none() {
         builder.http1().max_buf_size(MAX_HEAD).http2().max_concurrent_streams(MAX_STREAMS);
-        // Without TLS anybody may have the long answers.
+        // Without TLS, anyone can request large responses, so only one at a time is allowed per connection.
         builder = if trusted { builder.http1_only() } else { builder };
     }
     let service = service_fn(move |mut request: Request<Incoming>| {
-        if let Some(shown) = shown.clone() {
-            request.extensions_mut().insert(shown);
+        if let Some(credential) = credential.clone() {
+            request.extensions_mut().insert(credential);
         }
         let health = health.clone();
         async move {
@@ -404,6 +409,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
     fn check(health: &Health, path: &str, query: &str, code: u16, words: &str) {
@@ -485,5 +492,36 @@ mod tests {
             let request = Request::get("/metrics").body(()).expect("a request");
             assert_eq!(health.answer(&request, false).await.status(), code, "{open}");
         }
+    }
+
+    async fn is_answered(stream: &mut TcpStream) -> bool {
+        let mut head = [0; 12];
+        let asked = stream.write_all(b"GET /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
+        let read = tokio::time::timeout(Duration::from_secs(30), stream.read_exact(&mut head)).await;
+        asked.is_ok() && read.is_ok() && head == *b"HTTP/1.1 200"
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_connections_locks_no_client_out() {
+        let listener = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
+        let at = listener.local_addr().expect("bound");
+        tokio::spawn(serve(listener, None, Health::new(), CancellationToken::new()));
+        let from = async |last| {
+            let socket = TcpSocket::new_v4().expect("a socket");
+            socket.bind(([127, 0, 0, last], 0).into()).expect("an address");
+            socket.connect(at).await.expect("connected")
+        };
+        let (mut early, mut flood) = (from(2).await, Vec::new());
+        for _ in 0..200 {
+            flood.push(from(3).await);
+        }
+        assert!(is_answered(&mut from(3).await).await, "a newcomer");
+        assert!(is_answered(&mut early).await);
+        assert!(!is_answered(&mut flood[0]).await);
+
+        let (mut many, mut said) = (from(2).await, Vec::new());
+        many.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
+        let ended = tokio::time::timeout(Duration::from_secs(30), many.read_to_end(&mut said)).await;
+        assert!(ended.is_ok() && said.is_empty(), "no streams without TLS: {said:?}");
     }
 }

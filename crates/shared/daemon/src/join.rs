@@ -1,8 +1,8 @@
-//! Two connections made one, after both have switched protocols.
+//! Copies bytes between two upgraded connections.
 //!
-//! A side that ends, or breaks, takes nothing with it: what it sent before is passed on, written out and followed by an
-//! end of the stream. What still comes for a side that is gone is read and dropped, because the kernel resets a
-//! connection that is closed with unread input, and throws away what the peer was still to receive.
+//! When one side closes or fails, everything that it sent is still forwarded and flushed, followed by EOF. Data for a
+//! closed side is read and discarded, because the kernel resets a connection that is closed with unread input, which
+//! drops data that the peer has not received yet.
 
 mod frames;
 
@@ -20,7 +20,7 @@ pub const LINGER: Duration = Duration::from_secs(10);
 /// reader, and the kernel discards them if that reader sends anything, even a ping, after the socket was closed.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Carries bytes both ways, until both sides have ended or one has and the other had `DRAIN_TIMEOUT` to do so.
+/// Copies in both directions until both have ended, or until [`DRAIN_TIMEOUT`] after the first has.
 pub async fn join<A, B>(one: A, other: B)
 where
     A: AsyncRead + AsyncWrite,
@@ -31,7 +31,7 @@ where
     both(carry(one_reader, other_writer), carry(other_reader, one_writer)).await;
 }
 
-/// Runs both directions of a stream; the one that is left has `DRAIN_TIMEOUT` to end.
+/// Runs both directions of a stream. Once one ends, the other has [`DRAIN_TIMEOUT`] to finish.
 pub async fn both(one: impl Future<Output = ()>, other: impl Future<Output = ()>) {
     tokio::pin!(one, other);
     let ended = tokio::select! {
@@ -43,7 +43,7 @@ pub async fn both(one: impl Future<Output = ()>, other: impl Future<Output = ()>
     }
 }
 
-/// One direction, to its end: of one that breaks as well, which is how TLS reports a peer that is just gone.
+/// Copies one direction until EOF. A read error counts as EOF, because TLS reports an abrupt close that way.
 async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut buffer = vec![0; BUFFER];
     let mut heard = true;
@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    /// Has something to say, then breaks; what is written to it is taken, or refused.
+    /// A stream that yields some bytes and then fails. Writes to it are either accepted or rejected.
     struct Breaks {
         says: &'static [u8],
         takes: bool,
@@ -109,7 +109,8 @@ mod tests {
     }
 
     async fn heard_from(backend: Breaks, client_says: &[u8]) -> Vec<u8> {
-        // Smaller than what is said, so that the client is slower than the backend; and written out when asked to only.
+        // The buffer is smaller than the data, so that the client is slower than the backend. It is written only on
+        // flush.
         let (mut client, server) = tokio::io::duplex(16);
         let client_side = async {
             client.write_all(client_says).await.expect("everything a client says is read");

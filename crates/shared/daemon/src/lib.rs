@@ -5,11 +5,11 @@
 //! start-up warnings, the reported version, and the filter of core dumps.
 
 pub mod build_info;
-mod ca_names;
+mod cert_chain;
 pub mod config;
+pub mod connection_limit;
 pub mod core_dump;
 mod crypto;
-mod direct;
 pub mod empty_flags;
 pub mod emulation;
 pub mod exposition;
@@ -20,18 +20,17 @@ pub mod health;
 pub mod idle;
 pub mod indentation;
 pub mod join;
-mod log_limit;
 pub mod metrics;
+pub mod mount_table;
 pub mod notify;
 mod null_collections;
-pub mod places;
-mod revoked;
 pub mod servers;
 pub mod shutdown;
+pub mod skip_verify;
 pub mod telemetry;
+pub mod text;
 pub mod tls;
 pub mod tls_policy;
-pub mod trust;
 pub mod watch_file;
 pub mod yaml_scalars;
 pub mod z_pages;
@@ -51,4 +50,9 @@ pub fn architecture() -> &'static str {
         "powerpc64" if cfg!(target_endian = "little") => "ppc64le",
         other => other,
     }
+}
+
+#[test]
+fn the_version_is_the_default_emulated_one() {
+    assert_eq!(features::Version::default().git_version(), VERSION);
 }

@@ -51,7 +51,7 @@ impl Metrics {
     }
 }
 
-/// What the checks of health have said, for `/metrics/slis` (KEP-3466).
+/// The results of health checks, for `/metrics/slis` (KEP-3466).
 #[derive(Default)]
 pub(crate) struct Indicators {
     last: Family<[(&'static str, String); 2], Gauge>,
@@ -60,10 +60,10 @@ pub(crate) struct Indicators {
 
 impl Indicators {
     /// `endpoint` is `livez`, `readyz` or `healthz`.
-    pub fn note(&self, check: &str, endpoint: &str, is_well: bool) {
+    pub fn note(&self, check: &str, endpoint: &str, is_healthy: bool) {
         let (name, endpoint) = (("name", check.to_owned()), ("type", endpoint.to_owned()));
-        self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(is_well.into());
-        let status = ("status", if is_well { "success" } else { "error" }.to_owned());
+        self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(is_healthy.into());
+        let status = ("status", if is_healthy { "success" } else { "error" }.to_owned());
         self.all.get_or_create(&[name, status, endpoint]).inc();
     }
 
@@ -107,11 +107,11 @@ struct Times {
     started_seconds: f64,
 }
 
-/// None where /proc does not tell.
+/// Returns `None` if `/proc` cannot be read.
 fn times() -> Option<Times> {
     let hertz = sysconf(SysconfVar::CLK_TCK).ok()?? as f64;
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The name of the program, in parentheses, may hold anything; the state behind it is the third field.
+    // The program name in parentheses can contain any character. The state after it is the third field.
     let (_, fields) = stat.rsplit_once(") ")?;
     let ticks = |field: usize| fields.split(' ').nth(field - 3)?.parse::<f64>().ok();
     let system = std::fs::read_to_string("/proc/stat").ok()?;
@@ -145,5 +145,12 @@ mod tests {
         let now = std::time::SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
         assert!((now - 3_600.0..now + 1.0).contains(&started_seconds), "{started_seconds} at {now}");
         assert!(text.contains("process_cpu_seconds_total "), "{text}");
+    }
+
+    #[test]
+    fn the_metric_of_an_unpackaged_program_names_only_the_release() {
+        let text = Metrics::default().encode();
+        let release = build_info::RELEASE;
+        assert!(text.contains(&format!("coxswain_build_info{{release=\"{release}\",commit=\"dev\"}} 1\n")), "{text}");
     }
 }

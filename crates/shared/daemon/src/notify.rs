@@ -8,7 +8,7 @@ fn send(state: &[NotifyState<'_>]) {
     }
 }
 
-/// The daemon serves. Under `WatchdogSec=` its runtime shows from now on that it still runs tasks.
+/// Reports that the daemon is ready. With `WatchdogSec=`, also starts a task that pings the watchdog.
 pub fn ready() {
     send(&[NotifyState::Ready]);
     if let (Some(limit), Ok(runtime)) = (sd_notify::watchdog_enabled(), tokio::runtime::Handle::try_current()) {
@@ -21,7 +21,7 @@ pub fn ready() {
     }
 }
 
-/// The daemon drains.
+/// Reports that the daemon is shutting down.
 pub fn stopping() {
     send(&[NotifyState::Stopping]);
 }

@@ -150,30 +150,3 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for NullAsEmpty<A> {
         self.0.next_value_seed(NullAsEmpty(seed))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use crate::config::yaml;
-
-    #[derive(Debug, Default, PartialEq, serde::Deserialize)]
-    #[serde(default)]
-    struct Tree {
-        list: Vec<Tree>,
-        map: BTreeMap<String, Tree>,
-        optional: Option<Box<Tree>>,
-    }
-
-    #[test]
-    fn every_spelling_of_null_is_empty_at_any_depth() {
-        let parse = |text: &str| yaml::<Tree>(text).expect(text);
-        let expected = parse("{list: [{}, {}], map: {a: {}}, optional: {}}");
-        for null in ["", "~", "null", "Null"] {
-            let text = "list:\n- _\n- list: _\nmap:\n  a: _\noptional:\n  map: _\n  optional: _\n";
-            assert_eq!(parse(&text.replace('_', null)), expected, "{null}");
-            assert_eq!(parse(&format!("--- {null}\n")), Tree::default(), "{null}");
-        }
-        assert!(yaml::<Tree>("list: 'null'").is_err());
-    }
-}

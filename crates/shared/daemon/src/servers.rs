@@ -1,6 +1,5 @@
-//! Whom clients believe as servers: those whose certificate an authority has signed, and those that show a certificate
-//! which is among the authorities'. The latter sign themselves, as `openssl req -x509` makes them; Go's clients take them,
-//! too.
+//! Verifies server certificates. A certificate is accepted if a trusted CA issued it, or if it is itself in the CA
+//! bundle. Go's clients also accept the latter, which are self-signed certificates from `openssl req -x509`.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -8,14 +7,14 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::direct::{self, Authorities, Purpose};
+use crate::cert_chain::{self, CaBundle, Purpose};
 
 #[derive(Debug)]
-pub struct Servers(pub(crate) Authorities);
+pub struct Servers(pub(crate) CaBundle);
 
 impl Servers {
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        Authorities::new(authorities).map(Servers)
+        CaBundle::new(authorities).map(Servers)
     }
 }
 
@@ -29,7 +28,7 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.0.verify(end_entity, intermediates, Purpose::Server, now)?;
-        // Names are an extension, and one of version 1 has none.
+        // X.509 v1 certificates have no extensions, and so no subject alternative names.
         let own = ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
         verify_server_name(&own, name)?;
         Ok(ServerCertVerified::assertion())
@@ -41,7 +40,7 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        direct::verify_tls12_signature(message, cert, signed)
+        cert_chain::verify_tls12_signature(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -50,11 +49,11 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        direct::verify_tls13_signature(message, cert, signed)
+        cert_chain::verify_tls13_signature(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        direct::schemes()
+        cert_chain::schemes()
     }
 }
 

@@ -22,7 +22,7 @@ pub fn token() -> std::io::Result<CancellationToken> {
     Ok(token)
 }
 
-/// Cancelled so long after another.
+/// Returns a token that is cancelled `delay` after `first` is.
 pub fn after(delay: Duration, first: &CancellationToken) -> CancellationToken {
     let (first, later) = (first.clone(), CancellationToken::new());
     let due = later.clone();

@@ -1,11 +1,13 @@
 //! Structured logs, on stderr unless asked otherwise.
 
+mod rate_limit;
+
 use clap::{Args, ValueEnum};
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::{EnvFilter, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
-use crate::log_limit::Limited;
+use self::rate_limit::Limited;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
@@ -45,7 +47,7 @@ impl Output {
     }
 }
 
-/// A name counts for all targets that begin with it: `kube` would silence the kubelet.
+/// Returns the log filter. Targets match by prefix, so a directive for `kube` would also silence the kubelet.
 fn filter(verbosity: u8) -> &'static str {
     match verbosity {
         0 | 1 => "info,raft=warn,hyper=warn,h2=warn,kube_client=warn,kube_runtime=warn,hickory_server=warn",
@@ -62,7 +64,7 @@ pub fn init(args: &LogArgs) {
     init_to(args, "info", Output::default());
 }
 
-/// As [`init`], for a daemon that takes a level and an output as etcd does; what is verbose counts more.
+/// Like [`init`], with etcd's log level and output settings. A nonzero `-v` overrides `level`.
 pub fn init_to(args: &LogArgs, level: &str, output: Output) {
     let directives = match (args.verbosity, level) {
         (0, "debug") => filter(2),

@@ -1,5 +1,9 @@
-//! TLS from files, reloaded when the files change: a renewed certificate is used by the next handshake, and no
-//! connection is dropped for it; so are the authorities. A half-written or mismatched pair is refused and the old one stays.
+//! TLS configurations that reload their files. The next handshake uses a renewed certificate or CA bundle, and open
+//! connections are kept. A half-written or mismatched key pair is rejected, and the previous one stays in use.
+
+mod ca_names;
+mod crl;
+pub mod trust;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,9 +16,9 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 
-use crate::direct::{self, Authorities};
+use self::trust::ClientTrust;
+use crate::cert_chain::{self, CaBundle};
 use crate::tls_policy::Policy;
-use crate::trust::{self, ClientTrust};
 use crate::watch_file::Watch;
 
 #[derive(Debug, thiserror::Error)]
@@ -75,9 +79,9 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
     Ok(certs)
 }
 
-/// Whom a PEM bundle trusts.
-pub(crate) fn authorities(path: &Path) -> Result<Authorities, Error> {
-    Authorities::new(certificates(path)?).map_err(|source| Error::Authority { path: path.to_owned(), source })
+/// Reads a CA bundle in PEM.
+pub(crate) fn authorities(path: &Path) -> Result<CaBundle, Error> {
+    CaBundle::new(certificates(path)?).map_err(|source| Error::Authority { path: path.to_owned(), source })
 }
 
 fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
@@ -89,15 +93,15 @@ fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
     let loaded = provider().key_provider.load_private_key(der);
     let signing = loaded.map_err(|source| Error::Key { path: key.to_owned(), source })?;
     let certificates = certificates(cert)?;
-    // Not rustls' own check, which reads no certificates of version 1.
-    let own = direct::public_key(&certificates[0]);
+    // rustls's own check is not used, because it cannot parse X.509 v1 certificates.
+    let own = cert_chain::public_key(&certificates[0]);
     if signing.public_key().is_some_and(|public| own.as_deref() != Some(public.as_ref())) {
         return Err(Error::Pair { cert: cert.to_owned(), key: key.to_owned() });
     }
     Ok(CertifiedKey::new(certificates, signing))
 }
 
-/// A certificate and key that follow their files; both a server's and a client's identity.
+/// A server or client certificate and its key, reloaded when their files change.
 #[derive(Debug)]
 pub struct ReloadingCert {
     cert: PathBuf,
@@ -169,23 +173,24 @@ impl ResolvesClientCert for ReloadingCert {
     }
 }
 
-/// Who may connect.
+/// How a server authenticates clients by certificate.
 #[derive(Clone, Copy, Debug)]
 pub enum ClientAuth<'a> {
     None,
     /// A certificate is verified when one is presented.
     Optional(&'a Path),
     Required(&'a Path),
-    /// The same, but for certificates in a list of revoked ones.
+    /// Like `Required`, and rejects certificates that are in the CRL.
     Unrevoked {
         ca: &'a Path,
         crl: &'a Path,
     },
-    /// A certificate is taken when one is presented; the server verifies it by [`trust::Shown`], request by request.
+    /// The handshake accepts any certificate. The server verifies it for each request, with
+    /// [`trust::PeerCertificates`].
     Requested(&'a Arc<ClientTrust>),
 }
 
-/// A server's TLS: HTTP/2 and HTTP/1.1 by ALPN.
+/// Returns a server configuration with the default TLS policy.
 pub fn server_config(
     cert: Arc<dyn ResolvesServerCert>,
     clients: ClientAuth<'_>,
@@ -194,7 +199,7 @@ pub fn server_config(
     server_config_under(&Policy::default(), cert, clients, alpn)
 }
 
-/// The same with the versions and cipher suites that a policy allows.
+/// Returns a server configuration with the TLS versions and cipher suites of `policy`.
 pub fn server_config_under(
     policy: &Policy,
     cert: Arc<dyn ResolvesServerCert>,
@@ -212,24 +217,24 @@ pub fn server_config_under(
     };
     let mut config = builder.with_cert_resolver(cert);
     if !matches!(clients, ClientAuth::None | ClientAuth::Requested(_)) {
-        verify_always(&mut config);
+        disable_resumption(&mut config);
     }
     config.alpn_protocols = alpn.iter().map(|p| p.as_bytes().to_vec()).collect();
     Ok(config)
 }
 
-/// A session that is taken up again shows no certificate, and so would outlive what made it trusted.
-fn verify_always(config: &mut ServerConfig) {
+/// Disables session resumption. A resumed session sends no certificate, so it would survive expiry or revocation.
+fn disable_resumption(config: &mut ServerConfig) {
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
 }
 
-/// A client's TLS: trusts `ca` only, shows `identity` when asked.
+/// Returns a client configuration that trusts only `ca`, and presents `identity` on request.
 pub fn client_config(ca: &Path, identity: Option<Arc<ReloadingCert>>) -> Result<ClientConfig, Error> {
     client_config_under(&Policy::default(), ca, identity)
 }
 
-/// The same with the versions and cipher suites that a policy allows.
+/// Like [`client_config`], with the TLS versions and cipher suites of `policy`.
 pub fn client_config_under(
     policy: &Policy,
     ca: &Path,
@@ -237,14 +242,14 @@ pub fn client_config_under(
 ) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(policy.provider.clone())
         .with_protocol_versions(&policy.versions)?
-        // A verifier of one's own is rustls' own, made anew when the file changes.
+        // The custom verifier checks the chain and the name as usual, and reloads the CA file.
         .dangerous()
         .with_custom_certificate_verifier(trust::of_servers(ca)?);
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),
     };
-    // For the same reason.
+    // A resumed session would skip verification against the current CAs.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -1,4 +1,4 @@
-//! Which versions of TLS and which cipher suites are spoken, by the names Go's programs give them.
+//! Selects TLS versions and cipher suites by the names that Go uses.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use anyhow::Context as _;
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
-use crate::tls::provider;
+use crate::crypto::PROVIDER;
 
 /// Names and versions, oldest first.
 const VERSIONS: [(&str, &SupportedProtocolVersion); 2] = [("TLS1.2", &version::TLS12), ("TLS1.3", &version::TLS13)];
-/// What Go also calls the suite of TLS 1.2 with this beginning.
+/// Go also accepts the ChaCha20 suites of TLS 1.2 by a name that ends here, without `_SHA256`.
 const SHORT_CHACHA: &str = "_CHACHA20_POLY1305";
 
-/// Suites that Go has and rustls, for good reasons, has not. Lists that name them beside others are common.
-const LEFT_OUT: [&str; 16] = [
+/// Insecure suites that Go has and rustls lacks. They are ignored if the list also names a supported suite, as many do.
+const INSECURE_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -44,7 +44,7 @@ pub struct Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        Self { versions: VERSIONS.map(|(_, version)| version).to_vec(), provider: provider() }
+        Self { versions: VERSIONS.map(|(_, version)| version).to_vec(), provider: Arc::new(PROVIDER.clone()) }
     }
 }
 
@@ -59,7 +59,7 @@ pub enum Error {
     #[error("cipher suites cannot be configured when only TLS1.3 is enabled")]
     NoEffect,
     #[error("the maximum TLS version is TLS1.2, but no TLS 1.2 cipher suite is listed")]
-    NothingLeft,
+    NoSuiteLeft,
 }
 
 impl Policy {
@@ -84,8 +84,8 @@ impl Policy {
         Ok(self)
     }
 
-    /// An empty version sets no bound. The suites are those of TLS 1.2; all of them if none is named. Those of TLS 1.3
-    /// are always spoken, as in Go.
+    /// An empty version sets no bound. `suites` selects the TLS 1.2 suites, and an empty list allows all. As in Go, the
+    /// TLS 1.3 suites are always enabled.
     pub fn new<'a>(min: &str, max: &str, suites: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
         let last = VERSIONS.len() - 1;
         let (min, max) = (position(min)?.unwrap_or(0), position(max)?.unwrap_or(last));
@@ -102,8 +102,8 @@ impl Policy {
             return Err(Error::NoEffect);
         }
         let chosen = choose(&policy.provider.cipher_suites, &named)?;
-        if max < last && !chosen.iter().any(is_chosen) {
-            return Err(Error::NothingLeft);
+        if max < last && !chosen.iter().any(is_configurable) {
+            return Err(Error::NoSuiteLeft);
         }
         policy.provider = Arc::new(CryptoProvider { cipher_suites: chosen, ..(*policy.provider).clone() });
         Ok(policy)
@@ -143,21 +143,22 @@ fn position(name: &str) -> Result<Option<usize>, Error> {
 }
 
 fn choose(known: &[SupportedCipherSuite], named: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
-    let spoken = |name: &str| known.iter().any(|suite| is_called(suite, name));
-    let some = named.iter().any(|name| spoken(name));
+    let supported = |name: &str| known.iter().any(|suite| has_name(suite, name));
+    let some = named.iter().any(|name| supported(name));
     for name in named {
-        let passed_over = some && LEFT_OUT.contains(name);
-        if !spoken(name) && !passed_over {
+        let is_ignored = some && INSECURE_SUITES.contains(name);
+        if !supported(name) && !is_ignored {
             let known = known.iter().map(go_name).collect::<Vec<_>>().join(", ");
             return Err(Error::Suite { name: (*name).to_owned(), known });
         }
     }
-    let chosen = |suite: &&SupportedCipherSuite| !is_chosen(suite) || named.iter().any(|name| is_called(suite, name));
+    let chosen =
+        |suite: &&SupportedCipherSuite| !is_configurable(suite) || named.iter().any(|name| has_name(suite, name));
     Ok(known.iter().filter(chosen).copied().collect())
 }
 
-/// Whether the names decide about it.
-fn is_chosen(suite: &SupportedCipherSuite) -> bool {
+/// Returns whether a suite can be disabled, which those of TLS 1.3 cannot.
+fn is_configurable(suite: &SupportedCipherSuite) -> bool {
     suite.tls13().is_none()
 }
 
@@ -166,7 +167,7 @@ fn go_name(suite: &SupportedCipherSuite) -> String {
     name.replacen("TLS13_", "TLS_", 1)
 }
 
-fn is_called(suite: &SupportedCipherSuite, name: &str) -> bool {
+fn has_name(suite: &SupportedCipherSuite, name: &str) -> bool {
     let full = go_name(suite);
     full == name || (name.ends_with(SHORT_CHACHA) && full.strip_suffix("_SHA256") == Some(name))
 }
@@ -176,7 +177,7 @@ mod tests {
     use super::*;
 
     fn names(policy: &Policy) -> Vec<String> {
-        policy.provider.cipher_suites.iter().filter(|suite| is_chosen(suite)).map(go_name).collect()
+        policy.provider.cipher_suites.iter().filter(|suite| is_configurable(suite)).map(go_name).collect()
     }
 
     #[test]
@@ -199,7 +200,7 @@ mod tests {
         assert_eq!(refused("TLS1.1", "", &[]), Error::Version("TLS1.1".to_owned()));
         assert_eq!(refused("TLS1.3", "TLS1.2", &[]), Error::Order);
         assert_eq!(refused("TLS1.3", "", &["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"]), Error::NoEffect);
-        assert_eq!(refused("", "TLS1.2", &["TLS_AES_128_GCM_SHA256"]), Error::NothingLeft);
+        assert_eq!(refused("", "TLS1.2", &["TLS_AES_128_GCM_SHA256"]), Error::NoSuiteLeft);
         let beside = ["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_RSA_WITH_AES_128_CBC_SHA"];
         assert_eq!(names(&Policy::new("", "", beside).expect("one is spoken")), beside[..1]);
         let old = refused("", "", &["TLS_RSA_WITH_AES_128_CBC_SHA"]).to_string();

@@ -1,5 +1,5 @@
-//! Tells when files change: at once by inotify on their directories, be it a renewal by rename, a symlink swap or an in-place
-//! write; and soon by looking at the files themselves, which may be behind links, mounted, or in a directory that was replaced.
+//! Detects changes to files. inotify on their directories immediately reports renames, symlink swaps and in-place
+//! writes. Polling catches the rest: files behind symlinks, bind mounts, and replaced directories.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -11,16 +11,16 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A stream of "something changed near these files". Events arriving together are one change.
+/// Reports that the watched files may have changed. Events that arrive together count as one change.
 #[derive(Debug)]
 pub struct Watch {
     inotify: AsyncFd<OwnedFd>,
     files: Vec<(PathBuf, Option<Stamp>)>,
 }
 
-/// What tells one content of a file from another: device, inode, length, and when it was written.
+/// Identifies a version of a file: device, inode, length and modification time.
 type Stamp = (u64, u64, u64, i64, i64);
 
 fn stamp(file: &Path) -> Option<Stamp> {
@@ -50,19 +50,19 @@ impl Watch {
     /// Waits for the next change.
     pub async fn changed(&mut self) -> std::io::Result<()> {
         loop {
-            match tokio::time::timeout(LOOK_AGAIN, self.told()).await {
-                Ok(told) => {
-                    self.look();
-                    return told;
+            match tokio::time::timeout(POLL_INTERVAL, self.notified()).await {
+                Ok(notified) => {
+                    self.poll();
+                    return notified;
                 }
-                Err(_) if self.look() => return Ok(()),
+                Err(_) if self.poll() => return Ok(()),
                 Err(_) => {}
             }
         }
     }
 
-    /// Whether a file is another one than it was.
-    fn look(&mut self) -> bool {
+    /// Polls the files, and returns whether any has changed since the last poll.
+    fn poll(&mut self) -> bool {
         let mut changed = false;
         for (file, seen) in &mut self.files {
             let now = stamp(file);
@@ -72,8 +72,8 @@ impl Watch {
         changed
     }
 
-    /// What exactly changed is of no interest, so the events are read and dropped.
-    async fn told(&mut self) -> std::io::Result<()> {
+    /// Waits for inotify events and discards them, because only the fact of a change matters.
+    async fn notified(&mut self) -> std::io::Result<()> {
         let mut events = [0_u8; 4096];
         loop {
             let mut ready = self.inotify.readable_mut().await?;
@@ -114,7 +114,7 @@ mod tests {
         std::fs::remove_dir_all(&dir).expect("created above");
     }
 
-    /// As who renews all files at once does: the directory that they are in is a link, and is turned.
+    /// Tools that renew all files at once put them behind a directory symlink, and swap it.
     #[tokio::test(start_paused = true)]
     async fn files_behind_a_link_are_followed() {
         let dir = tempfile::tempdir().expect("a directory");
@@ -125,9 +125,9 @@ mod tests {
         }
         symlink("v1", path("current")).expect("writable");
         let mut watch = Watch::new([path("current/tls.crt").as_path()]).expect("inotify works");
-        assert!(!watch.look());
+        assert!(!watch.poll());
         symlink("v2", path("new")).expect("writable");
         std::fs::rename(path("new"), path("current")).expect("writable");
-        tokio::time::timeout(2 * LOOK_AGAIN, watch.changed()).await.expect("noticed").expect("readable");
+        tokio::time::timeout(2 * POLL_INTERVAL, watch.changed()).await.expect("noticed").expect("readable");
     }
 }

@@ -52,8 +52,11 @@ mod tests {
             let (volume, claim) = from_value(items).expect("a PV and a PVC");
             assert!(api::volumes::is_promised(&volume, &claim));
             assert_eq!(crate::limited::is_limited(&volume), is_limited);
-            assert_eq!(api::volumes::misfit(&volume, &claim), None);
-            assert_eq!((crate::directory(&volume), crate::node_name(&volume)), (Some(&*record.path), Some("n")));
+            assert_eq!(api::volumes::mismatch(&volume, &claim), None);
+            assert_eq!(
+                (crate::volume::directory(&volume), crate::volume::node_name(&volume)),
+                (Some(&*record.path), Some("n"))
+            );
         }
     }
 }

@@ -75,7 +75,7 @@ mod tests {
     fn only_the_recorded_pv_orders_a_deletion() {
         let record = Record::of(&released_with("/status/phase", json!("Bound")), "n").expect("provisioned");
         assert_eq!(decide(&record, None), Decision::Orphaned);
-        let stale = Record { moved_to: Some(crate::Successor::default()), ..record.clone() };
+        let stale = Record { moved_to: Some(crate::record::Successor::default()), ..record.clone() };
         assert_eq!(decide(&stale, Some(&released_with("/status/phase", json!("Released")))), Decision::Disown);
         for (pointer, value, expected) in [
             ("/status/phase", json!("Released"), Decision::Delete),

@@ -42,7 +42,7 @@ pub(crate) async fn run(command: &'static str, args: &[&str], stdin: Option<&str
     run_until(command, args, stdin, None).await
 }
 
-/// A command whose output comes to `last_words` has succeeded, and is left to end by itself.
+/// Runs a command, and returns success as soon as it prints `last_words`, without waiting for it to exit.
 pub(crate) async fn run_until(
     command: &'static str,
     args: &[&str],
@@ -57,7 +57,7 @@ pub(crate) async fn run_until(
     let (input, output) = (child.stdin.take(), child.stdout.take());
     let write = async {
         if let (Some(mut pipe), Some(text)) = (input, stdin) {
-            // A command that stops reading early tells why on stderr; that is the better error.
+            // If the command stops reading early, its stderr is a better error than the failed write.
             let _ = pipe.write_all(text.as_bytes()).await;
         }
     };

@@ -1,4 +1,4 @@
-//! Deletes UDP flows from the kernel's table of connections, over netlink. The numbers are those of
+//! Deletes UDP flows from the kernel's conntrack table over netlink. The constants are from
 //! `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io;
@@ -23,8 +23,8 @@ const FILTER_BY_PROTOCOL: u32 = 1 << 3;
 /// The most that the kernel sends at once.
 const DATAGRAM_BYTES: usize = 32 << 10;
 
-/// Goes through the UDP flows of one family once, and deletes those that `is_stale` by where the client sends to and by who
-/// replies. Returns how many.
+/// Deletes the UDP flows of one IP family for which `is_stale` returns true, given the original destination and the
+/// reply source. Returns the number of deleted flows.
 pub async fn delete_udp(
     is_ipv6: bool,
     is_stale: impl Fn(SocketAddr, SocketAddr) -> bool + Send + 'static,
@@ -75,7 +75,7 @@ impl Table {
         self.socket.send(&bytes, 0).map(drop)
     }
 
-    /// Hands each flow of the answer to `take`.
+    /// Calls `take` for each flow in the response.
     fn receive(&mut self, mut take: impl FnMut(Vec<Attribute>)) -> io::Result<()> {
         loop {
             let length = self.socket.recv(&mut self.received, 0)?;
@@ -100,14 +100,14 @@ impl Table {
     }
 }
 
-/// Has the kernel list only the protocol that the request names; before 5.8 it overlooks this. The library has no such attribute,
-/// and cannot mark an unknown one as nested.
+/// Encodes a filter that makes the kernel dump only the requested protocol. Kernels before 5.8 ignore it. The library
+/// lacks this attribute, and cannot mark an unknown one as nested.
 fn by_protocol() -> Vec<u8> {
     let heads = [12, CTA_FILTER | NLA_F_NESTED, 8, CTA_FILTER_ORIG_FLAGS].map(u16::to_ne_bytes);
     [heads.as_flattened(), &FILTER_BY_PROTOCOL.to_ne_bytes()].concat()
 }
 
-/// Where a UDP flow's client sends to, and who replies.
+/// Returns the original destination and the reply source of a UDP flow.
 fn ends(flow: &[Attribute]) -> Option<(SocketAddr, SocketAddr)> {
     let (mut destination, mut replier) = (None, None);
     for attribute in flow {
@@ -120,7 +120,7 @@ fn ends(flow: &[Attribute]) -> Option<(SocketAddr, SocketAddr)> {
     destination.zip(replier)
 }
 
-/// Source and destination, if it is of UDP.
+/// Returns the source and destination of a UDP tuple.
 fn addresses(tuple: &[Tuple]) -> [Option<SocketAddr>; 2] {
     let (mut ips, mut ports): ([Option<IpAddr>; 2], [Option<u16>; 2]) = Default::default();
     for part in tuple {
@@ -143,7 +143,8 @@ fn addresses(tuple: &[Tuple]) -> [Option<SocketAddr>; 2] {
     [0, 1].map(|end| ips[end].zip(ports[end]).map(SocketAddr::from))
 }
 
-/// By its id, one that has been made anew meanwhile stays. Without the tuple a deletion would empty the table.
+/// Keeps the attributes that identify a flow. The ID protects a flow that was recreated meanwhile. Without the tuple,
+/// the deletion would flush the whole table.
 fn identity(mut flow: Vec<Attribute>) -> Vec<Attribute> {
     flow.retain(|one| matches!(one, Attribute::CtaTupleOrig(_)) || [CTA_ID, CTA_ZONE].contains(&one.kind()));
     flow.shrink_to_fit();

@@ -44,14 +44,14 @@ impl Iptables {
         }
     }
 
-    /// Everything that is in the kernel.
+    /// Returns all rules, from `iptables-save`.
     pub async fn save(self) -> Result<String, Error> {
         let output = finished(self.save, run(self.save, &[], None).await?)?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Returns when the rules are in force. The program says so by repeating a comment that follows them; its end takes 10 to 20 ms
-    /// more, in which the kernel frees the old ones.
+    /// Applies rules, and returns once they are in effect, which the command signals by echoing a trailing comment.
+    /// Waiting for its exit would take 10 to 20 ms more, while the kernel frees the old rules.
     pub async fn restore(self, text: &str) -> Result<(), Error> {
         const COMMITTED: &str = "# committed\n";
         let args = ["-w", LOCK_SECONDS, "--noflush", "--verbose"];
@@ -78,12 +78,12 @@ impl Iptables {
     }
 }
 
-/// What not every version can do.
+/// The features that depend on the iptables version.
 #[derive(Debug, Clone, Copy)]
 pub struct Abilities {
     /// `MASQUERADE --random-fully`, which came with 1.6.2.
     pub random_fully: bool,
-    /// Masks of addresses that are no prefixes, which 1.8.7 gets wrong.
+    /// Address masks that are not prefixes, which 1.8.7 handles incorrectly.
     pub any_mask: bool,
 }
 

@@ -1,6 +1,6 @@
-//! What changes the kernel's packet filter: `iptables` and its kin, `nft`, and netlink for tracked flows.
+//! Changes the kernel's packet filter with the `iptables` commands, `nft`, and conntrack over netlink.
 //!
-//! They act in the network namespace of the process. Nothing here knows what the rules mean.
+//! All calls act in the network namespace of the process. This crate does not interpret the rules.
 
 mod command;
 pub mod conntrack;

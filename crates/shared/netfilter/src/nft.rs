@@ -8,7 +8,8 @@ pub async fn apply(text: &str) -> Result<(), Error> {
     finished(NFT, run(NFT, &["-f", "-"], Some(text)).await?).map(drop)
 }
 
-/// Do the tables, chains and rules exist that `text` refers to? Changes nothing. Only a clear "no such" is a no.
+/// Returns whether the tables, chains and rules that `text` refers to exist, without changing anything. Only a "no
+/// such" error gives false.
 pub async fn finds(text: &str) -> Result<bool, Error> {
     match finished(NFT, run(NFT, &["--check", "-f", "-"], Some(text)).await?) {
         Err(Error::Failed { stderr, .. }) if stderr.contains("No such file or directory") => Ok(false),

@@ -1,4 +1,4 @@
-//! Network namespaces for tests: nameless, so that they vanish with the threads and processes inside, also when a test
+//! Network namespaces for tests. They are anonymous, so they disappear with their threads and processes even if a test
 //! fails. Needs root.
 
 use std::process::{Command, Stdio};
@@ -8,8 +8,8 @@ use std::thread;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::gettid;
 
-/// Runs `work` in a network namespace of its own, with loopback up. Tasks and commands that it starts are inside too,
-/// as its runtime has but this thread.
+/// Runs `work` in a new network namespace with loopback up. The runtime has only this thread, so all tasks and commands
+/// that it starts are in the namespace too.
 pub fn in_namespace<T: Send>(work: impl AsyncFnOnce() -> T + Send) -> T {
     thread::scope(|scope| {
         let inside = scope.spawn(|| {
@@ -20,7 +20,7 @@ pub fn in_namespace<T: Send>(work: impl AsyncFnOnce() -> T + Send) -> T {
     })
 }
 
-/// Another namespace, alive until this is dropped; a thread in it does what it is told.
+/// A network namespace that lives until this is dropped. A thread inside it runs jobs.
 pub struct Namespace {
     thread_id: i32,
     jobs: Option<mpsc::Sender<Job>>,

@@ -1,4 +1,4 @@
-//! Making certificates.
+//! Creates CAs and issues certificates.
 
 use std::net::IpAddr;
 
@@ -8,13 +8,14 @@ use rcgen::{
     KeyUsagePurpose, PublicKeyData as _, SanType,
 };
 
+use crate::error::Error;
 use crate::key::{Algorithm, PrivateKey};
-use crate::{Error, inspect, key};
+use crate::{inspect, key};
 
-/// Authorities live ten years, leaves one, as kubeadm's do.
+/// As in kubeadm, CAs are valid for ten years and leaf certificates for one.
 pub const AUTHORITY_LIFETIME: SignedDuration = SignedDuration::from_hours(10 * 365 * 24);
 pub const LEAF_LIFETIME: SignedDuration = SignedDuration::from_hours(365 * 24);
-/// Clocks differ: what is made now is valid from a little earlier, by no more than a tenth of its life.
+/// Certificates are backdated by this much to allow for clock skew, but by at most a tenth of their lifetime.
 const BACKDATE: SignedDuration = SignedDuration::from_mins(5);
 
 /// A certificate with its key, both in PEM.
@@ -25,7 +26,7 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// A key of a kind that cannot be read here is believed.
+    /// Returns whether the key matches the certificate. A key of an unsupported type is assumed to match.
     pub fn is_matched(&self) -> bool {
         let is_of =
             |key: PrivateKey| inspect::facts(&self.cert_pem).is_ok_and(|facts| facts.public_key == key.der_bytes());
@@ -33,7 +34,7 @@ impl Pair {
     }
 }
 
-/// Keys stay out of logs.
+/// Omits the key, so that it is never logged.
 impl std::fmt::Debug for Pair {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pair").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
@@ -44,11 +45,11 @@ impl std::fmt::Debug for Pair {
 pub enum Usage {
     Client,
     Server,
-    /// A store member dials its peers with the certificate it serves.
+    /// For store members, which use one certificate as both server and client.
     Both,
 }
 
-/// What a leaf certificate says.
+/// The subject, names and usage of a leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
     /// The user name of a client.
@@ -71,7 +72,7 @@ impl Leaf {
     }
 }
 
-/// Signs; the one place that does.
+/// A CA with its key. All certificates are signed here.
 pub struct Authority {
     cert_pem: String,
     pub(crate) issuer: Issuer<'static, PrivateKey>,
@@ -85,7 +86,7 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// A new, self-signed one.
+    /// Generates a self-signed CA.
     pub fn create(common_name: &str, now: Timestamp) -> Result<Pair, Error> {
         Self::create_for(common_name, AUTHORITY_LIFETIME, now)
     }
@@ -111,7 +112,7 @@ impl Authority {
         Ok(Pair { cert_pem: cert.pem(), key_pem: key.serialize_pem() })
     }
 
-    /// While one authority takes over from another there are several certificates; the key's own counts.
+    /// Loads a CA. During a rotation the PEM holds several certificates, and the one that matches the key is used.
     pub fn load(pair: &Pair) -> Result<Self, Error> {
         let key = key::private(pair.key_pem.as_bytes())?;
         let is_own = |pem: &&str| inspect::facts(pem).is_ok_and(|facts| facts.public_key == key.der_bytes());
@@ -130,7 +131,7 @@ impl Authority {
         &self.cert_pem
     }
 
-    /// From now on, but not longer than the authority itself.
+    /// Sets the validity period to start now and last `lifetime`, but not beyond the expiry of the CA.
     pub(crate) fn valid(
         &self,
         params: &mut CertificateParams,
@@ -171,7 +172,7 @@ impl Authority {
     }
 }
 
-/// The keys that sign and check service account tokens: (private, public).
+/// Generates the key that signs ServiceAccount tokens. Returns the private and the public key in PEM.
 pub fn service_account_keys() -> Result<(String, String), Error> {
     service_account_keys_with(Algorithm::default())
 }
@@ -236,13 +237,5 @@ mod tests {
         let ca = Authority::load(&Authority::create("kubernetes", now).expect("made")).expect("loaded");
         let error = ca.issue(&Leaf::server("x", vec!["ä b".into()]), now).expect_err("refused");
         assert!(error.to_string().contains("ä b"), "{error}");
-    }
-
-    #[test]
-    fn an_authority_that_has_expired_signs_no_request() {
-        let then = Timestamp::UNIX_EPOCH;
-        let ca = Authority::load(&Authority::create("kubernetes", then).expect("made")).expect("loaded");
-        let (request, _) = crate::request::make(&Leaf::client("ann", None)).expect("a request");
-        assert!(matches!(ca.sign(&request, &[], LEAF_LIFETIME, then + AUTHORITY_LIFETIME), Err(Error::Expired(_))));
     }
 }

@@ -1,4 +1,4 @@
-//! Reading certificates: whose, for what names, until when.
+//! Reads the subject, names and validity of certificates.
 
 use std::net::IpAddr;
 
@@ -9,9 +9,9 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-use crate::Error;
+use crate::error::Error;
 
-/// What a certificate says about itself.
+/// The fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
     pub common_name: String,
@@ -20,13 +20,13 @@ pub struct Facts {
     pub not_before: Timestamp,
     pub not_after: Timestamp,
     pub(crate) public_key: Vec<u8>,
-    /// SHA-256 of the key with its algorithm, in hex, as kubeadm pins authorities (RFC 7469).
+    /// The SHA-256 of the SubjectPublicKeyInfo in hex, as kubeadm uses to pin CAs (RFC 7469).
     pub pin: String,
     der: Vec<u8>,
 }
 
 impl Facts {
-    /// After three fifths of its life, so that the new one is there before two thirds are over.
+    /// Returns when to renew: after three fifths of the lifetime, so that renewal completes before two thirds.
     pub fn renewal(&self) -> Timestamp {
         self.not_before + self.not_after.duration_since(self.not_before) * 3 / 5
     }
@@ -86,10 +86,10 @@ pub fn facts_of(der: &[u8]) -> Result<Facts, Error> {
         organizations: texts(organizations),
         names,
         not_before: time(cert.validity().not_before)?,
-        // "Never" is the last second of 9999 (RFC 5280, 4.1.2.5), a day after our times end.
+        // "No expiry" is the last second of 9999 (RFC 5280, 4.1.2.5), which is a day beyond `Timestamp::MAX`.
         not_after: time(cert.validity().not_after).unwrap_or(Timestamp::MAX),
         public_key: cert.public_key().subject_public_key.data.to_vec(),
-        pin: digest(&SHA256, cert.public_key().raw).as_ref().iter().map(|byte| format!("{byte:02x}")).collect(),
+        pin: hex::encode(digest(&SHA256, cert.public_key().raw)),
         der: der.to_vec(),
     })
 }

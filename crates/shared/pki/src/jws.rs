@@ -10,7 +10,7 @@ use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_NIST_EC_P521}
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
 
-use crate::Error;
+use crate::error::Error;
 use crate::key::{self, PrivateKey};
 
 /// The supported key types, for error messages.

@@ -9,7 +9,7 @@ use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 pub use self::algorithm::Algorithm;
 pub use self::private::PrivateKey;
-use crate::Error;
+use crate::error::Error;
 
 /// Returns the first private key of a file as PKCS #8 in PEM. RSA keys need at least 2048 bits.
 pub fn pkcs8(pem: &[u8]) -> Result<String, Error> {
@@ -36,17 +36,15 @@ pub(crate) fn private(pem: &[u8]) -> Result<PrivateKey, Error> {
 }
 
 pub(crate) fn first_private(pem: &[u8]) -> Result<PrivateKey, Error> {
-    let mut blocks = Pem::iter_from_buffer(without_bom(pem)).map_while(Result::ok);
+    let text = encoding_rs::UTF_8.decode(pem).0;
+    let mut blocks = Pem::iter_from_buffer(text.as_bytes()).map_while(Result::ok);
     blocks.find_map(|block| PrivateKey::from_der(&block.contents)).ok_or(Error::Key)
 }
 
 /// Fails on a truncated block, so that a half-written file is not mistaken for a shorter list of keys.
 fn blocks(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
-    Pem::iter_from_buffer(without_bom(pem)).map(|block| Ok(block.map_err(|_| Error::Key)?.contents)).collect()
-}
-
-fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+    let text = encoding_rs::UTF_8.decode(pem).0;
+    Pem::iter_from_buffer(text.as_bytes()).map(|block| Ok(block.map_err(|_| Error::Key)?.contents)).collect()
 }
 
 pub(crate) fn to_pem(label: &str, der: &[u8]) -> String {

@@ -1,18 +1,18 @@
-//! Writing kubeconfigs that carry their certificates.
+//! Renders kubeconfigs with embedded certificates.
 
 use std::net::SocketAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::Pair;
+use crate::authority::Pair;
 
 /// A kubeconfig with one context, `<user>@<cluster>`. JSON strings are YAML strings, so every value is quoted.
 pub fn render(cluster: &str, server: &str, ca_pem: &str, user: &str, identity: &Pair) -> String {
     render_among(cluster, server, &[], ca_pem, user, identity)
 }
 
-/// The same with the addresses of API servers that stand in for `server`. Clients of other makers ignore them.
+/// Like [`render`], with the addresses of fallback API servers. Other clients, such as kubectl, ignore them.
 pub fn render_among(
     cluster: &str,
     server: &str,

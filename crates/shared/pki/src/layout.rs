@@ -1,11 +1,11 @@
-//! Which certificates and kubeconfigs a cluster has: the plan that `kubeadm` and `hack/up` carry out. Paths and names
-//! are kubeadm's; the daemons that kubeadm runs as pods have kubeconfigs of their own here.
+//! Lists the certificates and kubeconfigs of a cluster, which `kubeadm` and `hack/up` then create. Paths and names
+//! match upstream's kubeadm. The daemons that upstream runs as pods have their own kubeconfigs here.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::authority::{Leaf, Usage};
 
-/// What the plan depends on.
+/// The cluster settings that determine the certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     pub name: String,
@@ -38,7 +38,7 @@ pub enum Ca {
 impl Ca {
     pub const ALL: [Self; 3] = [Self::Cluster, Self::Etcd, Self::FrontProxy];
 
-    /// Without the extension, below the PKI directory.
+    /// Returns the path below the PKI directory, without an extension.
     pub fn path(self) -> &'static str {
         match self {
             Self::Cluster => "ca",
@@ -134,7 +134,7 @@ fn apiserver_names(cluster: &Cluster) -> Vec<String> {
     names
 }
 
-/// The API server knows it by its service.
+/// Includes the Service name, because the API server connects through the Service.
 fn metrics_names(cluster: &Cluster) -> Vec<String> {
     [vec!["kube-metrics.kube-system.svc".to_owned()], host_names(cluster)].concat()
 }

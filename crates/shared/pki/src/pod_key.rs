@@ -17,8 +17,9 @@ use x509_parser::oid_registry::{
 };
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509CertificationRequest};
 
+use crate::error::Error;
 use crate::key::{self, Algorithm, PrivateKey};
-use crate::{Error, signature};
+use crate::signature;
 
 /// PKCS #8 version 1 up to the seed (RFC 8410). `ring` writes version 2, which OpenSSL 3.0 cannot read.
 const ED25519_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";

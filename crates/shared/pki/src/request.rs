@@ -1,4 +1,4 @@
-//! Certificates for keys that others keep: what a request asks for, and signing it.
+//! Creates, parses and signs certificate signing requests (CSRs).
 
 mod strict;
 
@@ -15,20 +15,20 @@ use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::{FromDer as _, GeneralName, SubjectPublicKeyInfo, X509CertificationRequest};
 use x509_parser::public_key::PublicKey;
 
-use crate::Error;
-use crate::authority::{self, Authority, Leaf};
+use crate::authority::{self, Authority, Leaf, Pair};
+use crate::error::Error;
 use crate::key::{self, Algorithm};
 
-/// Of a request in DER: its certificate has to fit beside it in the store, and into a handshake.
+/// The size limit of a CSR in DER. Its certificate must fit beside it in the store, and into a TLS handshake.
 const MAX_BYTES: usize = 64 << 10;
 
-/// Places in a TBSCertificate (RFC 5280, 4.1).
+/// The positions of fields in a TBSCertificate (RFC 5280, 4.1).
 const ALGORITHM: usize = 2;
 const ISSUER: usize = 3;
 const SUBJECT: usize = 5;
 const KEY: usize = 6;
 
-/// What a certificate may be used for, in the API's words.
+/// The key usages, by their names in the Kubernetes API.
 const KEY_USAGES: [(&str, KeyUsagePurpose); 9] = [
     ("signing", KeyUsagePurpose::DigitalSignature),
     ("digital signature", KeyUsagePurpose::DigitalSignature),
@@ -50,18 +50,18 @@ const EXTENDED: [(&str, ExtendedKeyUsagePurpose); 7] = [
     ("ocsp signing", ExtendedKeyUsagePurpose::OcspSigning),
 ];
 
-/// Who a request is for.
+/// The subject of a CSR, and the number of alternative names that it requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
     pub common_name: String,
     pub organizations: Vec<String>,
-    /// DNS names and IP addresses.
+    /// The number of DNS names and IP addresses.
     pub hosts: usize,
-    /// Mail addresses and URIs.
+    /// The number of email addresses and URIs.
     pub others: usize,
 }
 
-/// What is taken from a request. All other extensions are passed over.
+/// The parts of a CSR that are copied to the certificate. All other extensions are ignored.
 struct Request {
     subject: Subject,
     names: Vec<SanType>,
@@ -74,7 +74,7 @@ fn unreadable(why: impl ToString) -> Error {
     Error::Request(why.to_string())
 }
 
-/// Whether a request in DER is signed by the key which it is for, and says the same to all who read it.
+/// Checks that a CSR in DER is signed by its own key, and is encoded so that all parsers read it alike.
 ///
 /// Accepts RSA keys from 1,024 bits, because the key size is each signer's policy. [`Authority::sign`] needs 2,048.
 pub fn check(der: &[u8]) -> Result<(), Error> {
@@ -155,7 +155,7 @@ fn name(name: &GeneralName) -> Result<Option<SanType>, Error> {
     }))
 }
 
-/// Reads a PEM text; the signature must be that of the key which it is for.
+/// Returns the subject of a CSR in PEM, after verifying its signature.
 pub fn subject(pem: &str) -> Result<Subject, Error> {
     read(pem).map(|request| request.subject)
 }
@@ -170,7 +170,7 @@ pub fn hosts(pem: &str) -> Result<Vec<String>, Error> {
     Ok(read(pem)?.names.into_iter().filter_map(host).collect())
 }
 
-/// A request for a new key, and that key; both in PEM.
+/// Generates a key and a CSR for it. Returns the CSR and the key in PEM.
 pub fn make(leaf: &Leaf) -> Result<(String, String), Error> {
     make_with(leaf, Algorithm::default())
 }
@@ -187,7 +187,7 @@ pub fn make_with(leaf: &Leaf, algorithm: Algorithm) -> Result<(String, String), 
     Ok((wanted.serialize_request(&key)?.pem()?, key.serialize_pem()))
 }
 
-/// Enough for rcgen to derive the key's identifier. What it writes as the key itself is replaced.
+/// Lets rcgen derive the key identifier. The key that rcgen writes is replaced afterwards.
 impl PublicKeyData for Request {
     fn subject_public_key_info(&self) -> Vec<u8> {
         self.raw_key.clone()
@@ -218,13 +218,13 @@ fn sequence(members: &[Vec<u8>]) -> Vec<u8> {
     yasna::construct_der(|writer| writer.write_sequence(|all| members.iter().for_each(|der| all.next().write_der(der))))
 }
 
-/// Of a certificate.
+/// Encodes a DER certificate as PEM.
 pub fn in_pem(der: &[u8]) -> String {
     key::to_pem("CERTIFICATE", der)
 }
 
 impl Authority {
-    /// A certificate, in PEM, for the key of a request and for these uses only.
+    /// Signs a CSR, and returns a certificate in PEM that has only the given usages.
     pub fn sign(
         &self,
         pem: &str,
@@ -235,14 +235,14 @@ impl Authority {
         self.sign_request(read(pem)?, usages, lifetime, now)
     }
 
-    /// For a user in any number of groups, of which rcgen writes one at most.
+    /// Issues a client certificate for a user in any number of groups. rcgen alone can write only one group.
     pub fn issue_user(
         &self,
         name: &str,
         groups: &[String],
         lifetime: SignedDuration,
         now: Timestamp,
-    ) -> Result<crate::Pair, Error> {
+    ) -> Result<Pair, Error> {
         const COMMON_NAME: u64 = 3;
         const ORGANIZATION: u64 = 10;
         let attribute = |(kind, text): (u64, &str)| {
@@ -254,7 +254,7 @@ impl Authority {
         let (pem, key_pem) = make_with(&Leaf::client(name, None), self.key_algorithm)?;
         let request = Request { raw_subject: sequence(&Vec::from_iter(names.map(attribute))), ..read(&pem)? };
         let usages = ["digital signature", "client auth"].map(str::to_owned);
-        Ok(crate::Pair { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
+        Ok(Pair { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
     }
 
     fn sign_request(
@@ -265,7 +265,7 @@ impl Authority {
         now: Timestamp,
     ) -> Result<String, Error> {
         let mut params = CertificateParams::default();
-        // Without a subject the names are marked as critical.
+        // With an empty subject, the alternative names must be marked critical.
         if request.raw_subject == sequence(&[]) {
             params.distinguished_name = DistinguishedName::new();
         }
@@ -282,7 +282,8 @@ impl Authority {
         self.sign_again(draft.der(), Some((request.raw_subject, request.raw_key)))
     }
 
-    /// In PEM, with names and key that rcgen cannot write: docs/design/security.md.
+    /// Signs a draft certificate again, optionally with a subject and key that rcgen cannot encode. Returns PEM. See
+    /// docs/design/security.md.
     pub(crate) fn sign_again(
         &self,
         draft: &[u8],
@@ -300,7 +301,7 @@ impl Authority {
             (fields[SUBJECT], fields[KEY]) = given;
         }
         let signed = sequence(&fields);
-        // A field whose length lied would have the requester's next bytes read as extensions.
+        // A field with a false length would make the requester's following bytes parse as extensions.
         if members(&signed)? != fields {
             return Err(unreadable("a DER field has an incorrect length"));
         }
@@ -440,5 +441,16 @@ oSbWcjbV
         let [ca, leaf] = [ca, leaf].map(|pair| parse_x509_pem(pair.cert_pem.as_bytes()).expect("PEM").1);
         let [ca, leaf] = [&ca, &leaf].map(|block| block.parse_x509().expect("a certificate"));
         assert_eq!(leaf.issuer().as_raw(), ca.subject().as_raw());
+    }
+
+    #[test]
+    fn an_authority_that_has_expired_signs_no_request() {
+        let then = Timestamp::UNIX_EPOCH;
+        let ca = Authority::load(&Authority::create("kubernetes", then).expect("made")).expect("loaded");
+        let (request, _) = make(&Leaf::client("ann", None)).expect("a request");
+        assert!(matches!(
+            ca.sign(&request, &[], authority::LEAF_LIFETIME, then + authority::AUTHORITY_LIFETIME),
+            Err(Error::Expired(_))
+        ));
     }
 }

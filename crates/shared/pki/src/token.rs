@@ -1,10 +1,11 @@
-//! What a bootstrap token signs: the public `cluster-info`, by which a new node comes to trust a cluster.
+//! Signs the public `cluster-info` ConfigMap with a bootstrap token, which lets a joining node verify the cluster.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 
-/// A JWS (RFC 7515) without its content. Who joins makes it anew and compares the texts, so members have an order.
+/// Returns a detached JWS (RFC 7515). The joining node recomputes it and compares the text, so the header's field order
+/// matters.
 pub fn detached(content: &str, id: &str, secret: &str) -> String {
     let header = URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"HS256","kid":"{id}"}}"#));
     let message = format!("{header}.{}", URL_SAFE_NO_PAD.encode(content));

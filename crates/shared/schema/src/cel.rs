@@ -1,15 +1,17 @@
-//! Expressions in CEL, as admission policies and webhooks have them.
+//! Compiles and evaluates CEL expressions, as used in admission policies, webhooks, CRDs and device selectors.
 //!
-//! An expression is checked when it is made: a name that nothing here answers to is refused then, not when a request
-//! depends on it. What is evaluated without an answer is an error, never `false`.
+//! Unknown names are rejected at compile time, not when a request is evaluated. An evaluation that has no result is an
+//! error, never `false`.
 
 mod authorizer;
+pub(crate) mod bounds;
 pub(crate) mod budget;
 mod calls;
 mod conversions;
 mod cost;
 pub mod device;
 pub mod duration;
+pub(crate) mod estimate;
 mod evaluate;
 mod formats;
 mod infer;
@@ -27,6 +29,7 @@ pub(crate) mod shapes;
 mod size;
 pub(crate) mod source;
 pub(crate) mod standard;
+pub(crate) mod string_formats;
 mod tree;
 mod types;
 pub(crate) mod url;
@@ -42,40 +45,41 @@ use kube_cel::cel::parser::Expression as Tree;
 use kube_cel::cel::{Context, ExecutionError, Value};
 use serde_json::Value as Json;
 
-pub use authorizer::{Authorize, Check, Decide, Decision};
-use authorizer::{Question, Stage};
+pub use authorizer::{Authorize, Check, Decision};
+use authorizer::{CheckBuilder, Stage};
 use budget::Budget;
 pub use budget::{COST_BUDGET, MATCH_CONDITIONS_COST_BUDGET};
 use lazy::{Lazy, Visible};
-pub use models::{Misfit, Models, Wanted};
+pub use models::{CheckError, Models, ResultType};
 pub(crate) use overloads::is_declared;
 use shapes::Shapes;
 pub(crate) use types::is_typed;
 
-/// The longest message that an expression may make.
+/// The length limit of a `messageExpression` result.
 const MAX_MESSAGE: usize = 5 << 10;
 const VARIABLES: &str = "variables";
 const AUTHORIZER: &str = "authorizer";
-/// A question about what is being written.
+/// An authorization check that is preset to the resource of the request.
 const REQUEST_RESOURCE: &str = "authorizer.requestResource";
 
-/// What a thread's stack needs for the deepest expression there may be, also without optimizations.
+/// The stack size that the deepest allowed expression needs, even in an unoptimized build.
 pub const STACK_BYTES: usize = 16 << 20;
 
-/// What an expression may name beside `object`, `oldObject`, `request`, `namespaceObject` and `authorizer`.
+/// The names that an expression may use in addition to `object`, `oldObject`, `request`, `namespaceObject` and
+/// `authorizer`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     pub params: bool,
     pub variables: bool,
-    /// It may make an `Object{}` or a `JSONPatch{}`.
+    /// Allows constructing `Object{}` and `JSONPatch{}`.
     pub makes_objects: bool,
-    /// It selects devices: it may name `device`, and nothing else of all this.
+    /// A device selector, which may use only `device`.
     pub device: bool,
-    /// It is a rule of a custom resource: it may name `self` and `oldSelf`, and nothing else of all this.
+    /// A CRD validation rule, which may use only `self` and `oldSelf`.
     pub rule: bool,
-    /// It words a policy's refusal: it may not name `authorizer`.
+    /// A policy's `messageExpression`, which may not use `authorizer`.
     pub message: bool,
-    /// It stands in a configuration file: it may name this, and nothing else of all this.
+    /// An expression in a configuration file, which may use only this variable.
     pub only: Option<&'static str>,
 }
 
@@ -83,7 +87,7 @@ pub struct Scope {
 #[error("compilation failed: {0}")]
 pub struct CompileError(String);
 
-/// Why there is no answer.
+/// The reason why an evaluation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expression '{expression}' resulted in error: {cause}")]
 pub struct EvaluationError {
@@ -92,7 +96,7 @@ pub struct EvaluationError {
 }
 
 impl EvaluationError {
-    /// Without the expression.
+    /// Returns the error message without the expression.
     pub fn cause(&self) -> &str {
         &self.cause
     }
@@ -103,7 +107,7 @@ impl EvaluationError {
 pub struct Expression {
     text: Arc<str>,
     tree: Arc<Tree>,
-    /// It has so many lists and maps written out that it could nest a value deeper than the stack allows.
+    /// Whether it has enough list and map literals to nest a value deeper than the stack allows.
     may_nest_deeply: bool,
     /// Upstream knows the types of its variables, which affects the cost of overloaded functions.
     is_typed: bool,
@@ -121,12 +125,12 @@ impl Expression {
         &self.text
     }
 
-    /// Whether a name from outside is in it.
+    /// Returns whether the expression refers to this variable.
     pub(crate) fn names(&self, name: &str) -> bool {
         self.tree.references().variables().contains(&name)
     }
 
-    /// Of a condition.
+    /// Evaluates a boolean expression.
     pub fn holds(&self, with: &Variables) -> Result<bool, EvaluationError> {
         match self.evaluate(with)? {
             Value::Bool(answer) => Ok(answer),
@@ -134,7 +138,7 @@ impl Expression {
         }
     }
 
-    /// Of a message; one that is empty, too long or of several lines is none.
+    /// Evaluates a message expression. Returns `None` if the result is empty, too long or has several lines.
     pub fn message(&self, with: &Variables) -> Option<String> {
         let Ok(Value::String(text)) = self.evaluate(with) else { return None };
         let text = text.trim();
@@ -142,7 +146,7 @@ impl Expression {
         fits.then(|| text.to_owned())
     }
 
-    /// Of an object or a patch.
+    /// Evaluates an expression that builds an object or a patch.
     pub fn json(&self, with: &Variables) -> Result<Json, EvaluationError> {
         values::to_json(&self.evaluate(with)?).map_err(|cause| self.failed(&cause))
     }
@@ -154,7 +158,7 @@ impl Expression {
     fn evaluate_seeing(&self, visible: Visible, with: &Variables) -> Result<Value, EvaluationError> {
         let mut budget = Budget::after(with.spent.get()).after_cost(with.cost.get());
         let run = || evaluate::evaluate(self, visible, with, &mut budget);
-        // The library panics on some arguments; that is no reason to lose the user's connection.
+        // The library panics on some arguments, which must not close the client's connection.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
         with.spent.set(with.spent.get() + budget.spent());
         with.cost.set(with.cost.get() + budget.cost());
@@ -168,7 +172,7 @@ impl Expression {
     }
 }
 
-/// Without the values: they may be large, and secret.
+/// Formats an error without its values, which may be large or secret.
 fn words(error: &ExecutionError) -> String {
     match error {
         ExecutionError::NoSuchKey(key) => format!("no such key: {key}"),
@@ -195,7 +199,7 @@ fn functions() -> &'static Context<'static> {
     })
 }
 
-/// What the names in an expression stand for. All that is evaluated with them shares one budget.
+/// The variable bindings for evaluations. All evaluations with the same bindings share one budget.
 #[derive(Default)]
 pub struct Variables {
     names: BTreeMap<String, Value>,
@@ -224,7 +228,7 @@ impl Variables {
         self.bind_value(name, values::from_json(value));
     }
 
-    /// The same of a value whose keys, at any depth, may be written with `__dot__`, `__dash__` and the like.
+    /// Binds a value whose keys, at any depth, can be written with escapes such as `__dot__` and `__dash__`.
     pub fn bind_object(&mut self, name: &str, value: &Json) {
         let value = values::from_json(value);
         self.shapes.mark_all(&value);
@@ -235,27 +239,28 @@ impl Variables {
         self.names.insert(name.to_owned(), value);
     }
 
-    /// Who answers questions of rights; `written` is the one about the request itself, but for its verb.
-    pub fn authorize(&mut self, decide: Decide, written: Check) {
-        self.authorize_with(Arc::new(move |check: &Check, _: &str| (decide(check), None)), written);
-    }
-
-    /// Like [`Self::authorize`], for an authorizer that reads label selectors or can fail.
-    pub fn authorize_with(&mut self, decide: Authorize, written: Check) {
-        let question = |stage, check| {
-            Value::Opaque(Arc::new(Question { decide: decide.clone(), stage, check, label_selector: String::new() }))
+    /// Binds `authorizer`. `written` describes the request itself, without a verb, for `authorizer.requestResource`.
+    pub fn authorize(&mut self, decide: Authorize, written: Check) {
+        let builder = |stage, check| {
+            Value::Opaque(Arc::new(CheckBuilder {
+                decide: decide.clone(),
+                stage,
+                check,
+                label_selector: String::new(),
+            }))
         };
-        self.bind_value(AUTHORIZER, question(Stage::Who, Check::default()));
-        self.bind_value(REQUEST_RESOURCE, question(Stage::Resource, written));
+        self.bind_value(AUTHORIZER, builder(Stage::Principal, Check::default()));
+        self.bind_value(REQUEST_RESOURCE, builder(Stage::Resource, written));
     }
 
-    /// `variables.name` from here on.
+    /// Defines `variables.<name>` for later expressions.
     pub fn define(&mut self, name: &str, expression: &Expression) {
         self.lazy.push(name, expression.clone());
     }
 }
 
-/// A field's name as it is in JSON: what CEL keeps for itself or cannot read is written between underscores.
+/// Converts an escaped CEL field name to its JSON name. Reserved words and special characters are escaped with
+/// underscores.
 pub(crate) fn unescaped(name: &str) -> String {
     let inner = name.strip_prefix("__").and_then(|rest| rest.strip_suffix("__")).filter(|inner| !inner.is_empty());
     let reserved = inner.filter(|inner| inner.chars().all(|c| c.is_ascii_lowercase()));
@@ -265,7 +270,7 @@ pub(crate) fn unescaped(name: &str) -> String {
     }
 }
 
-/// From left to right: `x__dash__dot__dash__y` is `x-dot-y`.
+/// Replaces escapes from left to right: `x__dash__dot__dash__y` becomes `x-dot-y`.
 fn with_signs(name: &str) -> String {
     const SIGNS: [(&str, &str); 4] =
         [("__dot__", "."), ("__dash__", "-"), ("__slash__", "/"), ("__underscores__", "__")];

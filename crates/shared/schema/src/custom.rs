@@ -1,21 +1,17 @@
-//! Custom resources: what the schema of a CustomResourceDefinition makes of an object. Fields that it does not know are
-//! pruned, defaults filled in, values checked; all in the words of upstream's server.
+//! Prunes, defaults and validates custom resources by their CRD's schema, with upstream's error messages.
 //!
-//! A schema is structural (`structural` says what that takes), so that each place of an object has one place in it.
+//! The schema is [`structural`], so each field of an object corresponds to exactly one subschema.
 
 mod checks;
+mod compiled;
 mod current;
 mod defaults;
 mod embedded;
-pub(crate) mod formats;
 mod lists;
 mod metadata;
-pub(crate) mod model;
-mod past;
-mod place;
 mod prune;
 mod quick;
-mod repeats;
+mod ratcheting;
 mod rules;
 pub mod structural;
 mod typed;
@@ -32,28 +28,29 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSO
 use serde_json::Value;
 
 use crate::decode::{self, DecodeError, FieldValidation};
+use crate::json_schema;
 use crate::node::{Gvk, Node};
+use compiled::{Shared, Subschema};
 pub use defaults::TooManyDefaults;
-use place::{Place, Shared};
 use rules::Effort;
 
-/// One kind in one version.
+/// The schema of one version of a custom resource.
 #[derive(Debug)]
 pub struct Custom {
     gvk: Gvk,
-    /// What is typed in every object: kind, version and metadata; the rest is anything.
+    /// The schema of the fields that every object has: `apiVersion`, `kind` and `metadata`. Other fields are untyped.
     envelope: Node,
     compiled: OnceLock<Compiled>,
     /// The source of a [deferred](Self::deferred) schema.
     deferred: Option<Deferred>,
-    has_excused: AtomicBool,
+    has_ratcheted: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Compiled {
-    /// For who owns what.
+    /// The schema for server-side apply.
     node: Node,
-    root: Place,
+    root: Subschema,
     has_rules: bool,
     has_embedded: bool,
     /// Whether the root or the spec has CEL rules.
@@ -63,12 +60,12 @@ struct Compiled {
 
 impl Compiled {
     fn new(schema: &JSONSchemaProps, mut shared: Shared) -> Result<Self, BadSchema> {
-        let root = Place::root_with(schema, &mut shared)?;
+        let root = Subschema::root_with(schema, &mut shared)?;
         Ok(Self {
-            node: model::node(schema),
+            node: json_schema::node(schema),
             has_rules: root.has_rules(),
             has_embedded: root.has_embedded(),
-            has_spec_rules: !root.rules.is_empty() || root.member("spec").is_some_and(Place::has_rules),
+            has_spec_rules: !root.rules.is_empty() || root.member("spec").is_some_and(Subschema::has_rules),
             is_simple: quick::is_simple(&root),
             root,
         })
@@ -87,7 +84,7 @@ impl fmt::Debug for Deferred {
     }
 }
 
-/// Why nothing can be made of a schema.
+/// The reason why a schema cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {why}")]
 pub struct BadSchema {
@@ -112,12 +109,12 @@ impl Custom {
         load: impl Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
     ) -> Result<Self, BadSchema> {
         let mut shared = Shared::default();
-        Place::root_with(schema, &mut shared)?;
+        Subschema::root_with(schema, &mut shared)?;
         Ok(Self::assemble(gvk, OnceLock::new(), Some(Deferred { load: Box::new(load), shared })))
     }
 
     fn assemble(gvk: Gvk, compiled: OnceLock<Compiled>, deferred: Option<Deferred>) -> Self {
-        Self { gvk, envelope: model::envelope(), compiled, deferred, has_excused: AtomicBool::new(false) }
+        Self { gvk, envelope: json_schema::envelope(), compiled, deferred, has_ratcheted: AtomicBool::new(false) }
     }
 
     fn compiled(&self) -> &Compiled {
@@ -127,11 +124,11 @@ impl Custom {
         })
     }
 
-    fn root(&self) -> &Place {
+    fn root(&self) -> &Subschema {
         &self.compiled().root
     }
 
-    /// The model by which ownership sees the objects.
+    /// Returns the schema for server-side apply.
     pub fn node(&self) -> &Node {
         &self.compiled().node
     }
@@ -139,13 +136,13 @@ impl Custom {
     /// Reads an object that a client sent, as `decode_json` does for built-in kinds.
     pub fn decode_json(&self, bytes: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), DecodeError> {
         let (object, found) = decode::decode_custom(bytes, &self.gvk, &self.envelope)?;
-        // What repeats is found in all of the text, what is unknown here only where it is typed.
+        // Duplicate fields are found in the whole body. Unknown ones are found here only in the metadata.
         let unknown = found.into_iter().filter(|warning| warning.starts_with("unknown"));
-        let strict = decode::repeats(bytes).into_iter().chain(unknown).collect();
+        let strict = decode::duplicate_fields(bytes).into_iter().chain(unknown).collect();
         self.pruned(object, strict, validation).map(|read| self.without_nulls(read))
     }
 
-    /// The same for an object in hand.
+    /// Like [`Self::decode_json`], for an object that is already parsed.
     pub fn decode_value(
         &self,
         value: &Value,
@@ -181,11 +178,11 @@ impl Custom {
             expected: self.gvk.kind.to_string(),
             cause,
         };
-        let taken = prune::prune(&mut object, self.root());
-        if let Some(error) = taken.malformed {
+        let pruned = prune::prune(&mut object, self.root());
+        if let Some(error) = pruned.malformed {
             return Err(unfit(error.to_string()));
         }
-        strict.extend(taken.unknown);
+        strict.extend(pruned.unknown);
         match validation {
             FieldValidation::Strict if !strict.is_empty() => {
                 Err(unfit(format!("strict decoding error: {}", strict.join(", "))))
@@ -195,13 +192,13 @@ impl Custom {
         }
     }
 
-    /// Fills in defaults, also in place of a null where none may be.
+    /// Applies defaults, including in place of nulls in fields that are not nullable.
     pub fn default(&self, object: &mut Value) -> Result<(), TooManyDefaults> {
         defaults::fill(object, self.root())
     }
 
-    /// An object from the store, which may have been written under another schema. One that has no room for today's
-    /// defaults goes without, so that it can still be read and deleted.
+    /// Prunes and defaults a stored object, which may have been written under another schema. If the defaults would
+    /// make it too large, they are skipped, so that it can still be read and deleted.
     pub fn refreshed(&self, stored: &Value) -> Value {
         let pruned = || {
             let mut object = stored.clone();
@@ -218,13 +215,14 @@ impl Custom {
         stored["metadata"].as_object().is_none_or(metadata::is_well_formed) && current::is_current(stored, self.root())
     }
 
-    /// An object that comes from another version gets no defaults: they would stand for values that were lost on the way.
+    /// Prunes an object that was converted from another version. It gets no defaults, which would mask values that the
+    /// conversion lost.
     pub fn prune(&self, object: &mut Value) {
         prune::prune(object, self.root());
         defaults::drop_nulls(object, self.root());
     }
 
-    /// `old`: what the object was before, if it was there.
+    /// Validates an object. `old` is its previous version in an update.
     pub fn validate(&self, object: &Value, old: Option<&Value>) -> ErrorList {
         self.with_lists_and_rules(self.check_values(object, old), object, old, Effort::Full)
     }
@@ -260,8 +258,8 @@ impl Custom {
 
     fn check_status(&self, object: &Value, old: &Value, effort: Effort) -> ErrorList {
         let status = object.get("status").zip(self.root().member("status"));
-        let errors =
-            status.map(|(status, place)| checks::check_below(status, old.get("status"), place, &Path::new("status")));
+        let errors = status
+            .map(|(status, subschema)| checks::check_below(status, old.get("status"), subschema, &Path::new("status")));
         self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), effort)
     }
 
@@ -275,14 +273,15 @@ impl Custom {
         self.compiled().is_simple && quick::is_small(object) && old.is_none_or(quick::is_small)
     }
 
-    /// The rules that an update may go on breaking, because it leaves their values as they were.
-    pub fn excused(&self, object: &Value, old: &Value) -> ErrorList {
-        self.check_rules(Effort::Full, object, Some(old)).excused
+    /// Returns the rule violations that ratcheting allows, because the update does not change their values.
+    pub fn ratcheted(&self, object: &Value, old: &Value) -> ErrorList {
+        self.check_rules(Effort::Full, object, Some(old)).ratcheted
     }
 
-    /// Whether any validation has met such a rule. For most kinds none ever does, and `excused` need not be asked.
-    pub fn has_excused(&self) -> bool {
-        self.has_excused.load(Ordering::Relaxed)
+    /// Returns whether any validation has ratcheted a rule. For most kinds none does, and [`Self::ratcheted`] can be
+    /// skipped.
+    pub fn has_ratcheted(&self) -> bool {
+        self.has_ratcheted.load(Ordering::Relaxed)
     }
 
     fn with_lists_and_rules(
@@ -294,7 +293,7 @@ impl Custom {
     ) -> ErrorList {
         let repeats = |object| lists::check(object, self.root(), &Path::default());
         let repeated = repeats(object);
-        // As upstream: an object that had an item twice may have any twice.
+        // As upstream, duplicates are allowed anywhere if the old object had any.
         if !repeated.is_empty() && old.is_none_or(|old| repeats(old).is_empty()) {
             errors.extend(repeated);
         }
@@ -302,16 +301,16 @@ impl Custom {
             errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
         } else if self.compiled().has_rules {
             let verdict = self.check_rules(effort, object, old);
-            self.has_excused.fetch_or(!verdict.excused.is_empty(), Ordering::Relaxed);
+            self.has_ratcheted.fetch_or(!verdict.ratcheted.is_empty(), Ordering::Relaxed);
             errors.extend(verdict.errors);
         }
         errors
     }
 
     /// Evaluates the CEL rules. The objects are copied only if a rule can read the fields that [`Self::seen_by_rules`] changes.
-    fn check_rules(&self, effort: Effort, object: &Value, old: Option<&Value>) -> rules::Verdict {
+    fn check_rules(&self, effort: Effort, object: &Value, old: Option<&Value>) -> rules::RuleErrors {
         let root = self.root();
-        let has_rules = |name| root.member(name).is_some_and(Place::has_rules);
+        let has_rules = |name| root.member(name).is_some_and(Subschema::has_rules);
         if root.rules.is_empty() && !["apiVersion", "kind", "metadata"].into_iter().any(has_rules) {
             return rules::check_with(effort, object, old, root);
         }
@@ -335,7 +334,8 @@ impl Custom {
 const UNCHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to \
                          complete validation";
 
-/// Rules count on the types, fields and sizes that the schema promises.
+/// Returns whether an error prevents CEL rules from running. They rely on the schema's types, required fields and size
+/// limits.
 fn blocks_rules(error: &Error) -> bool {
     matches!(error.kind, Kind::NotSupported | Kind::Required | Kind::TooLong | Kind::TooMany | Kind::TypeInvalid)
 }

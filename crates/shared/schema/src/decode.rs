@@ -1,9 +1,9 @@
-//! Decoding of request bodies, led by the model: what is unknown is pruned and reported, what repeats is reported,
-//! what does not fit is refused in the words of Go's decoder, quantities and times come out in canonical form and
-//! nulls are dropped as Go drops them. Names are case-sensitive.
+//! Decodes request bodies by their schema. Unknown fields are pruned and reported, duplicate fields are reported, and
+//! type mismatches are rejected with Go's error messages. Quantities and times become canonical, and nulls are dropped
+//! as in Go. Field names are case-sensitive.
 
+mod duplicates;
 mod go;
-mod repeats;
 mod scalar;
 mod syntax;
 mod walk;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::builtin::Schemas;
 use crate::node::{Gvk, Node};
-pub use repeats::repeats;
+pub use duplicates::duplicate_fields;
 pub use syntax::error as syntax_error;
 use walk::{Seed, State};
 
@@ -42,13 +42,13 @@ impl FieldValidation {
     }
 }
 
-/// Why a body cannot be taken. `Display` is the whole text of the BadRequest.
+/// The reason why a body is rejected. `Display` gives the whole message of the BadRequest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// It says what it is, and is not what was expected or is broken.
+    /// The body declares a kind, but it is the wrong one or the content is invalid.
     #[error("{found} in version {version:?} cannot be handled as a {expected}: {cause}")]
     Unfit { found: String, version: String, expected: String, cause: String },
-    /// It cannot even be seen what it is.
+    /// The body's kind cannot be determined.
     #[error("the object provided is unrecognized (must be of type {expected}): {cause} ({summary})")]
     Unrecognized { expected: String, cause: String, summary: String },
     #[error("the API version in the data ({found}) does not match the expected API version ({expected})")]
@@ -56,7 +56,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// What is wrong, without what it was read as: the text that the refusal of a patch carries.
+    /// Returns the error without the kind, as used when a patch is rejected.
     pub fn cause(&self) -> String {
         match self {
             Self::Unfit { cause, .. } | Self::Unrecognized { cause, .. } => cause.clone(),
@@ -99,7 +99,7 @@ pub fn decode_json(
     outcome(decoded, state, expected, validation)
 }
 
-/// The same for a kind without a type of its own, whose objects have to say what they are.
+/// Like [`decode_json`] for a custom resource, which must declare its `apiVersion` and `kind`.
 pub(crate) fn decode_custom(bytes: &[u8], expected: &Gvk, node: &Node) -> Result<(Value, Vec<String>), DecodeError> {
     let header = read_header(bytes, expected)?;
     if header.kind.is_empty() {
@@ -114,7 +114,7 @@ pub(crate) fn decode_custom(bytes: &[u8], expected: &Gvk, node: &Node) -> Result
     finish(&mut serde_json::Deserializer::from_slice(bytes), expected, node, FieldValidation::Warn)
 }
 
-/// Whether a body that claims this `apiVersion` and `kind` (empty where it leaves them out) is of the expected one.
+/// Checks a body's `apiVersion` and `kind`, which are empty if it omits them.
 pub fn check_claim(api_version: &str, kind: &str, expected: &Gvk) -> Result<(), DecodeError> {
     check_kind(&go::Header { api_version: api_version.to_owned(), kind: kind.to_owned() }, expected)
 }
@@ -127,12 +127,12 @@ fn read_header(bytes: &[u8], expected: &Gvk) -> Result<go::Header, DecodeError> 
     })
 }
 
-/// The body as an error about its encoding shows it.
+/// Returns the error for a body that cannot be decoded, with an excerpt of it.
 pub fn unrecognized(bytes: &[u8], expected: &Gvk, cause: String) -> DecodeError {
     DecodeError::Unrecognized { expected: expected.kind.to_string(), cause, summary: go::summary(bytes) }
 }
 
-/// As `decode_json`, of a value in hand, such as the result of a patch.
+/// Like [`decode_json`], for a parsed value such as the result of a patch.
 pub fn decode_value(
     value: &Value,
     expected: &Gvk,
@@ -182,16 +182,16 @@ fn outcome(
     Ok((object, warnings))
 }
 
-/// What the body says it is; what it leaves out is taken to be as expected.
+/// Checks the declared kind and version. Omitted ones default to the expected values.
 fn check_kind(header: &go::Header, expected: &Gvk) -> Result<(), DecodeError> {
     let kind = if header.kind.is_empty() { &*expected.kind } else { &header.kind };
     let found = match header.api_version.as_str() {
         "" => Gvk { kind: kind.into(), ..expected.clone() },
         api_version => Gvk::from_type(api_version, kind),
     };
-    // Clients write the options of a delete in the version of what they delete.
+    // Clients send DeleteOptions in the API version of the object that they delete.
     let options = kind == DELETE_OPTIONS && *kind == *expected.kind;
-    // Old drainers still send the beta of it, which has the same fields.
+    // Old clients that drain nodes still send the beta Eviction, which has the same fields.
     let eviction = found == Gvk::new("policy", "v1beta1", "Eviction") && found.kind == expected.kind;
     if found == *expected || options || eviction {
         return Ok(());

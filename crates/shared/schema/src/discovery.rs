@@ -80,13 +80,13 @@ pub fn aggregated(table: &Table, legacy: bool, shape: Aggregated) -> Value {
     })
 }
 
-/// What upstream's clients compare to see whether a kind is stored anew.
+/// Returns the hash that clients compare to detect a change of storage version.
 pub fn storage_version_hash(group: &str, version: &str, kind: &str) -> String {
     let hash = Sha256::digest(format!("{group}/{version}/{kind}"));
     BASE64_STANDARD.encode(&hash[..8])
 }
 
-/// The version in which upstream keeps a kind, which is not always the one that is asked for.
+/// Returns the group and version in which upstream stores a kind, which may differ from the served one.
 fn stored_as(row: &Resource) -> (&str, &str) {
     match (&*row.group, &*row.kind) {
         ("events.k8s.io", "Event") => ("", "v1"),
@@ -216,7 +216,7 @@ fn aggregated_resource(row: &Resource) -> Value {
     Value::Object(entry)
 }
 
-/// Empty group and version mean those of the document's place.
+/// An empty group and version mean those of the enclosing document.
 fn response_kind(group: &str, version: &str, kind: &str) -> Value {
     json!({"group": group, "version": version, "kind": kind})
 }

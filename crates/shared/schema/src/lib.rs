@@ -1,7 +1,7 @@
-//! The schema model of every kind, and what follows from it: strict decoding and pruning, strategic merge, OpenAPI
-//! and discovery documents.
+//! The schemas of all kinds, and the operations that need them: strict decoding, pruning, strategic merge, server-side
+//! apply, CEL, OpenAPI and discovery.
 //!
-//! Pure: built from the generated types and a table of merge facts, without IO.
+//! Pure: the schemas are built from the generated types and data tables, without IO.
 
 pub mod apply;
 pub mod builtin;
@@ -9,16 +9,18 @@ pub mod cel;
 pub mod custom;
 pub mod decode;
 pub mod discovery;
+mod json_schema;
 pub mod merge;
 pub mod node;
 pub mod openapi;
 pub mod re2;
+mod schema_cache;
 mod stored_kinds;
 
 pub use builtin::Schemas;
 pub use custom::Custom;
 pub use decode::{
-    DecodeError, FieldValidation, check_claim, decode_json, decode_value, repeats, syntax_error, unrecognized,
+    DecodeError, FieldValidation, check_claim, decode_json, decode_value, duplicate_fields, syntax_error, unrecognized,
 };
 pub use merge::{MergeError, strategic_merge, strategic_merge_with_warnings};
 pub use node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};

@@ -1,5 +1,5 @@
-//! Strategic merge patch: lists merge by key or by value, maps by field, as the merge table says, and directives in
-//! the patch (`$patch`, `$retainKeys`, `$setElementOrder/x`, `$deleteFromPrimitiveList/x`) say otherwise.
+//! Strategic merge patch. Lists merge by key or by value, and maps by field, as the schema specifies. Directives in the
+//! patch (`$patch`, `$retainKeys`, `$setElementOrder/x`, `$deleteFromPrimitiveList/x`) override that.
 
 mod duplicates;
 mod group;
@@ -56,7 +56,7 @@ impl From<MergeError> for ApiError {
             MergeError::ListOfLists => {
                 Self::new(422, "Invalid", "the server rejected our request due to an error in our request")
             }
-            // Upstream answers some of them with 500, though the server is not to blame.
+            // Upstream returns 500 for some of these, although they are client errors.
             _ => Self::bad_request(error.to_string()),
         }
     }
@@ -90,7 +90,7 @@ pub fn strategic_merge_with_warnings(
     Ok((Value::Object(merge_map(original, patch, Some(node))?), warnings))
 }
 
-/// `node` is unknown below fields that take anything.
+/// `node` is `None` below untyped fields.
 fn merge_map(mut original: Object, mut patch: Object, node: Option<&Node>) -> Result<Object, MergeError> {
     if let Some(directive) = patch.remove(PATCH) {
         return match directive.as_str() {
@@ -194,7 +194,7 @@ fn new_field(mut value: Value) -> Option<Value> {
     plain(value)
 }
 
-/// A value that is new: without nulls and directives. `None`: nothing is left of it.
+/// Removes nulls and directives from a new value. Returns `None` if nothing remains.
 fn plain(value: Value) -> Option<Value> {
     match value {
         Value::Null => None,

@@ -1,8 +1,7 @@
-//! The model of a type: what fields it has, of which shape, and how lists and maps in it are merged.
+//! The schema of a type: its fields, their types, and how its lists and maps are merged.
 //!
-//! Nodes are shared and never change once built. Every text is an `Arc<str>` that equal texts share. A named
-//! definition is held by `Arc`, also where it contains itself, so a recursive definition (only JSONSchemaProps is one)
-//! lives as long as the process.
+//! Nodes are shared and immutable, and strings are interned. Named definitions are held by `Arc`, so a recursive one
+//! (only JSONSchemaProps) is never freed.
 
 use std::sync::{Arc, OnceLock};
 
@@ -72,7 +71,7 @@ pub struct Object {
     pub fields: Vec<Field>,
     /// The whole object is replaced when it is applied.
     pub atomic: bool,
-    /// It may have other fields, which can be anything.
+    /// Whether it can have other fields, of any type.
     pub open: bool,
 }
 
@@ -80,16 +79,16 @@ pub struct Object {
 pub struct Field {
     pub name: Arc<str>,
     pub required: bool,
-    /// Its zero value says something; that of another optional field is as good as none.
+    /// Whether the zero value is significant. In other optional fields it equals absence.
     pub zero: bool,
-    /// It is there wherever its owner is, be it empty.
+    /// Whether the field is always present, even if empty.
     pub always: bool,
-    /// Of a text that can only be one of few; empty where any will do.
+    /// The allowed values of an enum. Empty for other fields.
     pub values: Box<[&'static str]>,
-    /// What it is when it is left out, where the schema says so.
+    /// The default that the schema declares.
     pub default: Option<Box<Value>>,
     pub node: Node,
-    /// Most fields say nothing about merging.
+    /// `None` for most fields.
     pub merge: Option<Box<Merge>>,
 }
 
@@ -97,17 +96,17 @@ pub struct Field {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Merge {
     pub list: Option<ListType>,
-    /// Of a list of type map; also what strategic merge cannot use.
+    /// The keys of a list of type `map`. Strategic merge uses `merge_key` instead.
     pub list_keys: Vec<Arc<str>>,
-    /// `None`: as its type says.
+    /// Overrides whether the field's type is atomic.
     pub map_atomic: Option<bool>,
     pub strategy: Strategy,
     pub merge_key: Option<Arc<str>>,
-    /// Of the items of a list or the values of a map, which are no fields.
+    /// The merge settings of a list's items or a map's values.
     pub elements: Option<Box<Merge>>,
 }
 
-/// What applying does to a list; one that says nothing is atomic.
+/// `x-kubernetes-list-type`. A list without one is atomic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListType {
     Atomic,
@@ -156,7 +155,7 @@ impl Node {
         Self { shape: Shape::Any, description: None }
     }
 
-    /// What a reference stands for.
+    /// Follows a reference to its definition.
     pub fn resolve(&self) -> &Node {
         match &self.shape {
             Shape::Ref(definition) => definition.node().resolve(),

@@ -1,5 +1,4 @@
-//! Regular expressions as Go reads them: `\d`, `\w`, `\s` and `\b` know ASCII only, and within a class a bracket is a sign like
-//! any other.
+//! Regular expressions in Go's dialect: `\d`, `\w`, `\s` and `\b` are ASCII only, and `[` is a literal inside a class.
 
 mod alphabet;
 
@@ -12,11 +11,11 @@ use regex::{Error, Regex, RegexBuilder};
 
 use alphabet::Alphabet;
 
-/// How large a compiled pattern is shows only in the limit that it fits in.
+/// Size classes. The `regex` crate reveals the size of a compiled pattern only by whether it fits a limit.
 const SIZES_BYTES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
-/// Of all patterns that are remembered; beyond, all are forgotten.
+/// The size limit of the pattern cache. When it is exceeded, the cache is cleared.
 const MAX_REMEMBERED_BYTES: usize = 256 << 20;
-/// A pattern is parsed before its size is looked at, and each `\pL` is kilobytes then.
+/// A pattern is parsed before its size is checked, and each `\pL` then takes kilobytes.
 const MAX_UNICODE_CLASSES: usize = 1000;
 const MAX_COUNT: u64 = 1000;
 const MAX_WRITTEN_BYTES: usize = 100 << 10;
@@ -32,12 +31,12 @@ pub fn forget_unused() {
     known.retain(|_, (pattern, is_for_rule)| *is_for_rule || Arc::strong_count(&pattern.regex) > 1);
 }
 
-/// Shown as it was written.
+/// A compiled pattern. It is displayed as it was written.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     written: Arc<str>,
     regex: Arc<Regex>,
-    /// That of the regex, if it has one of its own.
+    /// Set if the regex was compiled over a reduced alphabet.
     alphabet: Option<Arc<Alphabet>>,
     size_bytes: usize,
 }
@@ -52,14 +51,15 @@ impl Pattern {
         self.size_bytes < SIZES_BYTES[1]
     }
 
-    /// Without the work of compiling it.
+    /// Checks the syntax without compiling the pattern.
     pub(crate) fn is_well_formed(written: &str) -> bool {
         let built =
             translated(written).and_then(|pattern| RegexBuilder::new(&pattern).octal(true).size_limit(0).build());
         !matches!(built, Err(Error::Syntax(_)))
     }
 
-    /// Refuses what the `regex` crate takes and Go does not: `a++`, `a{1024}`, `(?x)`. Stored patterns may go on having it.
+    /// Rejects syntax that the `regex` crate accepts and Go does not: `a++`, `a{1024}`, `(?x)`. Stored patterns may
+    /// still use it.
     pub(crate) fn check_dialect(written: &str) -> Result<(), Error> {
         const PASSED: &str = r"(?s)\\Q.*?(?:\\E|$)|\\x\{|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]";
         const REPEAT: &str = r"([*+?]|\{(?:0|[1-9][0-9]*)(?:,(?:0|[1-9][0-9]*)?)?\})\??";
@@ -126,7 +126,7 @@ impl Pattern {
         tries.find(is_settled).unwrap_or(Err(Error::CompiledTooBig(SIZES_BYTES[SIZES_BYTES.len() - 1])))
     }
 
-    /// At most so much memory is its own.
+    /// Returns an upper bound of the pattern's memory use.
     pub(crate) fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -181,7 +181,7 @@ fn translated(mut rest: &str) -> Result<String, Error> {
     Ok(out)
 }
 
-/// Behind a parenthesis. Nobody asks for a group by its name, and Go lets several have the same.
+/// Skips a group's name, after the opening parenthesis. Names are never used, and Go allows duplicates.
 fn after_name(text: &str) -> Option<&str> {
     let named = text.strip_prefix("?P<").or_else(|| text.strip_prefix("?<"))?;
     let rest = named.trim_start_matches(|sign: char| sign.is_ascii_alphanumeric() || sign == '_');
@@ -194,21 +194,22 @@ fn take(rest: &mut &str) -> Option<char> {
     Some(sign)
 }
 
-/// Up to and with `end`, or all.
+/// Consumes the text up to and including `end`, or all of it.
 fn take_through<'t>(rest: &mut &'t str, end: char) -> &'t str {
     let taken = rest.split_inclusive(end).next().unwrap_or_default();
     *rest = &rest[taken.len()..];
     taken
 }
 
-/// Behind a brace: `2}`, `2,}` or `2,3}`. Any other brace stands for itself.
+/// Returns whether the text after a brace is a repetition count: `2}`, `2,}` or `2,3}`. Any other brace is a literal.
 fn is_count(text: &str) -> bool {
     let digit = |sign: char| sign.is_ascii_digit();
     let rest = text.trim_start_matches(digit);
     rest.len() < text.len() && rest.strip_prefix(',').unwrap_or(rest).trim_start_matches(digit).starts_with('}')
 }
 
-/// From behind its opening bracket. Signs are escaped, as `&&`, `--` and `~~` are operations on classes in Rust.
+/// Translates a class, after its opening bracket. Punctuation is escaped, because `&&`, `--` and `~~` are set
+/// operations in Rust.
 fn class(rest: &mut &str) -> Result<String, Error> {
     let mut out = String::from("[");
     if rest.starts_with('^') {
@@ -241,7 +242,7 @@ fn member(rest: &mut &str) -> Result<String, Error> {
     }
 }
 
-/// From behind its backslash.
+/// Translates an escape, after its backslash.
 fn escape(rest: &mut &str) -> Result<String, Error> {
     let sign = take(rest).ok_or_else(|| refused("trailing backslash at end of expression: ``"))?;
     let octal_digits = rest.bytes().take(2).take_while(|digit| (b'0'..=b'7').contains(digit)).count();
@@ -259,7 +260,7 @@ fn escape(rest: &mut &str) -> Result<String, Error> {
         'p' | 'P' | 'x' if rest.starts_with('{') => format!(r"\{sign}{}", take_through(rest, '}')),
         'p' | 'P' => with(rest, 1),
         'x' => with(rest, 2),
-        // One digit alone would refer to a group.
+        // A single digit would be a backreference.
         '0'..='7' if sign == '0' || octal_digits > 0 => with(rest, octal_digits),
         'a' | 'f' | 'n' | 'r' | 't' | 'v' | 'A' | 'z' => with(rest, 0),
         _ if sign.is_ascii() && !sign.is_ascii_alphanumeric() => regex::escape(&sign.to_string()),

@@ -1,6 +1,6 @@
 //! Replaces the lists in JSON text with `null`, so that a decoder has less to read.
 
-use crate::{find_special, text_length};
+use crate::scanner::{find_special, text_length};
 
 /// Well below the decoder's limit of 128, counting the levels inside and outside a list.
 const MAX_DEPTH: usize = 64;

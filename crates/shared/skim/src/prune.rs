@@ -1,6 +1,6 @@
 //! Copies JSON text without some of its fields.
 
-use crate::{Error, Skim};
+use crate::scanner::{Error, Skim};
 
 /// Selects the fields of an object. For a list, it applies to each item.
 #[derive(Clone, Copy, Debug)]

@@ -159,7 +159,7 @@ impl<'a> Subject<'a> {
         let kind = &self.kinds[version];
         let mut object = kind.form().decode_applied(object)?;
         kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
-        meta::set_type(&mut object, &kind.row);
+        kind.row.set_type(&mut object);
         if version == 0 { Ok(object) } else { conversion::turned(self.api, kind, &self.kinds[0], object).await }
     }
 
@@ -285,7 +285,7 @@ impl<'a> Subject<'a> {
             name: self.name.clone(),
             ..Check::default()
         };
-        variables.authorize_with(Arc::new(answer), written);
+        variables.authorize(Arc::new(answer), written);
     }
 }
 

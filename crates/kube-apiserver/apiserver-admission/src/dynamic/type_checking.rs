@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::meta;
 use apiserver_model::blocking;
 use apiserver_model::catalog::{Catalog, Kind};
-use schema::cel::{Models, Wanted};
+use schema::cel::{Models, ResultType};
 use serde_json::{Value, json};
 
 use super::GROUP;
@@ -55,7 +55,7 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
         tell(format!("spec.variables[{at}].expression"), found);
     }
     for (at, validation) in items(&spec["validations"]).enumerate() {
-        for (field, wanted) in [("expression", Wanted::Bool), ("messageExpression", Wanted::String)] {
+        for (field, wanted) in [("expression", ResultType::Bool), ("messageExpression", ResultType::String)] {
             let given = text(validation, field);
             let found = about.iter().filter(|_| !given.is_empty());
             let found = found.map(|about| (&*about.kind, about.models.check(given, wanted))).collect();

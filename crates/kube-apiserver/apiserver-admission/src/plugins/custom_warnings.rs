@@ -9,8 +9,8 @@ use crate::plugin::Attributes;
 
 pub fn warn(a: &Attributes<'_>, object: &Value) {
     let Some(custom) = &a.kind.custom else { return };
-    if let Some(old) = a.old.filter(|_| custom.has_excused()) {
-        apart(|| custom.excused(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
+    if let Some(old) = a.old.filter(|_| custom.has_ratcheted()) {
+        apart(|| custom.ratcheted(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
     }
     let before = a.old.map(meta::finalizers).unwrap_or_default();
     for name in meta::finalizers(object) {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail, ensure};
 use apiserver_model::match_conditions;
 use apiserver_model::user::User;
-use schema::cel::{Expression, Variables, Wanted};
+use schema::cel::{Expression, ResultType, Variables};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ pub struct Mapping {
     of_user: Vec<Check>,
 }
 
-fn compile(text: &str, name: &'static str, wanted: Wanted) -> anyhow::Result<Expression> {
+fn compile(text: &str, name: &'static str, wanted: ResultType) -> anyhow::Result<Expression> {
     let definition = (name != CLAIMS).then_some("io.k8s.api.authentication.v1.UserInfo");
     Ok(match_conditions::about(name, definition, text, wanted)?)
 }
@@ -100,7 +100,7 @@ fn selects(expression: &str, claim: &str) -> bool {
 
 impl Source {
     /// Without a prefix, an issuer could name anybody; that must be said.
-    fn new(given: ClaimOrExpression, needs_prefix: bool, wanted: Wanted) -> anyhow::Result<Self> {
+    fn new(given: ClaimOrExpression, needs_prefix: bool, wanted: ResultType) -> anyhow::Result<Self> {
         match given {
             ClaimOrExpression { claim: Some(name), prefix, expression: None } => {
                 ensure!(
@@ -149,7 +149,7 @@ impl Check {
     fn new(rule: Rule, name: &'static str) -> anyhow::Result<Self> {
         match (rule.claim, rule.expression) {
             (Some(claim), None) if name == CLAIMS => Ok(Self::Equal { claim, value: rule.required_value }),
-            (None, Some(text)) => Ok(Self::Holds(compile(&text, name, Wanted::Bool)?, rule.message)),
+            (None, Some(text)) => Ok(Self::Holds(compile(&text, name, ResultType::Bool)?, rule.message)),
             _ => bail!("exactly one of claim and expression is required"),
         }
     }
@@ -184,18 +184,22 @@ impl Mapping {
             ensure!(extra.iter().all(|(other, _)| *other != key), "claimMappings.extra: duplicate key {key:?}");
             extra.push((
                 key,
-                Source::Computed(compile(&value_expression, CLAIMS, Wanted::Any).context("claimMappings.extra")?),
+                Source::Computed(compile(&value_expression, CLAIMS, ResultType::Any).context("claimMappings.extra")?),
             ));
         }
         Ok(Self {
             of_claims: checks(of_claims, CLAIMS).context("claimValidationRules")?,
-            name: Source::new(given.username, true, Wanted::String).context("claimMappings.username")?,
+            name: Source::new(given.username, true, ResultType::String).context("claimMappings.username")?,
             groups: given
                 .groups
-                .map(|of| Source::new(of, true, Wanted::Any))
+                .map(|of| Source::new(of, true, ResultType::Any))
                 .transpose()
                 .context("claimMappings.groups")?,
-            uid: given.uid.map(|of| Source::new(of, false, Wanted::String)).transpose().context("claimMappings.uid")?,
+            uid: given
+                .uid
+                .map(|of| Source::new(of, false, ResultType::String))
+                .transpose()
+                .context("claimMappings.uid")?,
             extra,
             of_user: checks(of_user, "user").context("userValidationRules")?,
         })

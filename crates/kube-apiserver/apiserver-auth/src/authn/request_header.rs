@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use apiserver_model::user::User;
 use daemon::tls;
-use daemon::trust::{ClientTrust, Shown};
+use daemon::tls::trust::{ClientTrust, PeerCertificates};
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use rustls_pki_types::CertificateDer;
@@ -102,15 +102,15 @@ impl FrontProxies {
     }
 
     /// What the client of a connection shows; `None` when it cannot be a front proxy's.
-    pub fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<Shown> {
+    pub fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<PeerCertificates> {
         let name = x509::user(chain?.first()?)?.name;
         let allowed = self.rules.allowed.is_empty() || self.rules.allowed.contains(&name);
-        allowed.then(|| Shown::new(self.trust.clone(), chain))
+        allowed.then(|| PeerCertificates::new(self.trust.clone(), chain))
     }
 
     /// For whom a front proxy asks.
-    pub fn user(&self, shown: &Shown, headers: &HeaderMap) -> Option<User> {
-        self.rules.named(headers).filter(|_| shown.is_believed())
+    pub fn user(&self, shown: &PeerCertificates, headers: &HeaderMap) -> Option<User> {
+        self.rules.named(headers).filter(|_| shown.is_trusted())
     }
 }
 

@@ -10,7 +10,7 @@ use apiserver_model::egress::Dialer;
 use apiserver_model::match_conditions;
 use apiserver_model::user::User;
 use apiserver_model::webhook::{Remote, ResponseCache};
-use schema::cel::{Expression, Variables, Wanted};
+use schema::cel::{Expression, ResultType, Variables};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -95,7 +95,8 @@ impl Webhook {
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
         ensure!(is_v1 || given.match_conditions.is_empty(), "matchConditionSubjectAccessReviewVersion must be v1");
         let model = Some("io.k8s.api.authorization.v1.SubjectAccessReviewSpec");
-        let compile = |given: &Condition| match_conditions::about("request", model, &given.expression, Wanted::Bool);
+        let compile =
+            |given: &Condition| match_conditions::about("request", model, &given.expression, ResultType::Bool);
         let conditions = given.match_conditions.iter().map(compile);
         let life = |is_kept, given: Option<Duration>, default| match is_kept {
             Some(false) => Duration::ZERO,

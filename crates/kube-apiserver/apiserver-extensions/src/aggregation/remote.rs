@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use apiserver_model::catalog::documents::Document;
 use apiserver_model::webhook::{self, ServiceAddress};
-use apiserver_rest::proxy::{AnyCertificate, Destination, Security};
+use apiserver_rest::proxy::{Destination, Security};
 use arc_swap::ArcSwap;
 use daemon::tls::{self, ReloadingCert};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use schema::openapi::Foreign;
+use schema::openapi::AggregatedSpec;
 use serde_json::Value;
 
 use super::availability::Reference;
@@ -39,7 +39,7 @@ pub struct RemoteState {
     /// Where its OpenAPI v3 document is.
     pub openapi: Option<String>,
     /// Its part of the one document of v2.
-    pub openapi_v2: Option<Arc<Foreign>>,
+    pub openapi_v2: Option<Arc<AggregatedSpec>>,
     /// The same as v3, if it has none of its own.
     pub converted: Option<Document>,
 }
@@ -108,7 +108,7 @@ fn trust(
         .with_safe_default_protocol_versions()
         .map_err(|e| e.to_string())?;
     let builder = if spec.insecure_skip_tls_verify == Some(true) {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(tls::provider())))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(daemon::skip_verify::SkipVerify))
     } else {
         let bundle = spec.ca_bundle.as_ref().map(|bundle| bundle.0.as_slice()).unwrap_or_default();
         builder.dangerous().with_custom_certificate_verifier(webhook::verifier(bundle)?)

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use jiff::Timestamp;
-use schema::openapi::Foreign;
+use schema::openapi::AggregatedSpec;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -139,12 +139,12 @@ async fn learn_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
         Ok(document) => document,
         Err(why) => return tracing::debug!(name = remote.name, %why, "failed to fetch OpenAPI v2 of APIService"),
     };
-    let part = Foreign::of(&document, &remote.group, &remote.version).unwrap_or_else(|| {
+    let part = AggregatedSpec::of(&document, &remote.group, &remote.version).unwrap_or_else(|| {
         tracing::warn!(
             name = remote.name,
             "OpenAPI v2 document of APIService is incomplete; omitting it from /openapi/v2"
         );
-        Foreign::default()
+        AggregatedSpec::default()
     });
     let known = remote.known();
     let converted = known.openapi.is_none().then(|| part.v3()).flatten().map(Document::new);

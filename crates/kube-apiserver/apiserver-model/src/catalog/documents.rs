@@ -36,7 +36,7 @@ impl Document {
     }
 }
 
-/// Made on first use: a server at rest that nobody has asked holds none.
+/// The documents are generated on first use, so they take no memory until a client requests one.
 #[derive(Default)]
 pub struct Documents {
     openapi_v2: Mutex<Arc<OpenApiV2>>,
@@ -50,7 +50,7 @@ pub struct Documents {
 struct Shared {
     version: Version,
     customs: Arc<[Arc<Kind>]>,
-    /// Successive catalogs have the same.
+    /// Shared by successive catalogs.
     made: Arc<Mutex<Made>>,
 }
 
@@ -59,7 +59,7 @@ struct Shared {
 pub struct OpenApiV2 {
     shared: Shared,
     /// The OpenAPI documents of aggregated API servers.
-    others: Vec<Arc<openapi::Foreign>>,
+    others: Vec<Arc<openapi::AggregatedSpec>>,
     /// The JSON document, then the protobuf one.
     pieces: [OnceLock<V2Pieces>; 2],
 }
@@ -195,7 +195,7 @@ impl Documents {
     }
 
     /// Returns the OpenAPI v2 documents, merged with `others` from aggregated APIs.
-    pub fn openapi_v2(&self, others: Vec<Arc<openapi::Foreign>>) -> Arc<OpenApiV2> {
+    pub fn openapi_v2(&self, others: Vec<Arc<openapi::AggregatedSpec>>) -> Arc<OpenApiV2> {
         let mut known = self.openapi_v2.lock();
         if !are_the_same(&known.others, &others) {
             *known = Arc::new(OpenApiV2 { shared: self.shared.clone(), others, ..OpenApiV2::default() });
@@ -219,7 +219,7 @@ impl Documents {
                 || (Vec::new(), PackedDocument::new(&Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
             let version = self.shared.made.lock().v3.entry("version".to_owned()).or_insert_with(make).1.clone();
             all.insert("version".to_owned(), version);
-            let index = openapi::v3_index_of_paths(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
+            let index = openapi::v3_index(all.iter().map(|(path, document)| (path.clone(), &*document.hash)));
             (Document::new(index), all)
         })
     }
@@ -259,7 +259,8 @@ pub fn are_the_same<T>(some: &[Arc<T>], others: &[Arc<T>]) -> bool {
     some.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr))
 }
 
-/// Making one takes long, and so does waiting for whoever makes it: other requests go on meanwhile.
+/// Returns a document, generating it on first use. Both generating and waiting for it are slow, so they leave the async
+/// worker.
 fn once<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
     document.get().unwrap_or_else(|| apart(|| document.get_or_init(make)))
 }
@@ -273,7 +274,7 @@ impl OpenApiV2 {
             let builtin = self.shared.builtin_v2(builtin, protobuf);
             let render = |kind| V2Fragment::of_custom(encoding, Schemas::builtin(), &described(kind));
             let customs = customs.into_iter().rev().map(|kind| kind.documents.v2[at].get_or_init(|| render(kind)));
-            let others: Vec<_> = self.others.iter().map(|other| V2Fragment::of_foreign(encoding, other)).collect();
+            let others: Vec<_> = self.others.iter().map(|other| V2Fragment::of_aggregated(encoding, other)).collect();
             let fragments: Vec<_> = std::iter::once(&*builtin).chain(customs).chain(&others).collect();
             Release(&release(self.shared.version)).v2_pieces(encoding, &fragments)
         })

@@ -1,4 +1,4 @@
-//! The kinds this server serves: a row of the resource table, its strategy and where its objects are kept.
+//! The served kinds. Each has a row of the resource table, a strategy and a storage path.
 
 pub mod converter;
 pub mod custom_strategy;
@@ -13,7 +13,6 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock, Weak};
 
 use api::conversion::Conversion;
-use api::meta;
 use api::table::{Resource, Table, Verbs};
 use bytes::Bytes;
 use features::Features;
@@ -38,14 +37,14 @@ pub struct Kind {
     pub resets: ResetFields,
     /// The model of its protobuf message, if it has one.
     pub message: Option<Node>,
-    /// The kind that its objects are kept as, and how they follow from that.
+    /// The storage version, if it is another one, and how objects are converted from it.
     pub kept: Option<(Arc<Kind>, VersionConversion)>,
     pub custom: Option<Arc<Custom>>,
-    /// Who is asked for its objects in another version than they are in; all versions of a kind have the same.
+    /// The conversion webhook, which all versions of a kind share.
     pub converter: Option<Arc<Converter>>,
     /// The version and gates that its strategy follows. Custom resources have the default.
     pub features: Features,
-    /// All versions of it, when there are several.
+    /// All versions of the kind, if it has several.
     siblings: OnceLock<Vec<Weak<Kind>>>,
     /// The OpenAPI data of a custom resource.
     documents: CustomDocuments,
@@ -69,24 +68,24 @@ impl Deref for Strategy {
 }
 
 impl Kind {
-    /// Makes the versions of one kind known to each other, unless they are.
+    /// Links the versions of one kind to each other, unless they are linked already.
     pub fn introduce(versions: &[Arc<Kind>]) {
         let all: Vec<Weak<Kind>> = versions.iter().map(Arc::downgrade).collect();
         versions.iter().for_each(|kind| drop(kind.siblings.set(all.clone())));
     }
 
-    /// One of its versions, when it has several.
+    /// Returns the given version of this kind, if it has several.
     pub fn sibling(&self, api_version: &str) -> Option<Arc<Kind>> {
         self.siblings.get()?.iter().filter_map(Weak::upgrade).find(|kind| kind.row.api_version() == api_version)
     }
 }
 
-/// How an object becomes one of another version, and back.
+/// How objects are converted to and from the storage version.
 pub enum VersionConversion {
     Builtin(Conversion),
-    /// Nothing but the name of the version differs.
+    /// Only `apiVersion` differs.
     Renamed,
-    /// The converter does it, before anybody else sees the object.
+    /// The conversion webhook converts the object before any other code sees it.
     Asked,
 }
 
@@ -149,7 +148,7 @@ impl Kind {
         Self { documents: CustomDocuments::new(schema), ..self }
     }
 
-    /// What its bodies are read as.
+    /// Returns the schema with which request bodies are decoded.
     pub fn form(&self) -> Form<'_> {
         match &self.custom {
             Some(custom) => Form::custom(&self.row, custom),
@@ -157,8 +156,8 @@ impl Kind {
         }
     }
 
-    /// An object of the store, if it has to change before it is served: its definition may be newer. What only a converter
-    /// can bring up to date stays in its version.
+    /// Applies the current CRD to a stored object, and returns it if that changes it. An object that only the webhook
+    /// can convert stays in its version.
     pub fn refreshed(&self, stored: &Value) -> Option<Value> {
         let custom = self.custom.as_ref()?;
         let same_version = stored["apiVersion"] == *self.row.api_version();
@@ -174,7 +173,7 @@ impl Kind {
         if own.is_some() {
             custom.prune(&mut object);
         }
-        meta::set_type(&mut object, &self.row);
+        self.row.set_type(&mut object);
         (object != *stored).then_some(object)
     }
 
@@ -183,8 +182,8 @@ impl Kind {
         if self.row.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }
     }
 
-    /// Whether the server stands still while one of its objects cannot be read: the kinds that rule the whole cluster, which only
-    /// administrators write.
+    /// Returns whether the server stops serving while an object of this kind is unreadable. These kinds configure the
+    /// whole cluster, and only administrators write them.
     pub fn is_vital(&self) -> bool {
         let is_of_nodes =
             matches!(&*self.row.plural, "nodes" | "csinodes" | "resourceslices" | "certificatesigningrequests");
@@ -198,56 +197,57 @@ impl Kind {
         ))
     }
 
-    /// Its definition is being deleted.
+    /// Returns whether the kind's CRD is being deleted.
     pub fn is_closing(&self) -> bool {
         matches!(&self.strategy, Strategy::Custom(rules) if rules.is_closing())
     }
 
-    /// The kind that the objects are kept as.
+    /// Returns the kind in its storage version.
     pub fn kept_as(&self) -> &Kind {
         self.kept.as_ref().map_or(self, |(kept, _)| kept)
     }
 
-    /// The other version whose rules a write goes by. A custom resource goes by those of the version that it is written in.
+    /// Returns the storage version if writes are validated in it. Custom resources are validated in the version of the
+    /// request.
     pub fn ruled_by(&self) -> Option<&Kind> {
         self.kept.as_ref().filter(|_| self.custom.is_none()).map(|(kept, _)| &**kept)
     }
 
-    /// Whether its objects are kept in another version, and turned here.
+    /// Returns whether objects are stored in another version, and converted without a webhook.
     pub fn turns(&self) -> bool {
         self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, VersionConversion::Asked))
     }
 
-    /// An object as it is kept, in the version of this kind.
+    /// Converts a stored object to the version of this kind.
     pub fn served(&self, kept: Value) -> Value {
         match &self.kept {
-            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_kept)(kept),
+            Some((_, VersionConversion::Builtin(conversion))) => (conversion.from_storage)(kept),
             Some((_, VersionConversion::Renamed)) => {
                 let mut object = kept;
                 if let Some(custom) = &self.custom {
                     custom.prune(&mut object);
                 }
-                meta::set_type(&mut object, &self.row);
+                self.row.set_type(&mut object);
                 object
             }
             Some((_, VersionConversion::Asked)) | None => kept,
         }
     }
 
-    /// The other way round.
+    /// Converts an object to its storage version.
     pub fn to_kept(&self, served: Value) -> Value {
         match &self.kept {
-            Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_kept)(served),
+            Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_storage)(served),
             Some((kept, VersionConversion::Renamed)) => {
                 let mut object = served;
-                meta::set_type(&mut object, &kept.row);
+                kept.row.set_type(&mut object);
                 object
             }
             Some((_, VersionConversion::Asked)) | None => served,
         }
     }
 
-    /// The same for bytes.
+    /// Like [`Self::served`], for an encoded object.
     pub fn served_bytes(&self, kept: &Bytes) -> Bytes {
         if !self.turns() {
             return kept.clone();
@@ -261,7 +261,8 @@ impl Kind {
     }
 }
 
-/// Upstream's layout has grown over time; whoever reads our store with its tools finds things where they are there.
+/// Returns upstream's storage path, with its historical irregularities, so that tools written for upstream can read the
+/// store.
 fn storage_path(group: &str, plural: &str) -> String {
     match (group, plural) {
         ("", "nodes") => "minions".to_owned(),
@@ -274,19 +275,19 @@ fn storage_path(group: &str, plural: &str) -> String {
     }
 }
 
-/// Custom resources lie in the folder of their group.
+/// Custom resources are stored under their group.
 fn storage_path_of_custom(group: &str, plural: &str) -> String {
     format!("{group}/{plural}")
 }
 
-/// All kinds of one moment; one that comes or goes makes a new catalog.
+/// An immutable set of all kinds. Adding or removing a kind makes a new catalog.
 pub struct Catalog {
     pub table: Table,
     pub documents: Documents,
     /// The server's emulated version and feature gates.
     pub features: Features,
     by_plural: HashMap<String, Vec<Arc<Kind>>>,
-    /// The versions of what has several, by where it is kept.
+    /// The versions of each kind that has several, by storage path.
     versions: HashMap<String, Vec<Arc<Kind>>>,
     /// The built-in kinds that are stored but not served.
     disabled: Vec<Arc<Kind>>,
@@ -316,7 +317,7 @@ impl Catalog {
         let (converted, own): (Vec<_>, Vec<_>) = table.rows().iter().partition(|row| row.conversion.is_some());
         let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row, features))).collect();
         for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {
-            let (group, version, plural) = conversion.kept;
+            let (group, version, plural) = conversion.storage;
             let kept = kinds.iter().find(|kind| kind.is(group, plural) && kind.row.version == version);
             kinds.push(Arc::new(Kind::converted(row, kept.expect("it is in the table"), conversion)));
         }
@@ -346,7 +347,7 @@ impl Catalog {
         self.disabled.iter().filter(move |kind| kind.kept.is_none() && !is_served(kind))
     }
 
-    /// The same with these custom resources.
+    /// Returns a catalog that adds these custom resources.
     pub fn with<'a>(&self, customs: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
         let rows = self.table.rows().iter().chain(customs.iter().map(|kind| &kind.row));
         let kinds: Vec<_> = self.by_plural.values().flatten().chain(customs).cloned().collect();

@@ -70,7 +70,7 @@ impl Patch {
         };
         match content {
             Content::Json(_) => repeats = patch_fields::of_json_patch(bytes),
-            Content::Merge(_) | Content::Strategic(_) => repeats = schema::repeats(bytes),
+            Content::Merge(_) | Content::Strategic(_) => repeats = schema::duplicate_fields(bytes),
             Content::Apply(_) => {}
         }
         // Upstream reads these without a type, and 2.0 is 2 then.
@@ -273,7 +273,7 @@ fn strategic(request: &Request, form: Form<'_>, old: &Value, patch: &Value) -> R
     let (mut new, warnings) = schema::strategic_merge_with_warnings(old, patch, node, is_client_side_apply(request))?;
     warnings.into_iter().for_each(|warning| request.warn(warning));
     // A patch that was made from an old manifest may name another version.
-    meta::set_type(&mut new, form.row);
+    form.row.set_type(&mut new);
     Ok(new)
 }
 
@@ -365,7 +365,7 @@ async fn make(
     update::check_name(&object, &request.info.name)?;
     validation::settle_namespace(kind, &mut object, &request.info.namespace)?;
     let mut new = defaulted(kind, object)?;
-    meta::set_type(new.edit(Changed::Nothing), &kind.row);
+    kind.row.set_type(new.edit(Changed::Nothing));
     meta::metadata_mut(new.edit(Changed::Metadata)).remove("resourceVersion");
     create::create_owned(deps, kind, writer, new).await
 }

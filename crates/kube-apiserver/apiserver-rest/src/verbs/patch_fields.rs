@@ -29,7 +29,7 @@ pub(super) fn of_json_patch(patch: &[u8]) -> Vec<String> {
                 report("duplicate", format!("[{index}].{name}"));
             }
             let dot = if value.starts_with(b"[") { "" } else { "." };
-            for nested in schema::repeats(value) {
+            for nested in schema::duplicate_fields(value) {
                 let path = nested.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"'));
                 report("duplicate", format!("[{index}].{name}{dot}{}", path.unwrap_or_default().0));
             }
@@ -43,7 +43,7 @@ pub(super) fn of_json_patch(patch: &[u8]) -> Vec<String> {
 
 /// Returns the duplicate keys of an apply configuration in JSON. Upstream parses it as YAML, and reports them so.
 pub(super) fn of_json_configuration(json: &[u8]) -> Vec<String> {
-    let repeats = schema::repeats(json);
+    let repeats = schema::duplicate_fields(json);
     if repeats.is_empty() {
         return repeats;
     }

@@ -66,7 +66,7 @@ fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object:
         Some(own) if to.custom.is_none() => to.served(kind.sibling(own)?.to_kept(object.clone())),
         _ => object.clone(),
     };
-    meta::set_type(&mut object, &to.row);
+    to.row.set_type(&mut object);
     Some((object, to.form().node()?.clone()))
 }
 
@@ -78,7 +78,7 @@ struct Writing<'a> {
     subresource: &'a str,
     reset: &'a FieldSet,
     node: &'a Node,
-    elsewhere: Box<InVersion<'a>>,
+    convert: Box<InVersion<'a>>,
 }
 
 impl<'a> Writing<'a> {
@@ -92,7 +92,7 @@ impl<'a> Writing<'a> {
             subresource,
             reset: kind.resets.at(subresource),
             node: kind.form().node()?,
-            elsewhere: Box::new(move |version, object| in_version(kind, request, version, object)),
+            convert: Box::new(move |version, object| in_version(kind, request, version, object)),
         })
     }
 
@@ -104,7 +104,7 @@ impl<'a> Writing<'a> {
             now: &self.now,
             reset: self.reset,
             node: self.node,
-            elsewhere: &*self.elsewhere,
+            convert: &*self.convert,
         }
     }
 }
@@ -131,7 +131,7 @@ pub(crate) async fn own_transient(
         subresource: &call.request.info.subresource,
         reset: &FieldSet::default(),
         node,
-        elsewhere: Box::new(|_, _| None),
+        convert: Box::new(|_, _| None),
     };
     meta::metadata_mut(object).remove("managedFields");
     apply::update(&json!({}), object, Managed::default(), writing.request()).write(object);
@@ -239,7 +239,7 @@ pub fn applied(
             managed =
                 apply::update(&empty, live, managed, apply::Request { manager: BEFORE, subresource: "", ..request });
         }
-        Ok::<_, ApiError>(apply::apply_unowned(live, config, managed, request, force))
+        Ok::<_, ApiError>(apply::apply(live, config, managed, request, force))
     };
     let mut outcome = attempt(force)?;
     // What is applied to a scale is no manifest of its object.

@@ -118,7 +118,7 @@ pub(crate) fn defaulted(kind: &Kind, object: Value) -> Result<Draft, ApiError> {
 /// Sets `apiVersion` and `kind`. An edit makes the draft copy and compare its tree, so it is avoided if possible.
 fn set_type(kind: &Kind, new: &mut Draft) {
     if new["kind"] != *kind.row.kind || new["apiVersion"] != kind.row.api_version() {
-        meta::set_type(new.edit(Changed::Nothing), &kind.row);
+        kind.row.set_type(new.edit(Changed::Nothing));
     }
 }
 

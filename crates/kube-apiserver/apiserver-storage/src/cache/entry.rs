@@ -1,4 +1,4 @@
-//! One cached object: its bytes and what selectors, authorizers and keys need of it, parsed once.
+//! One cached object: its bytes, and the fields that selectors, authorizers and keys need, parsed once.
 
 pub(super) mod index;
 mod strings;
@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use api::printers::Line;
+use api::table::Line;
 use api::table::Resource;
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::wire;
@@ -26,17 +26,17 @@ const PARSED: &str = "an entry's body was parsed when the entry was made";
 
 #[derive(Debug)]
 pub struct Entry {
-    /// `namespace/name`, or the name alone for what has no namespace.
+    /// `namespace/name`, or only the name for a cluster-scoped object.
     pub key: Text,
     pub uid: Text,
     pub revision: u64,
-    /// Keys and values in turn, sorted by key.
+    /// Alternating keys and values, sorted by key.
     labels: Option<Arc<Strings>>,
     /// In the order of the resource row's `selectable`.
     pub fields: Box<[Text]>,
     /// The object as it is served.
     pub body: Bytes,
-    /// It would be stored otherwise today: its definition has changed since.
+    /// Whether the object differs from its stored form, because its CRD has changed since it was written.
     pub renewed: bool,
     forms: Forms,
 }
@@ -59,7 +59,7 @@ struct SmallForms {
 }
 
 impl Entry {
-    /// Parses a stored value; the frame that announces it shares its memory with the entry's body.
+    /// Parses a stored value. Also returns its watch frame, which shares memory with the entry's body.
     pub fn decode(
         kind: &Kind,
         event_type: EventType,
@@ -117,12 +117,12 @@ impl Entry {
         self.labels.as_ref()?.value(key)
     }
 
-    /// Whether it has that text anywhere: what has not need not be decoded.
+    /// Returns whether the body contains `text`, so that callers can skip decoding objects that do not.
     pub fn mentions(&self, text: &str) -> bool {
         std::str::from_utf8(&self.body).is_ok_and(|body| body.contains(text))
     }
 
-    /// The same object, told otherwise.
+    /// Returns a copy of the entry with another body.
     pub fn with_body(&self, body: Bytes) -> Self {
         Self {
             key: self.key.clone(),
@@ -136,12 +136,12 @@ impl Entry {
         }
     }
 
-    /// The same object in another version, if that was kept.
+    /// Returns the object in the API version of `row`, if that conversion is cached.
     pub fn turned(&self, row: &Arc<Resource>) -> Option<Arc<Self>> {
         self.forms.turned.get(row).map(|(entry, _)| entry.clone())
     }
 
-    /// Makes it from `value`, which is the object in that version. Its selectable fields may be others there.
+    /// Makes an entry from `value`, the object in the API version of `row`, whose selectable fields may differ.
     pub fn turn(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
         let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
         let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
@@ -151,7 +151,7 @@ impl Entry {
         entry
     }
 
-    /// In the version of a kind, as far as no webhook has to be asked.
+    /// Returns the object in the API version of `kind`, unless converting it needs a webhook.
     pub fn served_as(self: &Arc<Self>, kind: &Kind) -> Arc<Self> {
         if !kind.turns() {
             return self.clone();
@@ -159,13 +159,13 @@ impl Entry {
         self.turned(&kind.row).unwrap_or_else(|| self.turn(&kind.row, &kind.served(self.value())))
     }
 
-    /// Its cells in a table.
+    /// Returns the object's cells in a Table response.
     pub fn line(&self, row: &Arc<Resource>) -> Cow<'_, Line> {
         if let Some(line) = self.small_forms().line.get(row) {
             return Cow::Borrowed(line);
         }
         let line = row.line(&self.value());
-        // The columns of a custom resource may show all of it, many times over.
+        // The printer columns of a custom resource can repeat the whole object many times.
         if line.size() < self.body.len() {
             self.small_forms().line.offer(row, line.clone());
         }
@@ -190,22 +190,22 @@ impl Entry {
         self.forms.partial_message.length(|| wire::partial(&self.metadata()))
     }
 
-    /// The object as an item of a list in YAML, which `write` makes of it.
+    /// Returns the object as a YAML list item, encoded by `write`.
     pub fn yaml(&self, write: impl FnOnce(Value) -> Vec<u8>) -> Bytes {
         self.forms.yaml.get(|| write(self.value()))
     }
 
-    /// That part of the body.
+    /// Returns the `metadata` part of the body.
     pub fn metadata(&self) -> Bytes {
         self.body.slice(self.small_forms().metadata.get_or_init(|| object::metadata(&self.body)).clone())
     }
 
-    /// The object, decoded anew.
+    /// Decodes the object. The result is not cached.
     pub fn value(&self) -> Value {
         serde_json::from_str(std::str::from_utf8(&self.body).expect(PARSED)).expect(PARSED)
     }
 
-    /// The same without its lists, for a fraction of the time.
+    /// Decodes the object without its lists, which is much faster.
     pub fn outline(&self) -> Value {
         outline::read(&self.body).expect(PARSED)
     }
@@ -219,13 +219,13 @@ impl Entry {
 #[derive(Debug)]
 pub struct Event {
     pub event_type: EventType,
-    /// The object after the change; for a deletion its last state under the deletion's revision.
+    /// The object after the change. For a deletion, its last state with the revision of the deletion.
     pub entry: Arc<Entry>,
     pub previous: Option<Arc<Entry>>,
     pub revision: u64,
-    /// What is written to watchers whose selector saw the object before and after.
+    /// The JSON frame for watchers whose selector matches the object both before and after the change.
     pub frame: Bytes,
-    /// The same for watchers that read protobuf.
+    /// The same frame in protobuf.
     message_frame: OnceLock<Bytes>,
 }
 
@@ -257,7 +257,7 @@ impl Event {
     }
 }
 
-/// An object in a frame of a watch that is read as protobuf.
+/// Encodes an object as a frame of a protobuf watch.
 pub fn message_frame(event_type: EventType, entry: &Entry, kind: &Kind, node: &Node) -> Bytes {
     let row = &kind.row;
     let object = protobuf::wrap(&row.api_version(), &row.kind, &entry.message(node));

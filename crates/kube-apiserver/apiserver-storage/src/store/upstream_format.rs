@@ -1,13 +1,13 @@
-//! Objects as upstream's API server stores them: in protobuf, and some in an older version than it serves. They are read as the
-//! JSON that this server would have stored, and stay in the store as they are until they change. Upstream reads that JSON.
+//! Reads objects that upstream's API server has stored: in protobuf, and sometimes in an older version than it serves.
+//! They are converted to the JSON that this server would have stored, but are rewritten only when they change. Upstream
+//! can read that JSON.
 //!
-//! What cannot be read is an error, never an object that is missing: controllers would act on its absence.
+//! An object that cannot be read is an error. It is never reported as missing, because controllers would act on that.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use api::meta;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::object::{self, MAX_DEPTH, fits};
 use serde_json::{Map, Value, json};
@@ -17,8 +17,8 @@ use crate::gated_fields::GatedFields;
 
 const OLD_ADMISSION: &str = "admissionregistration.k8s.io/v1beta1";
 const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
-/// Versions, and how the names of those of their kinds begin that became stable with the same fields and numbers. Upstream
-/// stores a kind in its last beta for one more release.
+/// Beta versions, with the name prefixes of their kinds that became stable with the same fields and protobuf tags.
+/// Upstream stores a kind in its last beta version for one more release.
 const ALIKE: [(&str, &[&str]); 8] = [
     (OLD_ADMISSION, &["Validating", "Mutating"]),
     ("apiregistration.k8s.io/v1beta1", &["APIService"]),
@@ -32,12 +32,12 @@ const ALIKE: [(&str, &[&str]); 8] = [
 
 pub struct UpstreamDecoder {
     prefix: String,
-    /// By storage path, each with how this server's own encodings of it begin.
+    /// Each kind by its storage path, with the prefix that this server's encoding of it starts with.
     kinds: HashMap<String, (Arc<Kind>, String)>,
 }
 
 impl UpstreamDecoder {
-    /// The catalog must outlive it: a kind does not keep its other versions alive.
+    /// The catalog must outlive the decoder, because a kind has only weak references to its other versions.
     pub fn new(prefix: &str, catalog: &Catalog) -> Self {
         let entry = |kind: Arc<Kind>| (kind.storage_path.clone(), (kind.clone(), object::type_meta(&kind.row)));
         Self { prefix: format!("{prefix}/"), kinds: catalog.stored().map(entry).collect() }
@@ -52,10 +52,11 @@ impl UpstreamDecoder {
         self.known(key).is_some_and(|(kind, _)| kind.is_vital())
     }
 
-    /// Leaves alone what is as this server writes it, custom resources, and keys of anything that is not served.
+    /// Converts a value that upstream wrote. Values in this server's format, custom resources and unknown keys are left
+    /// unchanged.
     pub fn translate(&self, stored: &mut Stored) -> Result<(), Error> {
         let known = self.known(&stored.key);
-        // Upstream's JSON begins as ours does, but ends with a line break, which would cut a frame of a watch in two.
+        // Upstream's JSON starts like ours, but ends with a newline, which would split a watch frame in two.
         let is_own = |beginning: &str| stored.value.starts_with(beginning.as_bytes()) && stored.value.ends_with(b"}");
         let is_broken = || serde_json::from_slice::<serde::de::IgnoredAny>(&stored.value).is_err();
         if let Some((kind, _)) =
@@ -73,7 +74,7 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
         let mut object: Value = serde_json::from_slice(bytes)?;
         if object["apiVersion"] == OLD_DEFINITIONS {
             bring_up_definition(&mut object).context("the CRD has no versions")?;
-            meta::set_type(&mut object, &kept.row);
+            kept.row.set_type(&mut object);
         }
         if object["apiVersion"] == OLD_ADMISSION {
             default_beta_webhooks(&mut object);
@@ -91,8 +92,8 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
         (kind, object)
     };
     ensure!(fits(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
-    meta::set_type(&mut object, &kind.row);
-    // As upstream does when it reads: the object may be older than some of its fields.
+    kind.row.set_type(&mut object);
+    // Apply defaults on read, as upstream does, because the object may predate some of its fields.
     let mut object = kind.to_kept(object);
     let gated = GatedFields::with(kept.features, &kept.row, &object);
     kept.strategy.default(&mut object)?;
@@ -100,7 +101,7 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     Ok(object)
 }
 
-/// The version of a kind by which an object of `api_version` is read.
+/// Returns the version of the kind with which an object of `api_version` is decoded.
 fn version(kept: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
     let alike = ALIKE.iter().filter(|(version, _)| *version == api_version).flat_map(|(_, kinds)| *kinds);
     if api_version == kept.row.api_version() || alike.into_iter().any(|name| kept.row.kind.starts_with(name)) {
@@ -134,7 +135,8 @@ fn default_beta_webhooks(configuration: &mut Value) {
     }
 }
 
-/// v1beta1 says once what all versions of a definition have in common, which is why upstream still stores that.
+/// Converts a v1beta1 CRD to v1. v1beta1 states the settings that all versions share only once, which is why upstream
+/// still stores it.
 fn bring_up_definition(definition: &mut Value) -> Option<()> {
     default_beta_definition(definition)?;
     let spec = definition.get_mut("spec")?.as_object_mut()?;

@@ -26,7 +26,7 @@ use apiserver_request::flow_control::{Classified, Seat};
 use apiserver_request::request::Request;
 use apiserver_rest::{router, websocket};
 use bytes::Buf;
-use daemon::trust::ClientTrust;
+use daemon::tls::trust::ClientTrust;
 use http::{HeaderValue, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;

@@ -20,7 +20,7 @@ use apiserver_model::user::User;
 use apiserver_request::connections::{Caller, Callers};
 use daemon::CancellationToken;
 use daemon::idle::IdleTimer;
-use daemon::trust::Shown;
+use daemon::tls::trust::PeerCertificates;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
@@ -177,16 +177,16 @@ async fn handshake(
 
 /// The other end of a connection, by the certificate that it shows.
 struct Peer {
-    shown: Shown,
+    shown: PeerCertificates,
     user: Option<User>,
     host: Option<HostCertificate>,
     /// The same certificate, when it may be a front proxy's.
-    as_proxy: Option<Shown>,
+    as_proxy: Option<PeerCertificates>,
 }
 
 impl Peer {
     fn new(chain: &Chain, certificates: Option<&[CertificateDer<'_>]>) -> Self {
-        let shown = Shown::new(chain.clients.clone(), certificates);
+        let shown = PeerCertificates::new(chain.clients.clone(), certificates);
         let as_proxy = chain.front_proxies.as_ref().and_then(|proxies| proxies.shown(certificates));
         let user = shown.certificate().and_then(x509::user);
         let host = user.as_ref().zip(shown.certificate()).and_then(|(user, der)| HostCertificate::new(&user.name, der));
@@ -202,7 +202,7 @@ impl Peer {
     /// A connection may outlive the certificate it was opened with, and the authority that signed it.
     fn certified(&self) -> Certified<'_> {
         match &self.user {
-            Some(user) if self.shown.is_believed() => Certified::User(user),
+            Some(user) if self.shown.is_trusted() => Certified::User(user),
             Some(_) => Certified::Refused,
             None => Certified::Nobody,
         }

@@ -122,7 +122,7 @@ impl Proxy {
     async fn serve_tls(self: Arc<Self>, dir: &Path) -> Value {
         let [ca, cert, key] = ["ca.crt", "proxy.crt", "proxy.key"].map(|name| dir.join(name));
         let own = ReloadingCert::load(&dir.join("apiserver.crt"), &dir.join("apiserver.key")).expect("a pair");
-        let clients = daemon::trust::ClientTrust::load(&ca).expect("a CA");
+        let clients = daemon::tls::trust::ClientTrust::load(&ca).expect("a CA");
         let config = daemon::tls::server_config(own, ClientAuth::Requested(&clients), &[]).expect("a configuration");
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

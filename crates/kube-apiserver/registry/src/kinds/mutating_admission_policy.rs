@@ -1,7 +1,7 @@
 //! MutatingAdmissionPolicy: how objects are changed before they are written.
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation};
-use schema::cel::{Scope, Wanted};
+use schema::cel::{ResultType, Scope};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
@@ -86,7 +86,7 @@ fn mutation(of: &Mutation, known: &Names, path: &Path, errs: &mut ErrorList) {
         ),
         _ => return,
     };
-    let wanted = if of.patch_type == PATCH { Wanted::Patches } else { Wanted::Object };
+    let wanted = if of.patch_type == PATCH { ResultType::Patches } else { ResultType::Object };
     match given {
         Some(given) => expression(given, known, wanted, "", &at.child("expression"), errs),
         None => errs.push(Error::required(&at, &format!("must be specified when patchType is {}", of.patch_type))),

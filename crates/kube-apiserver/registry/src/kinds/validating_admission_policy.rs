@@ -7,7 +7,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     AuditAnnotation, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec, ValidatingAdmissionPolicyStatus,
     Validation,
 };
-use schema::cel::{Scope, Wanted};
+use schema::cel::{ResultType, Scope};
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
@@ -93,7 +93,14 @@ fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList
 }
 
 fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorList) {
-    expression(&rule.expression, known, Wanted::Bool, "expression is not specified", &path.child("expression"), errs);
+    expression(
+        &rule.expression,
+        known,
+        ResultType::Bool,
+        "expression is not specified",
+        &path.child("expression"),
+        errs,
+    );
     let (message, at) = (text(&rule.message), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
@@ -136,7 +143,7 @@ fn audit_annotations(
         if value.trim().len() > MAX_ANNOTATION_EXPRESSION {
             errs.push(Error::required(&at, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length")));
         } else {
-            expression(value, known, Wanted::StringOrNull, "valueExpression is not specified", &at, errs);
+            expression(value, known, ResultType::StringOrNull, "valueExpression is not specified", &at, errs);
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
-use schema::cel::{Models, Scope, Wanted};
+use schema::cel::{Models, ResultType, Scope};
 
 use super::{Error, ErrorList, Path, each, items};
 
@@ -31,7 +31,14 @@ impl From<Scope> for Names {
 }
 
 /// An expression that must be there, and must compile. Of which kind its objects will be is not known here.
-pub(crate) fn expression(text: &str, known: &Names, wanted: Wanted, missing: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn expression(
+    text: &str,
+    known: &Names,
+    wanted: ResultType,
+    missing: &str,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
     if text.trim().is_empty() {
         errs.push(Error::required(path, missing));
     } else if let Err(error) = known.models.admit(text, known.scope, wanted) {
@@ -40,7 +47,7 @@ pub(crate) fn expression(text: &str, known: &Names, wanted: Wanted, missing: &st
 }
 
 pub(crate) fn message_expression(text: &str, known: &Names, path: &Path, errs: &mut ErrorList) {
-    if let Err(error) = known.models.admit(text, Scope { message: true, ..known.scope }, Wanted::String) {
+    if let Err(error) = known.models.admit(text, Scope { message: true, ..known.scope }, ResultType::String) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
@@ -52,7 +59,7 @@ pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path:
     }
     let mut seen = BTreeSet::new();
     for (path, condition) in items(list, path) {
-        expression(&condition.expression, &scope.into(), Wanted::Bool, "", &path.child("expression"), errs);
+        expression(&condition.expression, &scope.into(), ResultType::Bool, "", &path.child("expression"), errs);
         let (name, path) = (&condition.name, path.child("name"));
         if name.is_empty() {
             errs.push(Error::required(&path, ""));

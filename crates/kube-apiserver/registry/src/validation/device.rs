@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::resource::v1::{
     DeviceClassSpec, DeviceSelector, DeviceTaint, DeviceToleration, OpaqueDeviceConfiguration,
 };
-use schema::cel::{self, Misfit};
+use schema::cel::{self, CheckError};
 use serde_json::Value;
 
 use super::{Error, ErrorList, Path, items, maybe_one_of, one_of, resources, text};
@@ -96,10 +96,10 @@ fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     errs.push(match cel::device::admit(text) {
         Ok(true) => return,
         Ok(false) => Error::forbidden(path, "too complex, exceeds cost limit"),
-        Err(Misfit::Answer { found, .. }) => {
+        Err(CheckError::Answer { found, .. }) => {
             Error::invalid(path, text, &format!("must evaluate to bool or the unknown type, not {found}"))
         }
-        Err(Misfit::Compile(error)) => Error::invalid(path, text, &error.to_string()),
+        Err(CheckError::Compile(error)) => Error::invalid(path, text, &error.to_string()),
     });
 }
 

@@ -138,7 +138,7 @@ impl Api {
         }
         let ctx = context(&object, false);
         kind.strategy.prepare_create(&mut object, &ctx).map_err(misfit)?;
-        meta::set_type(&mut object, &kind.row);
+        kind.row.set_type(&mut object);
         let errors = kind.strategy.validate_create(&object, &ctx).map_err(misfit)?;
         refuse(kind, &object, &errors)?;
         Ok(self.store.put(at, object))
@@ -173,7 +173,7 @@ impl Api {
             kind.strategy.prepare_update(&mut new, &old, &ctx).map_err(misfit)?;
         }
         keep_metadata(&mut new, &old);
-        meta::set_type(&mut new, &kind.row);
+        kind.row.set_type(&mut new);
         if sub.is_empty() && kind.strategy.has_generation() && new["spec"] != old["spec"] {
             meta::metadata_mut(&mut new).insert("generation".to_owned(), (meta::generation(&old) + 1).into());
         }

@@ -62,7 +62,7 @@ fn add_pressure(stats: &mut Value, read: &dyn Fn(&str) -> Option<Pressure>) {
 
 async fn disks(settings: &Settings, cri: &cri::Client) -> Option<Disks> {
     let node = Disk::at(&settings.root_dir)?;
-    let info = cri.filesystems().await;
+    let info = cri.image_fs_info(Default::default()).await;
     let info = info
         .inspect_err(|error| tracing::warn!(%error, "failed to get image filesystem stats for the stats summary"))
         .unwrap_or_default();

@@ -1,5 +1,5 @@
-//! HorizontalPodAutoscaler of `autoscaling/v1`: one target for the processor; what else the second version has stands in
-//! annotations, as upstream writes them.
+//! Converts `autoscaling/v1` HorizontalPodAutoscalers, which have only a CPU target. As upstream, the other fields of
+//! v2 are kept in annotations.
 
 use serde_json::{Map, Value, json};
 
@@ -7,7 +7,7 @@ use super::Conversion;
 use crate::meta;
 
 pub const AUTOSCALERS: Conversion =
-    Conversion { kept: ("autoscaling", "v2", "horizontalpodautoscalers"), from_kept, to_kept };
+    Conversion { storage: ("autoscaling", "v2", "horizontalpodautoscalers"), from_storage, to_storage };
 
 const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
@@ -16,11 +16,11 @@ const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
 const TARGET: &str = "targetCPUUtilizationPercentage";
 const CURRENT: &str = "currentCPUUtilizationPercentage";
 
-/// A field of a metric in the second version, by pointer, and its name in the first.
+/// The fields of a metric, as pairs of a JSON pointer in v2 and a name in v1.
 type Fields = &'static [(&'static str, &'static str)];
 
-/// Of a source and its target.
-const WANTED: &[(&str, Fields)] = &[
+/// The fields of each metric source in the spec.
+const SPEC_FIELDS: &[(&str, Fields)] = &[
     (
         "object",
         &[
@@ -58,8 +58,8 @@ const RESOURCE_WANTED: Fields = &[
     ("/target/averageValue", "targetAverageValue"),
 ];
 
-/// Of a source and what it is at.
-const FOUND: &[(&str, Fields)] = &[
+/// The fields of each metric source in the status.
+const STATUS_FIELDS: &[(&str, Fields)] = &[
     (
         "object",
         &[
@@ -97,16 +97,16 @@ const RESOURCE_FOUND: Fields = &[
     ("/current/averageValue", "currentAverageValue"),
 ];
 
-fn from_kept(mut scaler: Value) -> Value {
+fn from_storage(mut scaler: Value) -> Value {
     scaler["apiVersion"] = "autoscaling/v1".into();
     let (metrics, behavior) = (take(&mut scaler, "spec", "metrics"), take(&mut scaler, "spec", "behavior"));
     let (current, conditions) =
         (take(&mut scaler, "status", "currentMetrics"), take(&mut scaler, "status", "conditions"));
-    let (processor, others): (Vec<_>, Vec<_>) = items(&metrics).partition(|m| use_of(m, "target").is_some());
-    if let Some(share) = processor.first().and_then(|m| use_of(m, "target")) {
+    let (processor, others): (Vec<_>, Vec<_>) = items(&metrics).partition(|m| cpu_utilization(m, "target").is_some());
+    if let Some(share) = processor.first().and_then(|m| cpu_utilization(m, "target")) {
         scaler["spec"][TARGET] = share.clone();
     }
-    if let Some(share) = items(&current).find_map(|m| use_of(m, "current")) {
+    if let Some(share) = items(&current).find_map(|m| cpu_utilization(m, "current")) {
         scaler["status"][CURRENT] = share.clone();
     }
     for count in ["currentReplicas", "desiredReplicas"] {
@@ -115,8 +115,8 @@ fn from_kept(mut scaler: Value) -> Value {
             status[count] = 0.into();
         }
     }
-    let others: Vec<Value> = others.into_iter().map(|m| first_version(m, WANTED)).collect();
-    let current: Vec<Value> = items(&current).map(|m| first_version(m, FOUND)).collect();
+    let others: Vec<Value> = others.into_iter().map(|m| first_version(m, SPEC_FIELDS)).collect();
+    let current: Vec<Value> = items(&current).map(|m| first_version(m, STATUS_FIELDS)).collect();
     let conditions: Vec<Value> = items(&conditions).cloned().collect();
     for (name, list) in [(METRICS, others), (CURRENT_METRICS, current), (CONDITIONS, conditions)] {
         if !list.is_empty() {
@@ -129,7 +129,7 @@ fn from_kept(mut scaler: Value) -> Value {
     scaler
 }
 
-pub(crate) fn to_kept(mut scaler: Value) -> Value {
+pub(crate) fn to_storage(mut scaler: Value) -> Value {
     scaler["apiVersion"] = "autoscaling/v2".into();
     let noted = |scaler: &mut Value, name: &str| -> Value {
         let text = meta::metadata_mut(scaler).get_mut("annotations").and_then(|all| all.as_object_mut()?.remove(name));
@@ -137,7 +137,7 @@ pub(crate) fn to_kept(mut scaler: Value) -> Value {
     };
     let [metrics, current, conditions, behavior] =
         [METRICS, CURRENT_METRICS, CONDITIONS, BEHAVIOR].map(|name| noted(&mut scaler, name));
-    let mut wanted: Vec<Value> = items(&metrics).map(|m| second_version(m, WANTED)).collect();
+    let mut wanted: Vec<Value> = items(&metrics).map(|m| second_version(m, SPEC_FIELDS)).collect();
     if let Some(share) = take(&mut scaler, "spec", TARGET).as_i64() {
         wanted.push(json!({"type": "Resource", "resource": {"name": "cpu", "target": {
             "type": "Utilization", "averageUtilization": share}}}));
@@ -145,7 +145,7 @@ pub(crate) fn to_kept(mut scaler: Value) -> Value {
     if !wanted.is_empty() {
         scaler["spec"]["metrics"] = wanted.into();
     }
-    let mut found: Vec<Value> = items(&current).map(|m| second_version(m, FOUND)).collect();
+    let mut found: Vec<Value> = items(&current).map(|m| second_version(m, STATUS_FIELDS)).collect();
     if let Some(share) = take(&mut scaler, "status", CURRENT).as_i64().filter(|_| found.is_empty()) {
         found.push(json!({"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": share}}}));
     }
@@ -170,8 +170,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// The share of the processor's request that a metric is about.
-fn use_of<'a>(metric: &'a Value, of: &str) -> Option<&'a Value> {
+/// Returns the CPU utilization of a metric, in percent of the request.
+fn cpu_utilization<'a>(metric: &'a Value, of: &str) -> Option<&'a Value> {
     let resource = metric.get("resource").filter(|_| metric["type"] == "Resource")?;
     resource.get(of)?.get("averageUtilization").filter(|share| resource["name"] == "cpu" && share.is_number())
 }
@@ -199,7 +199,7 @@ fn second_version(metric: &Value, sources: &[(&str, Fields)]) -> Value {
         for (at, name) in fields.iter().filter(|(_, name)| from.get(name).is_some_and(|v| !v.is_null())) {
             *at.split('/').skip(1).fold(&mut to, |place, step| &mut place[step]) = from[name].clone();
         }
-        if let Some(target) = to.get_mut("target").filter(|_| sources == WANTED) {
+        if let Some(target) = to.get_mut("target").filter(|_| sources == SPEC_FIELDS) {
             const KINDS: [(&str, &str); 3] =
                 [("averageUtilization", "Utilization"), ("averageValue", "AverageValue"), ("value", "Value")];
             if let Some((_, kind)) = KINDS.iter().find(|(field, _)| target.get(field).is_some()) {
@@ -211,7 +211,7 @@ fn second_version(metric: &Value, sources: &[(&str, Fields)]) -> Value {
     out
 }
 
-/// Upstream writes what it holds in memory, whose fields are named as in Go, and all of them.
+/// Upstream serializes its internal type here, so all fields are present and have their Go names.
 fn go_names(behavior: &Value) -> Value {
     const RULES: &[(&str, &str)] = &[
         ("StabilizationWindowSeconds", "stabilizationWindowSeconds"),
@@ -226,7 +226,7 @@ fn go_names(behavior: &Value) -> Value {
     json!({"ScaleUp": rules(behavior.get("scaleUp")), "ScaleDown": rules(behavior.get("scaleDown"))})
 }
 
-/// All fields named otherwise, and those that hold nothing left out of what is read.
+/// Renames all fields recursively, and drops null ones.
 fn renamed(value: &Value, name: fn(&str) -> String) -> Value {
     match value {
         Value::Array(items) => items.iter().map(|item| renamed(item, name)).collect::<Vec<_>>().into(),
@@ -283,15 +283,15 @@ mod tests {
 
     #[test]
     fn there_and_back() {
-        let first = from_kept(full());
+        let first = from_storage(full());
         assert_eq!((&first["spec"][TARGET], &first["status"][CURRENT]), (&json!(60), &json!(40)), "{first:#}");
         assert_eq!((&first["spec"]["metrics"], &first["spec"]["behavior"]), (&Value::Null, &Value::Null));
-        assert_eq!(to_kept(first), full());
+        assert_eq!(to_storage(first), full());
     }
 
     #[test]
     fn as_upstream_writes_it() {
-        let first = from_kept(full());
+        let first = from_storage(full());
         let noted = |name: &str| -> Value {
             serde_json::from_str(first["metadata"]["annotations"][name].as_str().expect("noted")).expect("JSON")
         };
@@ -310,8 +310,8 @@ mod tests {
     #[test]
     fn what_was_never_in_the_second_version() {
         let plain = json!({"apiVersion": "autoscaling/v1", "metadata": {"name": "a"}, "spec": {"maxReplicas": 3}});
-        assert_eq!(to_kept(plain)["spec"], json!({"maxReplicas": 3}));
+        assert_eq!(to_storage(plain)["spec"], json!({"maxReplicas": 3}));
         let wrong = json!({"metadata": {"annotations": {METRICS: "[", BEHAVIOR: "7"}}, "spec": {TARGET: 5}});
-        assert_eq!(to_kept(wrong)["spec"]["metrics"].as_array().map(Vec::len), Some(1));
+        assert_eq!(to_storage(wrong)["spec"]["metrics"].as_array().map(Vec::len), Some(1));
     }
 }

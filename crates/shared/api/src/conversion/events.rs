@@ -1,12 +1,12 @@
-//! Event of `events.k8s.io/v1`: the core group's under other names.
+//! Converts `events.k8s.io/v1` Events, which are core Events with different field names.
 
 use serde_json::Value;
 
 use super::{Conversion, Renames, renamed};
 
-pub const EVENTS: Conversion = Conversion { kept: ("", "v1", "events"), from_kept, to_kept };
+pub const EVENTS: Conversion = Conversion { storage: ("", "v1", "events"), from_storage, to_storage };
 
-/// As the core group has it, and as `events.k8s.io` does.
+/// Each field's name in the core group and in `events.k8s.io`.
 const NAMES: Renames = &[
     ("involvedObject", "regarding"),
     ("message", "note"),
@@ -17,11 +17,11 @@ const NAMES: Renames = &[
     ("count", "deprecatedCount"),
 ];
 
-fn from_kept(event: Value) -> Value {
+fn from_storage(event: Value) -> Value {
     renamed(event, "events.k8s.io/v1", NAMES.iter().copied())
 }
 
-pub(crate) fn to_kept(event: Value) -> Value {
+pub(crate) fn to_storage(event: Value) -> Value {
     renamed(event, "v1", NAMES.iter().map(|&(core, events)| (events, core)))
 }
 
@@ -38,7 +38,7 @@ mod tests {
             "involvedObject": {"kind": "Pod", "name": "p"}, "message": "m", "reportingComponent": "kubelet",
             "source": {"component": "kubelet"}, "firstTimestamp": null, "lastTimestamp": "2026-01-01T00:00:00Z", "count": 2,
         });
-        let served = from_kept(kept.clone());
+        let served = from_storage(kept.clone());
         let expected = json!({
             "kind": "Event", "apiVersion": "events.k8s.io/v1", "metadata": {"name": "a"}, "reason": "Started",
             "regarding": {"kind": "Pod", "name": "p"}, "note": "m", "reportingController": "kubelet",
@@ -46,6 +46,6 @@ mod tests {
             "deprecatedLastTimestamp": "2026-01-01T00:00:00Z", "deprecatedCount": 2,
         });
         assert_eq!(served, expected);
-        assert_eq!(to_kept(served), kept);
+        assert_eq!(to_storage(served), kept);
     }
 }

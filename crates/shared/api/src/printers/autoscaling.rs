@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{NONE, UNKNOWN, UNSET, age, age_column, column, either, list, number, printer, text};
-use crate::conversion::autoscaling::to_kept;
+use crate::conversion::autoscaling::to_storage;
 use crate::meta;
 use crate::table::{Cells, Column, Printer};
 
@@ -49,10 +49,10 @@ pub fn horizontal_pod_autoscaler() -> Printer {
     })
 }
 
-/// Of `autoscaling/v1`, which shows the same.
+/// Returns the printer for `autoscaling/v1`, which has the same columns as v2.
 pub fn first_version() -> Printer {
     let second = horizontal_pod_autoscaler();
-    let cells = Cells::Builtin(|scaler| horizontal_pod_autoscaler().cells.of(&to_kept(scaler.clone())));
+    let cells = Cells::Builtin(|scaler| horizontal_pod_autoscaler().cells.of(&to_storage(scaler.clone())));
     Printer { cells, ..second }
 }
 

@@ -1,4 +1,4 @@
-//! Requests for certificates.
+//! CertificateSigningRequests.
 
 use jiff::SignedDuration;
 use serde_json::Value;

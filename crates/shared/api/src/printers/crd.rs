@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{AGE_WORDS, boolean, column, condition_is_true, list, printer, text, wide};
+use super::{AGE_DESCRIPTION, boolean, column, condition_is_true, list, printer, text, wide};
 use crate::meta;
 use crate::table::Printer;
 
@@ -10,7 +10,7 @@ pub(crate) fn definition() -> Printer {
     let columns = vec![
         column("Scope", "string", "Whether the custom resources are namespaced or cluster-scoped."),
         column("Versions", "string", "The versions that are served."),
-        column("Created At", "date", AGE_WORDS),
+        column("Created At", "date", AGE_DESCRIPTION),
         wide("Group", "string", "The API group of the custom resources."),
         wide("Kind", "string", "The kind of the custom resources."),
         wide("ShortNames", "string", "The short names of the custom resources."),

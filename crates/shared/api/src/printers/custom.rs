@@ -1,19 +1,19 @@
-//! Custom resources: the columns that their CustomResourceDefinition asks for.
+//! The `additionalPrinterColumns` of custom resources.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceColumnDefinition;
 use serde_json::Value;
 
-use super::{AGE_WORDS, Cell, name_column, since};
+use super::{AGE_DESCRIPTION, Cell, name_column, since};
 use crate::meta;
-use crate::table::{CellPath, Cells, Column, Printer};
+use crate::table::{CellPath, Cells, Column, Printer, as_text};
 
-/// Without columns of its own a kind shows its age.
+/// Returns the printer of a custom resource. If the CRD defines no columns, it shows the age.
 pub fn printer_of(columns: &[CustomResourceColumnDefinition]) -> Printer {
     let age = CustomResourceColumnDefinition {
         name: "Age".to_owned(),
         type_: "date".to_owned(),
         json_path: ".metadata.creationTimestamp".to_owned(),
-        description: Some(AGE_WORDS.to_owned()),
+        description: Some(AGE_DESCRIPTION.to_owned()),
         ..CustomResourceColumnDefinition::default()
     };
     let shown = if columns.is_empty() { std::slice::from_ref(&age) } else { columns };
@@ -45,32 +45,23 @@ pub(crate) fn cells(paths: &[CellPath], object: &Value) -> Vec<Cell> {
     std::iter::once(meta::name(object).into()).chain(paths.iter().map(cell)).collect()
 }
 
-/// A value as a column of that type shows it; nothing where it is of another.
+/// Formats a value for a column of type `kind`. Returns `None` if the value has another type.
 fn typed(value: &Value, kind: &str) -> Option<Cell> {
     match (kind, value) {
         ("integer", Value::Number(number)) => {
-            // Whole numbers only, as Go cuts the rest off.
+            // Like Go, this truncates fractions.
             #[expect(clippy::cast_possible_truncation, reason = "saturates, and nobody shows such numbers")]
             let cut = || number.as_f64().map(|n| n.trunc() as i64);
             number.as_i64().or_else(cut).map(Cell::from)
         }
         ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => Some(value.clone().into()),
         ("string", Value::Null) => None,
-        ("string", _) => Some(text(value).into()),
+        ("string", _) => Some(as_text(value).into()),
         ("date", Value::String(time)) if !time.is_empty() && time.parse::<jiff::Timestamp>().is_err() => {
             Some("<invalid>".into())
         }
         ("date", Value::String(time)) => Some(since(time)),
         _ => None,
-    }
-}
-
-/// A value as text: strings as they are, everything else as JSON.
-pub(crate) fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Null => String::new(),
-        other => other.to_string(),
     }
 }
 
@@ -99,7 +90,7 @@ mod tests {
         let check = |kind: &str, path: &str, expected: Value| {
             let printer = printer_of(&[column("C", kind, path)]);
             assert_eq!(
-                crate::printers::Line::new(&printer.cells.of(&object)).at(now),
+                crate::table::Line::new(&printer.cells.of(&object)).at(now),
                 [json!("a"), expected],
                 "{kind} {path}"
             );

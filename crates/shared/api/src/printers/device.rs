@@ -1,4 +1,4 @@
-//! Devices: claims for them, and what drivers offer.
+//! The kinds of dynamic resource allocation, such as ResourceClaims and ResourceSlices.
 
 use serde_json::Value;
 

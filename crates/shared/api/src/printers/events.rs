@@ -24,7 +24,7 @@ pub fn event() -> Printer {
 
 /// The same for an event of `events.k8s.io`.
 pub fn events_event() -> Printer {
-    let cells = Cells::Builtin(|served| cells(&conversion::events::to_kept(served.clone())));
+    let cells = Cells::Builtin(|served| cells(&conversion::events::to_storage(served.clone())));
     Printer { cells, ..event() }
 }
 

@@ -99,7 +99,7 @@ fn subsets(endpoints: &Value) -> String {
     if subsets.is_empty() {
         return NONE.to_owned();
     }
-    // Addresses times ports can be a billion: they are counted, not made.
+    // There can be a billion pairs of address and port, so those that are not shown are only counted.
     let (mut shown, mut count) = (Vec::new(), 0);
     for subset in subsets {
         let (addresses, ports) = (list(subset, "/addresses"), list(subset, "/ports"));

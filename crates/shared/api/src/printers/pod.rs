@@ -50,7 +50,7 @@ fn cells(pod: &Value) -> Vec<Cell> {
     ]
 }
 
-/// What the containers of a pod come to.
+/// The combined status of a pod's containers.
 struct Summary {
     ready: usize,
     total: usize,
@@ -110,8 +110,8 @@ impl Summary {
         false
     }
 
-    /// Restarts of init containers that ran to their end no longer count; the reason is that of the first container
-    /// that has one.
+    /// Adds the regular containers. Restarts of completed init containers no longer count. The reason comes from the
+    /// first container that has one.
     fn add_containers(&mut self, pod: &Value, sidecars: &HashSet<&str>) {
         (self.restarts, self.last_restart) = (0, None);
         let init = list(pod, "/status/initContainerStatuses").iter();
@@ -141,7 +141,7 @@ impl Summary {
     }
 }
 
-/// A container that has done its work does not hide one that runs or has failed.
+/// Returns the status of a pod with a completed container, which must not hide a running or failed one.
 fn beside_completed(pod: &Value, running: bool) -> String {
     let mut ends = list(pod, "/status/containerStatuses").iter().filter_map(|of| of.pointer("/state/terminated"));
     match (running, ends.find(|end| number(end, "/exitCode") != 0)) {

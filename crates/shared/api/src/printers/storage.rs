@@ -1,4 +1,4 @@
-//! Volumes, claims and classes.
+//! PersistentVolumes, PVCs, StorageClasses and the CSI kinds.
 
 use serde_json::Value;
 
@@ -143,7 +143,7 @@ pub fn csi_driver() -> Printer {
         let modes = modes.collect::<Vec<_>>().join(",");
         vec![
             meta::name(driver).into(),
-            // Unless it says no, a driver attaches.
+            // `attachRequired` defaults to true.
             (driver.pointer("/spec/attachRequired") != Some(&Value::Bool(false))).into(),
             boolean(driver, "/spec/podInfoOnMount").into(),
             boolean(driver, "/spec/storageCapacity").into(),

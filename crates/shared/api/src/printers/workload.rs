@@ -1,4 +1,4 @@
-//! What makes pods: Deployment, ReplicaSet, ReplicationController, DaemonSet, StatefulSet and their bookkeeping.
+//! Workloads: Deployment, ReplicaSet, ReplicationController, DaemonSet, StatefulSet and related kinds.
 
 use serde_json::Value;
 

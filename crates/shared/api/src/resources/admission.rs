@@ -1,4 +1,4 @@
-//! `admissionregistration.k8s.io/v1`: who is asked before an object is written.
+//! `admissionregistration.k8s.io/v1`: admission webhooks and policies.
 
 use super::cluster;
 use crate::printers::admission;

@@ -43,7 +43,7 @@ pub(super) fn rows() -> Vec<Resource> {
             .short(&["hpa"])
             .in_all()
             .subs(&[Sub::Status])
-            .kept_as(conversion::autoscaling::AUTOSCALERS)
+            .stored_as(conversion::autoscaling::AUTOSCALERS)
             .printed(autoscaling::first_version()),
     ]
 }

@@ -1,4 +1,4 @@
-//! Who may do what: RBAC kinds, the reviews that ask, and requests for certificates.
+//! RBAC kinds, authentication and authorization reviews, and CertificateSigningRequests.
 
 use super::{cluster, namespaced, review, text};
 use crate::names::NameRule;

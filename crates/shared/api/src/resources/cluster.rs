@@ -18,7 +18,7 @@ pub(super) fn rows() -> Vec<Resource> {
     vec![
         Resource {
             selectable: core::events_fields(),
-            ..namespaced(EVENTS, "Event", "events").short(&["ev"]).kept_as(conversion::events::EVENTS)
+            ..namespaced(EVENTS, "Event", "events").short(&["ev"]).stored_as(conversion::events::EVENTS)
         }
         .printed(events::events_event()),
         namespaced(COORDINATION, "Lease", "leases").printed(node::lease()),

@@ -64,7 +64,7 @@ fn component_status() -> Resource {
     }
 }
 
-/// Each namespace is emptied before it goes, so they are not deleted all at once.
+/// Namespaces have no `deletecollection`, because each must be emptied before it is deleted.
 fn namespace() -> Resource {
     let row = cluster(V1, "Namespace", "namespaces")
         .short(&["ns"])
@@ -89,7 +89,8 @@ const EVENT_FIELDS: &[(&str, FieldReader)] = &[
     ("type", |o| text(o, "/type")),
 ];
 
-/// The same in the same order, as `events.k8s.io` names them: what is selected by is read from what is kept.
+/// Returns the same fields in the same order, with their `events.k8s.io` names. The values are read from the stored
+/// core Event.
 pub(super) fn events_fields() -> Vec<(Text, FieldGetter)> {
     let renamed = |name: &'static str| match name.split_once('.') {
         Some(("involvedObject", field)) => Text::from(format!("regarding.{field}")),

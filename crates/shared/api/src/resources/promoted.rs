@@ -52,7 +52,7 @@ pub(super) fn beta_rows(features: Features) -> Vec<Resource> {
             let warning = format!("{} {} is deprecated in v1.37+, unavailable in v1.40+", row.api_version(), row.kind);
             row.deprecated = Some(format!("{warning}; use {group}/v1 {}", row.kind).into());
         }
-        row.kept_as(crate::conversion::promoted(group, plural))
+        row.stored_as(crate::conversion::promoted(group, plural))
     };
     table().into_iter().filter(|(gate, ..)| features.is_on(*gate)).map(beta).collect()
 }

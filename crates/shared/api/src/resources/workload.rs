@@ -1,4 +1,4 @@
-//! Pods and what makes them in the legacy group.
+//! Pods and the workload kinds of the core group.
 
 use serde_json::Value;
 

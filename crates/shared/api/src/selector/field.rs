@@ -15,13 +15,13 @@ pub enum FieldError {
     /// The kind cannot be selected by this field.
     #[error("field label not supported: {0}")]
     Unsupported(String),
-    /// The same, of a kind that has no selectable fields of its own.
+    /// The field is unsupported, and the kind has no selectable fields of its own.
     #[error("{0:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")]
     Unknown(String),
-    /// The same in the words that jobs have.
+    /// The field is unsupported, with upstream's message for Jobs.
     #[error("field label {0:?} not supported for Job")]
     OfJob(String),
-    /// The same in the words that slices of devices have.
+    /// The field is unsupported, with upstream's message for ResourceSlices.
     #[error("field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {0}")]
     OfSlice(String),
 }
@@ -33,7 +33,7 @@ pub struct Term {
     pub negated: bool,
 }
 
-/// All of some conditions on fields; empty matches everything.
+/// A field selector. It matches if all terms do, so an empty one matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSelector {
     terms: Vec<Term>,
@@ -117,13 +117,13 @@ fn selects_by(resource: &Resource, field: &str) -> bool {
         ("metadata.name", _) => true,
         ("metadata.namespace", custom) => resource.namespaced() || (custom.is_none() && resource.selectable.is_empty()),
         (_, Some(custom)) => custom.selectable.iter().any(|name| name == field),
-        // The row has it only to keep in step with that of the core group.
+        // The row has this field only so that its positions match those of the core Event.
         ("source", None) if resource.group == "events.k8s.io" => false,
         (_, None) => resource.selectable.iter().any(|(name, _)| name == field),
     }
 }
 
-/// At commas that are not escaped.
+/// Splits at unescaped commas.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut start, mut escaped) = (Vec::new(), 0, false);
     for (at, c) in text.char_indices() {
@@ -141,7 +141,7 @@ fn split(text: &str) -> Vec<&str> {
     parts
 }
 
-/// At the first operator: field, whether negated, value.
+/// Splits a term at its first operator. Returns the field, whether the term is negated, and the value.
 fn cut(term: &str) -> Option<(&str, bool, &str)> {
     let (at, _) = term.char_indices().find(|&(i, c)| c == '=' || term[i..].starts_with("!="))?;
     let rest = &term[at..];

@@ -128,7 +128,7 @@ impl Parser {
             Token::Word(key) => key,
             other => return Err(expected(&other, "identifier")),
         };
-        // A bad key is told before whatever follows it.
+        // An invalid key is reported before any later syntax error.
         let bare = Requirement::new(&key, if negated { Operator::DoesNotExist } else { Operator::Exists }, Vec::new())?;
         if negated || matches!(self.peek(), Token::End | Token::Comma) {
             return Ok(bare);
@@ -181,7 +181,7 @@ impl Parser {
         }
     }
 
-    /// Nothing after the sign is the empty value.
+    /// Parses the value after an operator, which may be empty.
     fn exact(&mut self) -> Result<String, String> {
         match self.peek().clone() {
             Token::End | Token::Comma => Ok(String::new()),

@@ -1,5 +1,5 @@
-//! Lists and watches for an informer. Unlike kube's watcher it knows how far it has come while nothing changes, and can be asked to
-//! come up to a revision (docs/design/controllers.md).
+//! Lists and watches for an informer. Unlike kube's watcher, it tracks its resourceVersion while nothing changes, and
+//! can catch up to a given one on request (docs/design/controllers.md).
 //!
 //! The loop is not generic, so it is compiled once. Only [`Cache`] knows the type of the objects.
 
@@ -23,24 +23,24 @@ use tokio::time::{Instant, sleep, timeout};
 use super::LATEST;
 use crate::backoff;
 
-/// A revision, and who waits for it.
-pub type Ask = (u64, oneshot::Sender<()>);
+/// A resourceVersion to reach, and a sender that is dropped when it is reached.
+pub type CatchUp = (u64, oneshot::Sender<()>);
 
-/// For how long a watch is asked for, and after what silence it is given up.
-struct Span {
+/// The `timeoutSeconds` of a watch, and how long it may be idle before it is abandoned.
+struct WatchTimeouts {
     seconds: u32,
-    silence: Duration,
+    idle: Duration,
 }
 
 /// The range of `timeoutSeconds`, as in client-go. Watches that began together after a restart then end apart.
 const LONG_SECONDS: std::ops::Range<u32> = 300..600;
-const LONG_SILENCE: Duration = Duration::from_secs(295);
+const LONG_IDLE: Duration = Duration::from_secs(295);
 /// A server that has just restarted can take this long to begin a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many consecutive errors, a watch that cannot reach its resourceVersion is replaced by a list.
 const MAX_RESUME_ERRORS: u32 = 5;
-/// Our API server sends such a watch a bookmark as soon as it has caught up.
-const BRIEF: Span = Span { seconds: 2, silence: Duration::from_secs(1) };
+/// The timeouts for catching up. Our API server sends such a short watch a bookmark as soon as it has caught up.
+const BRIEF: WatchTimeouts = WatchTimeouts { seconds: 2, idle: Duration::from_secs(1) };
 
 #[derive(serde::Deserialize)]
 struct ListHead {
@@ -68,17 +68,17 @@ pub(super) struct Reflector {
     pub config: Config,
     pub cache: Box<dyn Cache>,
     pub is_listing: Arc<AtomicBool>,
-    /// Up to which the copy has all changes; `None` if it takes a list to go on.
+    /// The resourceVersion up to which the cache is complete, or `None` if a relist is needed.
     pub version: Option<String>,
-    /// In a row.
+    /// The number of consecutive errors.
     pub errors: u32,
 }
 
 impl Reflector {
     /// Lists and watches in a new task until the token is cancelled.
-    pub fn spawn(mut self, synced: watch::Sender<bool>, asks: mpsc::Receiver<Ask>, token: CancellationToken) {
+    pub fn spawn(mut self, synced: watch::Sender<bool>, catch_ups: mpsc::Receiver<CatchUp>, token: CancellationToken) {
         tokio::spawn(async move {
-            let following = AssertUnwindSafe(self.run(&synced, asks)).catch_unwind();
+            let following = AssertUnwindSafe(self.run(&synced, catch_ups)).catch_unwind();
             if let Some(Err(_)) = token.run_until_cancelled(following).await {
                 tracing::error!("informer panicked; exiting because its cache would no longer be updated");
                 std::process::exit(1);
@@ -88,7 +88,7 @@ impl Reflector {
         });
     }
 
-    async fn run(&mut self, synced: &watch::Sender<bool>, mut asks: mpsc::Receiver<Ask>) {
+    async fn run(&mut self, synced: &watch::Sender<bool>, mut catch_ups: mpsc::Receiver<CatchUp>) {
         let mut asker = None;
         loop {
             while self.version.is_none() {
@@ -100,7 +100,7 @@ impl Reflector {
             drop(asker.take());
             tokio::select! {
                 biased;
-                Some((revision, waits)) = asks.recv() => {
+                Some((revision, waits)) = catch_ups.recv() => {
                     asker = Some(waits);
                     self.catch_up(revision).await;
                 }
@@ -111,10 +111,10 @@ impl Reflector {
 
     async fn follow(&mut self) {
         let (seconds, began) = (rand::random_range(LONG_SECONDS), Instant::now());
-        match self.watch(Span { seconds, silence: LONG_SILENCE }, None).await {
+        match self.watch(WatchTimeouts { seconds, idle: LONG_IDLE }, None).await {
             Err(error) => self.back_off(error).await,
             // A server that shuts down ends all watches at once.
-            Ok(()) if began.elapsed() < LONG_SILENCE => sleep(backoff::wait(1)).await,
+            Ok(()) if began.elapsed() < LONG_IDLE => sleep(backoff::wait(1)).await,
             Ok(()) => {}
         }
     }
@@ -200,8 +200,8 @@ impl Reflector {
         }
     }
 
-    /// One request. It can be dropped between any two events.
-    async fn watch(&mut self, span: Span, until: Option<u64>) -> kube::Result<()> {
+    /// Runs one watch request. The future can be dropped safely between any two events.
+    async fn watch(&mut self, timeouts: WatchTimeouts, until: Option<u64>) -> kube::Result<()> {
         let Config { label_selector, field_selector, .. } = self.config.clone();
         let params = WatchParams { label_selector, field_selector, ..WatchParams::default() }.timeout(1);
         let is_done = |this: &Self| until.is_some_and(|revision| this.has_reached(revision));
@@ -211,18 +211,18 @@ impl Reflector {
         request.extensions_mut().insert("watch");
         // kube refuses to build a request with a timeout of five minutes or more.
         let uri =
-            request.uri().to_string().replacen("timeoutSeconds=1", &format!("timeoutSeconds={}", span.seconds), 1);
+            request.uri().to_string().replacen("timeoutSeconds=1", &format!("timeoutSeconds={}", timeouts.seconds), 1);
         *request.uri_mut() = uri.parse().expect("only a number has changed");
-        let response = timeout(span.silence.max(RESPONSE_TIMEOUT), backoff::send(&self.client, request));
+        let response = timeout(timeouts.idle.max(RESPONSE_TIMEOUT), backoff::send(&self.client, request));
         let Ok(body) = response.await else { return Ok(()) };
         let mut lines = body?.map_err(std::io::Error::other).into_data_stream().into_async_read().lines().boxed();
         while !is_done(self)
-            && let Ok(Some(line)) = timeout(span.silence, lines.next()).await
+            && let Ok(Some(line)) = timeout(timeouts.idle, lines.next()).await
         {
             match self.take(&line.map_err(ReadEvents)?) {
                 // An empty line, or the last line of a response that was cut off.
                 Err(SerdeError(error)) if error.is_eof() => {}
-                // Asked for again, it would hold up all that comes after it.
+                // The undecodable event is skipped. Requesting it again would block all later events.
                 Err(error @ SerdeError(_)) => self.back_off(error).await,
                 taken => taken?,
             }

@@ -43,7 +43,7 @@ pub struct File {
 
 impl File {
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(path).map_err(|e| Error::Read(path.to_owned(), e))?;
+        let text = daemon::text::read(path).map_err(|e| Error::Read(path.to_owned(), e))?;
         // The message omits the lines around the error, which may contain a token.
         daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), daemon::config::yaml_fault(&e)))
     }

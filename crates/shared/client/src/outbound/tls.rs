@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use daemon::servers::Servers;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use daemon::skip_verify::SkipVerify;
+use rustls::ClientConfig;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::CertificateDer;
 
 /// The system CA bundles of common distributions.
 pub const SYSTEM_ROOTS: &[&str] = &[
@@ -36,7 +37,7 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
 pub(super) fn config(ca: Vec<CertificateDer<'static>>, insecure: bool) -> anyhow::Result<ClientConfig> {
     let verifier: Arc<dyn ServerCertVerifier> = if insecure {
         ensure!(ca.is_empty(), "specifying a root certificates file with the insecure flag is not allowed");
-        Arc::new(SkipVerify(Servers::new(ca)?))
+        Arc::new(SkipVerify)
     } else {
         Arc::new(Servers::new(if ca.is_empty() { system_roots() } else { ca }).context("invalid CA certificates")?)
     };
@@ -45,43 +46,4 @@ pub(super) fn config(ca: Vec<CertificateDer<'static>>, insecure: bool) -> anyhow
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth())
-}
-
-/// Accepts any certificate whose key the server holds.
-#[derive(Debug)]
-struct SkipVerify(Servers);
-
-impl ServerCertVerifier for SkipVerify {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
 }

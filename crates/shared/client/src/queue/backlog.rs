@@ -1,4 +1,5 @@
-//! Keys that came before anybody worked. To a standby that is every object there is, and the leader has seen to all but the last few.
+//! The keys that were added before the workers started. On a standby these are all objects, and the previous leader has
+//! already processed all but the most recent ones.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -9,17 +10,18 @@ use tokio::time::Instant;
 
 use super::lanes::Lanes;
 
-/// So many are handed out at once. The others give them a head start: only to put those in order holds up a thread.
+/// This many of the most recent keys are served immediately. The rest wait for `HEAD_START`, because sorting them
+/// blocks a thread.
 pub const LATEST: usize = 64;
 pub const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(super) struct Backlog<T> {
-    /// With the number of its last arrival; 0 if it can wait.
+    /// Each key with the sequence number of its last addition, or 0 if it is not urgent.
     keys: HashMap<T, u64>,
     arrivals: u64,
-    /// Once it is closed; also keys that have been removed since.
+    /// The serving order, filled when the backlog is closed. It can contain keys that have been removed since.
     order: Lanes<T>,
-    /// When the rest is put there.
+    /// When the remaining keys are added to `order`.
     resumes: Option<Instant>,
 }
 
@@ -37,7 +39,7 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         self.keys.insert(key, self.arrivals);
     }
 
-    /// One that would have waited anyway.
+    /// Adds a key that was scheduled for later, and so has the lowest priority.
     pub fn add_delayed(&mut self, key: T) {
         self.keys.entry(key).or_insert(0);
     }
@@ -48,13 +50,13 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         }
     }
 
-    /// No more are added. The latest are handed out first.
+    /// Starts serving the backlog, most recent keys first. No keys are added afterwards.
     pub fn close(&mut self) {
         self.line_up(1, LATEST);
         self.resumes = (self.order.len() < self.len()).then(|| Instant::now() + HEAD_START);
     }
 
-    /// The latest of those that have come since an arrival.
+    /// Adds up to `most` keys with a sequence number of at least `since` to the order, most recent first.
     fn line_up(&mut self, since: u64, most: usize) {
         let keys = self.keys.iter().filter(|(_, arrival)| **arrival >= since);
         let mut keys = Vec::from_iter(keys.map(|(key, arrival)| (Reverse(*arrival), key)));
@@ -66,7 +68,7 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         keys.into_iter().for_each(|(_, key)| self.order.push(key.clone()));
     }
 
-    /// When it goes on, if it has more than the [`LATEST`].
+    /// Returns when the keys beyond the [`LATEST`] ones become available.
     pub fn resumes(&self) -> Option<Instant> {
         self.resumes
     }

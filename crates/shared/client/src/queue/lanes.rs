@@ -1,4 +1,4 @@
-//! The keys that are ready: in the order they came within a lane, and one of each lane in turn.
+//! The keys that are ready for processing: first in, first out within a lane, and round-robin between lanes.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 pub(super) struct Lanes<T> {
     pub lane_of: fn(&T) -> &str,
-    /// None is empty. With each key since when it waits.
+    /// The keys of each lane, with the time at which each was queued. Empty lanes are removed.
     by_name: HashMap<Arc<str>, VecDeque<(T, Instant)>>,
     turns: VecDeque<Arc<str>>,
     len: usize,
@@ -32,7 +32,7 @@ impl<T> Lanes<T> {
         self.by_name.insert(name, [(key, Instant::now())].into());
     }
 
-    /// A lane that is not open keeps its place.
+    /// Returns the next key from a lane that `is_open`. Skipped lanes keep their position.
     pub fn pop(&mut self, is_open: &dyn Fn(&str) -> bool) -> Option<(T, Instant)> {
         let turn = self.turns.iter().position(|name| is_open(name))?;
         let name = self.turns.remove(turn)?;

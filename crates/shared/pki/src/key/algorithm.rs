@@ -4,7 +4,7 @@ use rand::rngs::SysRng;
 use rcgen::KeyPair;
 use rsa::pkcs8::EncodePrivateKey as _;
 
-use crate::Error;
+use crate::error::Error;
 
 /// A value of kubeadm's `encryptionAlgorithm`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,37 +1,39 @@
-//! What a request asks for, read so that whoever approves it cannot have seen anything else.
+//! Parses CSRs strictly, so that the signed certificate contains exactly what the approver saw.
 //!
-//! x509-parser stops without a word at a part of a name that it cannot read, and knows a string by the number of its tag alone. Go, and
-//! with it kubectl, passes over what has a tag of another class or form. So nothing is taken here that is not as RFC 5280 has it.
+//! x509-parser silently stops at a part of a name that it cannot parse, and identifies strings only by tag number. Go,
+//! and so kubectl, skips values whose tag has another class or form. This module therefore rejects anything that does
+//! not conform to RFC 5280.
 
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag, parse_der};
 
-/// Object identifiers in DER. That of an attribute of X.520 is this and a byte.
+/// Object identifiers in DER. The OID of an X.520 attribute is this prefix plus one byte.
 const X520: &[u8] = b"\x06\x03\x55\x04";
 const COMMON_NAME: u8 = 3;
 const ORGANIZATION: u8 = 10;
-/// Serial number, country, locality, province, street, unit and postal code: what kubectl shows beside those two.
+/// The other attributes that kubectl shows: serial number, country, locality, province, street, unit and postal code.
 const SHOWN: [u8; 7] = [5, 6, 7, 8, 9, 11, 17];
 const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
 const EXTENSION_REQUEST: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x09\x0e";
 
-/// Of the nine kinds of GeneralName, each in its one form.
+/// The only valid tag for each of the nine kinds of GeneralName.
 const NAMES: [u8; 9] = [0xa0, 0x81, 0x82, 0xa3, 0xa4, 0xa5, 0x86, 0x87, 0x88];
 
 fn ensure(holds: bool) -> ASN1Result<()> {
     if holds { Ok(()) } else { Err(ASN1Error::new(ASN1ErrorKind::Invalid)) }
 }
 
-/// What is signed of a subject.
+/// The part of a subject that is copied to the certificate.
 #[derive(Debug, Default)]
 pub struct Name {
-    /// The last, as Go and all our daemons take it.
+    /// The last common name, which is the one that Go and our daemons use.
     pub common_name: String,
     pub organizations: Vec<String>,
-    /// With each attribute in a set of its own.
+    /// The subject in DER, with each attribute in its own set.
     pub der: Vec<u8>,
 }
 
-/// Fails unless it is nothing but sets of attributes, none empty. Those that an approver is not shown are left out.
+/// Parses a subject, which must consist of non-empty attribute sets. Attributes that an approver does not see are
+/// dropped.
 pub fn name(der: &[u8]) -> ASN1Result<Name> {
     let attribute = |reader: BERReader| reader.read_sequence(|pair| Ok((oid(pair.next())?, pair.next().read_der()?)));
     let sets = parse_der(der, |reader| reader.collect_sequence_of(|set| set.collect_set_of(attribute)))?;
@@ -57,11 +59,12 @@ pub fn name(der: &[u8]) -> ASN1Result<Name> {
     Ok(name)
 }
 
-/// Of a UTF8String, PrintableString or IA5String, which must be what it says; none of anything else.
+/// Returns the text of a UTF8String, PrintableString or IA5String, or `None` for other types. Invalid characters are an
+/// error.
 fn text(der: &[u8]) -> ASN1Result<Option<String>> {
     let fits: fn(char) -> bool = match der[0] {
         0x0c => |_| true,
-        // Go takes the last two as well.
+        // Go also accepts `*` and `&`.
         0x13 => |c| c.is_ascii_alphanumeric() || " '()+,-./:=?*&".contains(c),
         0x16 => |c| c.is_ascii(),
         _ => return Ok(None),
@@ -74,7 +77,7 @@ fn contents(der: &[u8]) -> ASN1Result<Vec<u8>> {
     parse_der(der, |reader| reader.read_tagged_der()).map(|tagged| tagged.value().to_vec())
 }
 
-/// In DER, each of its numbers in as few bytes as it takes: so one identifier has one spelling.
+/// Reads an OID, and requires its minimal encoding, so that each OID has only one spelling.
 fn oid(reader: BERReader) -> ASN1Result<Vec<u8>> {
     let der = reader.read_der()?;
     let numbers = contents(&der)?;
@@ -82,7 +85,7 @@ fn oid(reader: BERReader) -> ASN1Result<Vec<u8>> {
     ensure(der[0] == 0x06 && !is_padded && numbers.last().is_some_and(|byte| *byte < 0x80)).map(|()| der)
 }
 
-/// Each in DER, from the `attributes` of a CertificationRequestInfo (RFC 2986).
+/// Returns each alternative name in DER, from the `attributes` of a CertificationRequestInfo (RFC 2986).
 pub fn alternative_names(attributes: &[u8]) -> ASN1Result<Vec<Vec<u8>>> {
     let attribute = |reader: BERReader| {
         reader.read_sequence(|pair| Ok((oid(pair.next())?, pair.next().collect_set_of(|value| value.read_der())?)))
@@ -106,7 +109,7 @@ pub fn alternative_names(attributes: &[u8]) -> ASN1Result<Vec<Vec<u8>>> {
     Ok(names)
 }
 
-/// The one of that kind, if there is one; two are an error.
+/// Returns the value with this OID, if there is one. A repeated OID is an error.
 fn sole<T>(mut all: Vec<(Vec<u8>, T)>, kind: &[u8]) -> ASN1Result<Option<T>> {
     all.retain(|(known, _)| known == kind);
     ensure(all.len() < 2)?;

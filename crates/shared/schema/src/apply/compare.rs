@@ -1,4 +1,4 @@
-//! What differs between two objects, as sets of paths.
+//! Computes the paths that were added, modified and removed between two objects.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ impl Comparison {
         Self { added, modified, removed }
     }
 
-    /// Leaves out what nobody may own.
+    /// Removes the paths that no manager may own.
     pub fn without(mut self, ignored: &FieldSet) -> Self {
         for set in [&mut self.added, &mut self.modified, &mut self.removed] {
             set.remove_below(ignored);
@@ -35,10 +35,10 @@ impl Comparison {
     }
 }
 
-/// What was added, modified and removed, at a place and below it.
+/// The added, modified and removed paths at and below one field.
 type Found = [Branch; 3];
 
-/// `there`: whether each of them is, though it may have no value.
+/// Compares two values. `there` says whether each side counts as present, which it can even without a value.
 fn visit(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_>) -> Found {
     let zero = |value: Option<&Value>| is_empty(value) || value.is_some_and(|v| *v == "" || *v == 0 || *v == false);
     let is_implied = old.is_none() && zero(new) || new.is_none() && zero(old);
@@ -46,9 +46,10 @@ fn visit(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_
         return Found::default();
     }
     let form = of.form([old, new]);
-    // Both empty, but not the same: the difference between none and empty is one, too.
+    // An absent value also differs from an empty one.
     if matches!(form, Form::Leaf) || is_empty(old) && is_empty(new) {
-        // Where anything goes, a map may take the place of something else, or make way: its members come and go with it.
+        // In an untyped field, a map can replace another type or be replaced by one. Its members are then added or
+        // removed too.
         let alone = [old, new].into_iter().filter(|value| value.is_some_and(Value::is_object));
         let map = alone.map(|value| of.form([value, None])).find(|form| matches!(form, Form::Map(_)));
         return whole(old, new, map.map(|form| members(old, new, there, &form)).unwrap_or_default());
@@ -57,7 +58,7 @@ fn visit(old: Option<&Value>, new: Option<&Value>, there: [bool; 2], of: Type<'_
         Form::Keyed(..) | Form::Set => items(old, new, &form),
         _ => members(old, new, there, &form),
     };
-    // What came or went whole is one more path.
+    // A value that was added or removed entirely also contributes its own path.
     if there == [true; 2] { below } else { whole(old, new, below) }
 }
 
@@ -70,7 +71,7 @@ fn is_empty(value: Option<&Value>) -> bool {
     }
 }
 
-/// With the place itself.
+/// Marks the field itself as added, removed or modified.
 fn whole(old: Option<&Value>, new: Option<&Value>, mut found: Found) -> Found {
     let [added, modified, removed] = &mut found;
     match (old, new) {
@@ -109,7 +110,7 @@ fn items(old: Option<&Value>, new: Option<&Value>, form: &Form<'_>) -> Found {
         let below = match all {
             [one, other] if one == other => continue,
             [[] | [_], [] | [_]] => visit(before, after, [before.is_some(), after.is_some()], form.items()),
-            // Items that are there twice are compared as one.
+            // Items with a duplicate key are compared as one value.
             _ => whole(before, after, Found::default()),
         };
         attach(&mut found, || element.clone(), below);

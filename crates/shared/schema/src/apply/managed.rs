@@ -1,4 +1,4 @@
-//! `metadata.managedFields`: who has which fields, since when, through what.
+//! `metadata.managedFields`: the fields that each manager owns, with the operation, subresource and time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::set::FieldSet;
 
-/// Updates beyond this many managers are kept under one name, the oldest first.
+/// The limit of `Update` entries. Beyond it, the oldest are merged under one manager name.
 const MAX_UPDATERS: usize = 10;
 const ANCIENT: &str = "ancient-changes";
 
@@ -26,7 +26,7 @@ impl Operation {
     }
 }
 
-/// What one manager has by one way of writing.
+/// The fields that one manager owns through one operation and subresource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub manager: String,
@@ -39,8 +39,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whether both are of the same manager, which is one for each operation and subresource. An applier stays the same
-    /// in every version.
+    /// Returns whether two entries have the same manager, operation and subresource. The API version counts only for
+    /// updates.
     pub fn is_same_manager(&self, other: &Self) -> bool {
         self.identity() == other.identity()
     }
@@ -99,7 +99,7 @@ impl Entry {
     }
 }
 
-/// As conflicts name a manager: `"kubectl" using apps/v1`
+/// Formats the manager as conflict errors do: `"kubectl" using apps/v1`.
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.manager)?;
@@ -122,7 +122,7 @@ pub struct ManagedError(String);
 pub struct Managed(pub Vec<Entry>);
 
 impl Managed {
-    /// Of an object; one that has none has an empty list.
+    /// Reads the entries of an object. The list is empty if it has no `managedFields`.
     pub fn of(object: &Value) -> Result<Self, ManagedError> {
         match object["metadata"].get("managedFields") {
             Some(Value::Array(entries)) => entries
@@ -135,7 +135,7 @@ impl Managed {
         }
     }
 
-    /// Of a manager that a client has listed twice, the last entry counts.
+    /// Removes duplicate managers that a client sent, and keeps the last entry of each.
     pub fn distinct(mut self) -> Self {
         self.0.reverse();
         self.0.sort_by(|a, b| a.identity().cmp(&b.identity()));
@@ -162,7 +162,7 @@ impl Managed {
         self.0.retain(|entry| !entry.fields.is_empty());
     }
 
-    /// Puts the oldest updates together, until there are few enough.
+    /// Merges the oldest `Update` entries until at most [`MAX_UPDATERS`] remain.
     pub(super) fn cap(&mut self) {
         let updaters = self.0.iter().filter(|entry| entry.operation == Operation::Update).count();
         let mut excess = updaters.saturating_sub(MAX_UPDATERS);

@@ -1,4 +1,4 @@
-//! An object with a configuration laid over it.
+//! Merges an applied configuration into an object.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<
         {
             Some(Value::Object(maps(old, new, &form, None)))
         }
-        // A null says nothing of what a list or a map is made of.
+        // A null does not remove the members of a granular list or map.
         (Form::Keyed(..) | Form::Set, Value::Array(items), Value::Null) if !items.is_empty() => Some(old.clone()),
         (Form::Fields(_) | Form::Map(_), Value::Object(members), Value::Null) if !members.is_empty() => {
             Some(old.clone())
@@ -65,8 +65,8 @@ fn maps(
     members.collect()
 }
 
-/// The configuration's items come in its order; those that only the object has keep their places between those that
-/// both have.
+/// Merges two lists. The configuration's items keep its order. Items that only the live object has keep their position
+/// relative to the shared items.
 fn lists(old: &[Value], new: &[Value], form: &Form<'_>) -> Vec<Value> {
     let old: Vec<(Option<Element>, &Value)> = old.iter().map(|item| (form.item(item).ok(), item)).collect();
     let new: Vec<(Element, &Value)> = new.iter().filter_map(|item| Some((form.item(item).ok()?, item))).collect();
@@ -87,14 +87,14 @@ fn lists(old: &[Value], new: &[Value], form: &Form<'_>) -> Vec<Value> {
                 at += 1;
                 continue;
             };
-            // Its turn is past, or comes with another item of the configuration.
+            // This item has already been written, or the configuration orders it after another one.
             if done.contains(element) || next_shared.peek().is_some_and(|next| *next != element) {
                 at += 1;
                 continue;
             }
         }
         let Some((element, item)) = rest.next() else { break };
-        // Of items that are there twice there is none to merge with.
+        // If the live list has the key twice, the applied item replaces both instead of being merged.
         let twin = before.get(element).filter(|items| items.len() == 1).map(|items| items[0]);
         out.extend(merged(twin, Some(item), form.items()));
         done.insert(element);

@@ -1,8 +1,8 @@
-//! Who owns which field: field sets, server-side apply, and what plain updates do to ownership (KEP-555).
+//! Server-side apply and field ownership (KEP-555).
 //!
 //! An object's `metadata.managedFields` holds one set of paths per manager. An apply merges a configuration into the
-//! object, takes away what its manager applied before and no longer does, and is refused where it would change what
-//! others own. An update takes ownership of everything that it changes.
+//! object, and removes the fields that its manager applied before but now omits. It is rejected if it would change a
+//! field that another manager owns. An update takes ownership of every field that it changes.
 
 mod compare;
 mod managed;
@@ -17,9 +17,9 @@ mod typed;
 pub use managed::{Entry, Managed, ManagedError, Operation};
 pub use overlay::overlay;
 pub use path::{Element, show};
-pub use reconcile::{ApplyError, Conflict, Elsewhere, Request, apply, apply_unowned, unchanged, update};
+pub use reconcile::{ApplyError, Conflict, Convert, Request, apply, unchanged, update};
 pub use set::FieldSet;
-pub use typed::Misfit;
+pub use typed::TypeError;
 
 #[cfg(test)]
 mod tests;

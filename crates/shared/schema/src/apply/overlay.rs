@@ -1,4 +1,4 @@
-//! A configuration laid over an object without asking who owns what: how admission policies change objects.
+//! Merges a configuration into an object without tracking ownership, as mutating admission policies do.
 
 use serde_json::Value;
 
@@ -7,11 +7,11 @@ use super::path::{Element, show};
 use super::typed::{Form, Type, Walk};
 use crate::node::Node;
 
-/// The error says what the configuration cannot do. Lists and maps that are one thing would lose what it does not repeat, so
-/// it may not touch them.
+/// Fails if the configuration does not match the schema, or sets an atomic list or map, whose other content would be
+/// lost.
 pub fn overlay(live: &Value, config: &Value, node: &Node) -> Result<Value, String> {
-    if let Some(misfit) = Walk::over(config, node).misfits.first() {
-        return Err(misfit.to_string());
+    if let Some(type_error) = Walk::over(config, node).errors.first() {
+        return Err(type_error.to_string());
     }
     let mut whole = Vec::new();
     atomics(config, Type::of(node), &mut Vec::new(), &mut whole);
@@ -52,7 +52,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::Schemas;
+    use crate::builtin::Schemas;
 
     fn check(config: Value, expected: Result<Value, &str>) {
         let node = Schemas::builtin().kind("apps", "v1", "Deployment").expect("a known kind");

@@ -1,4 +1,4 @@
-//! Where in an object: one step of a path, as `FieldsV1` writes it and as messages show it.
+//! The elements of a field path, in their `FieldsV1` encoding and as error messages show them.
 
 use std::fmt::{self, Write as _};
 
@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 
 const FIELD: &str = "f:";
 
-/// One step, as the one text that stands for it: `f:name` is a field, `k:{"name":"a"}` an item of a list of type map, `v:"a"`
-/// one of a set, `i:0` one by its place.
+/// One path element in canonical encoding. `f:name` is a field, `k:{"name":"a"}` an item of a map-type list, `v:"a"` an
+/// item of a set, and `i:0` an item by index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Element(String);
 
@@ -40,7 +40,7 @@ impl Element {
         Self(format!("i:{at}"))
     }
 
-    /// `None`: malformed, or no step that this server knows.
+    /// Returns `None` if the element is malformed or of an unknown type.
     pub fn decode(encoded: &str) -> Option<Self> {
         let (sort, rest) = encoded.split_at_checked(FIELD.len())?;
         match sort {
@@ -61,7 +61,7 @@ impl Element {
         encoded.starts_with(FIELD) || Self::decode(encoded).is_some_and(|step| step.0 == encoded)
     }
 
-    /// From the text of another one.
+    /// Wraps text that is already canonical.
     pub(super) fn canonical(text: &str) -> Self {
         Self(text.to_owned())
     }
@@ -74,7 +74,7 @@ impl Element {
         self.0
     }
 
-    /// Unless it is an item of a list.
+    /// Returns the field name, or `None` for a list item.
     pub(super) fn field_name(&self) -> Option<&str> {
         self.0.strip_prefix(FIELD)
     }
@@ -91,7 +91,7 @@ fn is_plain_key(key: &str) -> bool {
     pair.is_some_and(|(name, rest)| is_plain(name) && rest.strip_prefix(":\"").is_some_and(is_plain))
 }
 
-/// Numbers that are equal read equal: `1.0` is `1`.
+/// Formats equal numbers identically: `1.0` becomes `1`.
 struct Scalar<'a>(&'a Value);
 
 impl fmt::Display for Scalar<'_> {
@@ -103,7 +103,7 @@ impl fmt::Display for Scalar<'_> {
     }
 }
 
-/// As upstream's messages have it: `.spec.containers[name="a"].image`
+/// Formats the element as upstream's messages do: `.spec.containers[name="a"].image`.
 impl fmt::Display for Element {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.split_at(FIELD.len()) {

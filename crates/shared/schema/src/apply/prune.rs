@@ -1,4 +1,4 @@
-//! An object without some of its paths.
+//! Removes a set of paths from an object.
 
 use serde_json::{Map, Value};
 
@@ -11,14 +11,14 @@ pub(super) fn remove(object: &Value, paths: &FieldSet, node: &Node) -> Value {
     without(object, paths.root(), Type::of(node)).unwrap_or(Value::Object(Map::new()))
 }
 
-/// `None`: nothing is left of it.
+/// Returns the value without the paths, or `None` if nothing remains.
 fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
     if paths.ends() {
         return Some(value.clone());
     }
     let form = of.form([Some(value), None]);
     match (&form, value) {
-        // Paths lead into it from a time when it was made of parts.
+        // The paths were recorded before this value became atomic.
         (Form::Leaf, Value::Array(_) | Value::Object(_)) => None,
         (Form::Keyed(..) | Form::Set, Value::Array(items)) => {
             let left = items.iter().filter_map(|item| {
@@ -30,7 +30,7 @@ fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
         (Form::Fields(_) | Form::Map(_), Value::Object(members)) => {
             let left = members.iter().filter_map(|(name, member)| {
                 let branch = paths.at(Element::field(name).text());
-                // Somebody may own the empty object; else it is among the paths itself.
+                // An emptied struct stays, because a manager may own it. Otherwise its own path is in the set.
                 let is_field = matches!(&form, Form::Fields(object) if object.field(name).is_some());
                 let emptied = (is_field && member.is_object()).then(|| Map::new().into());
                 Some((name.clone(), kept(member, branch, form.member_or_any(name), emptied)?))
@@ -41,7 +41,7 @@ fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
     }
 }
 
-/// An item of a list is not lost with its parts.
+/// Prunes one member or item. If only its content is removed, it becomes `emptied`.
 fn kept(value: &Value, branch: Option<Paths<'_>>, of: Type<'_>, emptied: Option<Value>) -> Option<Value> {
     match branch {
         None => Some(value.clone()),
@@ -59,7 +59,7 @@ fn filled(value: Value) -> Option<Value> {
     (!empty).then_some(value)
 }
 
-/// With the fields that lead to members as members, too; the entries of maps and lists are not fields.
+/// Adds every named parent field of a member to the set. Entries of maps and lists are not added.
 pub(super) fn with_named_fields(set: &FieldSet, node: &Node) -> FieldSet {
     named(set.root(), Type::of(node))
 }

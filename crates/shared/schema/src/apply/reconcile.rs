@@ -1,4 +1,5 @@
-//! The two ways of writing: an update owns what it changes, an apply owns what it says.
+//! Computes ownership after a write. An update owns the fields that it changes, and an apply owns those that it
+//! specifies.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,14 +16,14 @@ use super::managed::{Entry, Managed, Operation};
 use super::merge::MANAGED_FIELDS;
 use super::path::{Element, show};
 use super::set::FieldSet;
-use super::typed::{Misfit, Type, Walk};
+use super::typed::{Type, TypeError, Walk};
 use super::{merge, prune};
 use crate::node::Node;
 
-/// No more are told.
+/// The limit of conflicts in one error.
 const MAX_CONFLICTS: usize = 1000;
 
-/// What nobody owns: it names the object, or the server keeps it.
+/// The fields that no manager owns, because they identify the object or the server maintains them.
 static NEVER_OWNED: LazyLock<FieldSet> = LazyLock::new(|| {
     let metadata = [
         "name",
@@ -42,10 +43,10 @@ static NEVER_OWNED: LazyLock<FieldSet> = LazyLock::new(|| {
 
 static OWNERS: LazyLock<FieldSet> = LazyLock::new(|| FieldSet::from_iter(["metadata.managedFields"]));
 
-/// An object of any version of its kind in the one that is named, and the model of that version; `None` where nobody can tell.
-pub type Elsewhere<'a> = &'a (dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync);
+/// Converts an object to the given API version, and returns it with that version's schema. Returns `None` if it cannot.
+pub type Convert<'a> = &'a (dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync);
 
-/// Who writes, in what way.
+/// The manager, endpoint and schema of a write.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     pub manager: &'a str,
@@ -53,11 +54,11 @@ pub struct Request<'a> {
     pub api_version: &'a str,
     /// RFC 3339 in whole seconds.
     pub now: &'a str,
-    /// What the endpoint resets and so nobody can own through it.
+    /// The fields that this endpoint resets, which cannot be owned through it.
     pub reset: &'a FieldSet,
     pub node: &'a Node,
-    /// Who wrote in another version owns fields of that one.
-    pub elsewhere: Elsewhere<'a>,
+    /// Needed because a manager's paths refer to the API version in which it wrote.
+    pub convert: Convert<'a>,
 }
 
 /// What a write changes, in the paths of one version.
@@ -74,12 +75,12 @@ impl From<Comparison> for Changes {
 }
 
 impl Request<'_> {
-    /// For each entry, what the write changes in the version that it was made in; `here` is that in its own.
-    /// They are shared: a client may send thousands of entries.
+    /// Returns, for each entry, the changes in that entry's API version. `here` holds those in the request's version.
+    /// The results are shared, because a client may send thousands of entries.
     fn changes(&self, managed: &Managed, old: &Value, new: &Value, here: &Rc<Changes>) -> Vec<Rc<Changes>> {
         let in_version = |version: &str| {
-            let (old, node) = (self.elsewhere)(version, old)?;
-            let (new, _) = (self.elsewhere)(version, new)?;
+            let (old, node) = (self.convert)(version, old)?;
+            let (new, _) = (self.convert)(version, new)?;
             Some(Rc::new(Changes::from(Comparison::of(&old, &new, &node).without(self.reset))))
         };
         let mut known: BTreeMap<&str, Option<Rc<Changes>>> = BTreeMap::new();
@@ -90,10 +91,10 @@ impl Request<'_> {
         found.map(|changes| Rc::clone(changes.unwrap_or(here))).collect()
     }
 
-    /// An object in a version, and its model; both as they are where nobody can tell.
+    /// Returns an object and its schema in an API version. Both are unchanged if conversion is not possible.
     fn seen<'v>(&self, api_version: &str, object: &'v Value) -> (Cow<'v, Value>, Cow<'_, Node>) {
         let is_here = api_version == self.api_version && object["apiVersion"] == api_version;
-        match (!is_here).then(|| (self.elsewhere)(api_version, object)).flatten() {
+        match (!is_here).then(|| (self.convert)(api_version, object)).flatten() {
             Some((object, node)) => (Cow::Owned(object), Cow::Owned(node)),
             None => (Cow::Borrowed(object), Cow::Borrowed(self.node)),
         }
@@ -115,16 +116,16 @@ impl Request<'_> {
     }
 }
 
-/// Who owns what after `old` has become `new` by another write than an apply.
+/// Returns the ownership after a write other than an apply has changed `old` to `new`.
 pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'_>) -> Managed {
-    managed.follow_definition(request);
+    managed.reconcile_atomic(request);
     let here = Rc::new(Changes::from(request.compare(old, new)));
-    managed.give_up(&request.changes(&managed, old, new, &here));
+    managed.remove_changed(&request.changes(&managed, old, new, &here));
     managed.drop_empty();
     let changed = Rc::unwrap_or_clone(here).changed;
     let mut own = request.entry(Operation::Update, changed.difference(&NEVER_OWNED));
     if !own.fields.is_empty() {
-        // Who scales leaves no time.
+        // Entries for the `scale` subresource have no timestamp.
         own.time = (request.subresource != "scale").then(|| request.now.to_owned());
         match managed.find(&own) {
             Some(entry) => {
@@ -138,39 +139,24 @@ pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'
     managed
 }
 
-/// A field that another manager has with another value.
+/// A field that another manager owns with a different value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
-    /// As messages name it.
+    /// The manager, formatted for error messages.
     pub manager: String,
     pub path: Vec<Arc<Element>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyError {
-    /// What the configuration says does not fit its type.
-    Misfits(Vec<Misfit>),
+    /// The configuration does not match the schema.
+    TypeErrors(Vec<TypeError>),
     Conflicts(Vec<Conflict>),
 }
 
-/// `live` with a configuration applied, and who owns what then; an object that does not exist yet is an empty one.
+/// Applies a configuration to `live`, which is empty for a new object. Returns the result and its ownership. The result
+/// has no `managedFields` until [`Managed::write`] adds them.
 pub fn apply(
-    live: &Value,
-    config: &Value,
-    managed: Managed,
-    request: Request<'_>,
-    force: bool,
-) -> Result<(Value, Managed), ApplyError> {
-    let (mut object, managed) = apply_unowned(live, config, managed, request, force)?;
-    let owners = [config, live].into_iter().find_map(|source| source["metadata"].get(MANAGED_FIELDS));
-    if let (Some(owners), Some(Value::Object(metadata))) = (owners, object.get_mut("metadata")) {
-        metadata.insert(MANAGED_FIELDS.to_owned(), owners.clone());
-    }
-    Ok((object, managed))
-}
-
-/// Like [`apply`], without copying the old `managedFields` into the result. [`Managed::write`] adds the new ones.
-pub fn apply_unowned(
     live: &Value,
     config: &Value,
     mut managed: Managed,
@@ -178,10 +164,10 @@ pub fn apply_unowned(
     force: bool,
 ) -> Result<(Value, Managed), ApplyError> {
     let walk = Walk::over(config, request.node);
-    if !walk.misfits.is_empty() {
-        return Err(ApplyError::Misfits(walk.misfits));
+    if !walk.errors.is_empty() {
+        return Err(ApplyError::TypeErrors(walk.errors));
     }
-    managed.follow_definition(request);
+    managed.reconcile_atomic(request);
     let mut fields = walk.set;
     fields.remove_below(request.reset);
     let mut own = request.entry(Operation::Apply, fields);
@@ -190,11 +176,11 @@ pub fn apply_unowned(
 
     let merged = merge::merge_unowned(live, config, request.node);
     let object = match &last {
-        // A custom resource keeps the `{}` or `null` that is applied in place of what goes.
+        // A custom resource keeps an applied `{}` or `null` that replaces the removed fields.
         Some(last) if request.node.definition().is_none() && last.fields != own.fields => {
-            merge::merge(&take_back(merged, last, &own, &managed, request), config, request.node)
+            merge::merge(&prune_omitted(merged, last, &own, &managed, request), config, request.node)
         }
-        Some(last) => take_back(merged, last, &own, &managed, request),
+        Some(last) => prune_omitted(merged, last, &own, &managed, request),
         None => merged,
     };
     let compared = request.compare(live, &object).without(&OWNERS);
@@ -209,7 +195,7 @@ pub fn apply_unowned(
     if !force {
         refuse_conflicts(&managed, &changes)?;
     }
-    managed.give_up(&changes);
+    managed.remove_changed(&changes);
     own.fields.remove(&NEVER_OWNED);
     own.time = match last {
         Some(last) if is_same && last.fields == own.fields => last.time,
@@ -228,16 +214,16 @@ fn is_equal(one: &Value, other: &Value) -> bool {
 }
 
 impl Managed {
-    /// Nobody owns any longer what somebody else has changed.
-    fn give_up(&mut self, changes: &[Rc<Changes>]) {
+    /// Removes the changed fields from their previous owners.
+    fn remove_changed(&mut self, changes: &[Rc<Changes>]) {
         for (entry, changes) in self.0.iter_mut().zip(changes) {
             entry.fields.remove(&changes.changed);
             entry.fields.remove(&changes.removed);
         }
     }
 
-    /// Who owned a part of what a definition has made atomic since, owns the whole.
-    fn follow_definition(&mut self, request: Request<'_>) {
+    /// Where a CRD has since made a value atomic, the owners of its parts become owners of the whole value.
+    fn reconcile_atomic(&mut self, request: Request<'_>) {
         if request.node.definition().is_some() {
             return;
         }
@@ -261,24 +247,24 @@ fn refuse_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), Ap
     if conflicts.is_empty() { Ok(()) } else { Err(ApplyError::Conflicts(conflicts)) }
 }
 
-/// What an object says that another still has as it is; `None` when it says what its type has not.
-pub fn unchanged(said: &Value, live: &Value, node: &Node) -> Option<FieldSet> {
-    let walk = Walk::over(said, node);
-    let compared = Comparison::of(said, live, node);
+/// Returns the fields of `specified` that have the same value in `live`, or `None` if `specified` does not match the schema.
+pub fn unchanged(specified: &Value, live: &Value, node: &Node) -> Option<FieldSet> {
+    let walk = Walk::over(specified, node);
+    let compared = Comparison::of(specified, live, node);
     let kept = walk.set.difference(&compared.modified).difference(&compared.added).difference(&compared.removed);
-    walk.misfits.is_empty().then_some(kept)
+    walk.errors.is_empty().then_some(kept)
 }
 
-/// Takes away what the manager applied last and no longer does, unless somebody else owns it.
-fn take_back(merged: Value, last: &Entry, now: &Entry, others: &Managed, request: Request<'_>) -> Value {
+/// Removes the fields that the manager applied last time and now omits, unless another manager owns them.
+fn prune_omitted(merged: Value, last: &Entry, now: &Entry, others: &Managed, request: Request<'_>) -> Value {
     if last.api_version == now.api_version && last.fields.is_subset(&now.fields) {
         return merged;
     }
-    let said_by = |object: &Value, node: &Node| prune::with_named_fields(&Walk::over(object, node).set, node);
+    let fields_of = |object: &Value, node: &Node| prune::with_named_fields(&Walk::over(object, node).set, node);
     let mut owned: BTreeMap<&str, FieldSet> = BTreeMap::new();
     others.0.iter().chain([now]).for_each(|entry| owned.entry(&entry.api_version).or_default().add(&entry.fields));
-    // Each version costs a walk of the object, and a client can make up any number of them.
-    let is_known = |version: &str| version == request.api_version || (request.elsewhere)(version, &merged).is_some();
+    // Unknown versions are folded into one, because each costs a walk of the object and a client can invent any number.
+    let is_known = |version: &str| version == request.api_version || (request.convert)(version, &merged).is_some();
     for (version, fields) in std::mem::take(&mut owned) {
         let version = if is_known(version) { version } else { request.api_version };
         owned.entry(version).and_modify(|all| all.add(&fields)).or_insert(fields);
@@ -287,15 +273,15 @@ fn take_back(merged: Value, last: &Entry, now: &Entry, others: &Managed, request
     let (whole, node) = request.seen(&last.api_version, &merged);
     let applied = prune::with_named_fields(&last.fields, &node);
     let mut left = prune::remove(&whole, &applied, &node);
-    // Owners get theirs back, each in the version that its paths are of.
+    // Restore the fields that are still owned, using each owner's API version.
     for (version, owned) in owned {
         let ((whole, node), (bare, _)) = (request.seen(version, &merged), request.seen(version, &left));
-        let stays = said_by(&bare, &node).union(&prune::with_named_fields(&owned, &node));
-        left = prune::remove(&whole, &said_by(&whole, &node).difference(&stays), &node);
+        let stays = fields_of(&bare, &node).union(&prune::with_named_fields(&owned, &node));
+        left = prune::remove(&whole, &fields_of(&whole, &node).difference(&stays), &node);
     }
-    // Only what was applied goes; what hung on it and nobody applied stays.
-    let left = said_by(&request.seen(&last.api_version, &left).0, &node);
-    let goes = said_by(&whole, &node).difference(&left).intersection(&applied);
+    // Remove only fields that were applied. Fields below them that no manager applied stay.
+    let left = fields_of(&request.seen(&last.api_version, &left).0, &node);
+    let goes = fields_of(&whole, &node).difference(&left).intersection(&applied);
     if goes.is_empty() {
         return merged;
     }
@@ -303,18 +289,18 @@ fn take_back(merged: Value, last: &Entry, now: &Entry, others: &Managed, request
 }
 
 impl ApplyError {
-    /// In upstream's words; `object` is `namespace/name; apps/v1, Kind=Deployment`.
+    /// Converts the error, with upstream's messages. `object` has the form `namespace/name; apps/v1, Kind=Deployment`.
     pub fn into_api_error(self, object: &str) -> ApiError {
         match self {
-            Self::Misfits(misfits) => {
-                let words = match &misfits[..] {
+            Self::TypeErrors(errors) => {
+                let words = match &errors[..] {
                     [one] => one.to_string(),
-                    many => many.iter().fold("errors:".to_owned(), |mut words, misfit| {
-                        let _ = write!(words, "\n  {misfit}");
+                    many => many.iter().fold("errors:".to_owned(), |mut words, type_error| {
+                        let _ = write!(words, "\n  {type_error}");
                         words
                     }),
                 };
-                // Upstream answers with 500, though the server is not to blame.
+                // Upstream returns 500 here, although this is a client error.
                 ApiError::bad_request(format!("failed to create typed patch object ({object}): {words}"))
             }
             Self::Conflicts(conflicts) => conflict(&conflicts[..conflicts.len().min(MAX_CONFLICTS)]),

@@ -1,7 +1,8 @@
-//! A set of paths, kept as `FieldsV1` writes it, so that a write neither decodes nor encodes the sets that it changes.
+//! A set of field paths. It is held in its `FieldsV1` form, so that a write need not decode or encode the sets that it
+//! changes.
 //!
-//! Each step leads to an object of further steps. `{"f:a": {}, "f:b": {"f:c": {}}, "f:d": {".": {}, "f:e": {}}}` has the members
-//! `a`, `b.c`, `d` and `d.e`: a path is one where it ends, or where `.` says so.
+//! Each path element maps to an object of further elements. `{"f:a": {}, "f:b": {"f:c": {}}, "f:d": {".": {}, "f:e":
+//! {}}}` has the members `a`, `b.c`, `d` and `d.e`. A path is a member if it is a leaf or has a `.` entry.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -12,11 +13,12 @@ use super::path::Element;
 
 const SELF: &str = ".";
 
-/// Equal sets are written alike: steps are canonical, and `.` stands only beside other steps and never at the root.
+/// Equal sets have the same encoding: elements are canonical, and `.` appears only beside other elements and never at
+/// the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSet(Map<String, Value>);
 
-/// What a step leads to, while it is made or changed.
+/// A subtree of a set that is being built or changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Branch {
     /// The path that ends here is a member.
@@ -46,7 +48,7 @@ impl Branch {
     }
 }
 
-/// What a step leads to, to be read.
+/// A read-only subtree of a set.
 #[derive(Clone, Copy)]
 pub(super) struct Paths<'a>(&'a Map<String, Value>);
 
@@ -106,7 +108,7 @@ fn is_canonical(steps: &Map<String, Value>) -> bool {
 }
 
 impl FieldSet {
-    /// From `FieldsV1` as anybody may have written it; `None` for what is no tree of objects.
+    /// Decodes `FieldsV1` from any client. Returns `None` if it is not a tree of objects.
     pub fn decode(fields: &Value) -> Option<Self> {
         match fields.as_object()? {
             // Stored sets are canonical, and cloning a map is faster than inserting each key.
@@ -121,7 +123,7 @@ impl FieldSet {
             if name != SELF && name.as_bytes().get(1) != Some(&b':') {
                 return None;
             }
-            // A step of a later version is skipped with all that lies below it.
+            // Element types from later Kubernetes versions are skipped, with their subtrees.
             if !name.starts_with(['f', 'k', 'v', 'i']) {
                 continue;
             }
@@ -144,7 +146,7 @@ impl FieldSet {
         Paths(&self.0)
     }
 
-    /// Of a step that the set does not have yet.
+    /// Adds a subtree under an element that the set does not have yet.
     pub(super) fn put(&mut self, step: Element, branch: Branch) {
         if let Some(written) = branch.close() {
             self.0.insert(step.into_text(), written);
@@ -194,12 +196,12 @@ impl FieldSet {
         self
     }
 
-    /// Takes the members of `other` away, but not what lies below them.
+    /// Removes the members of `other`, but not their descendants.
     pub fn remove(&mut self, other: &Self) {
         self.without(other.root(), false);
     }
 
-    /// Takes the members of `other` away and all that lies below them.
+    /// Removes the members of `other` and their descendants.
     pub fn remove_below(&mut self, other: &Self) {
         self.without(other.root(), true);
     }
@@ -208,7 +210,7 @@ impl FieldSet {
         if other.ends() {
             return;
         }
-        // By our own steps: one large change is taken from each of many small sets.
+        // Iterate over our own elements, because one large change is subtracted from many small sets.
         self.0.retain(|step, written| {
             let Some(theirs) = other.at(step) else { return true };
             if theirs.is_member() && below {
@@ -235,8 +237,8 @@ impl FieldSet {
         self.root().intersection(other.root())
     }
 
-    /// Every member, as upstream names them: at each place its own before those further down.
-    /// Steps are shared, as one long key may lead to thousands of members.
+    /// Returns all members in upstream's order: at each level, direct members come before descendants. Elements are
+    /// shared, because one long key may prefix thousands of members.
     pub fn paths(&self) -> Vec<Vec<Arc<Element>>> {
         let mut found = Vec::new();
         self.root().collect(&mut Vec::new(), &mut found);

@@ -52,7 +52,7 @@ impl World {
             now,
             reset: &self.reset,
             node: self.kind.node(),
-            elsewhere: &|_, _| None,
+            convert: &|_, _| None,
         }
     }
 
@@ -126,13 +126,13 @@ fn sets_are_added_and_taken_away() {
 
 #[test]
 fn what_a_configuration_says() {
-    let said = |spec: Value| {
+    let specified = |spec: Value| {
         let walk = Walk::over(&json!({"spec": {"template": {"spec": spec}}}), deployments().node());
-        let words: Vec<String> = walk.misfits.iter().map(ToString::to_string).collect();
+        let words: Vec<String> = walk.errors.iter().map(ToString::to_string).collect();
         let fields = walk.set.encode();
         (fields.pointer("/f:spec/f:template/f:spec").cloned().unwrap_or_default(), words)
     };
-    let check = |spec: Value, expected: Value| assert_eq!(said(spec), (expected, Vec::new()));
+    let check = |spec: Value, expected: Value| assert_eq!(specified(spec), (expected, Vec::new()));
     check(
         json!({"containers": [{"name": "a", "image": "i", "ports": [{"containerPort": 80}], "args": ["x"]}]}),
         json!({"f:containers": {r#"k:{"name":"a"}"#: {
@@ -142,7 +142,7 @@ fn what_a_configuration_says() {
     );
     check(json!({"nodeSelector": {"a": "b"}}), json!({"f:nodeSelector": {}}));
     check(json!({"securityContext": {}}), json!({"f:securityContext": {}}));
-    let refused = |spec: Value, expected: &str| assert_eq!(said(spec).1, [expected]);
+    let refused = |spec: Value, expected: &str| assert_eq!(specified(spec).1, [expected]);
     refused(
         json!({"tolerations": [{"kye": "a"}]}),
         ".spec.template.spec.tolerations[0].kye: field not declared in schema",
@@ -443,9 +443,9 @@ fn an_empty_object_stays_for_its_owner() {
 #[test]
 fn what_is_owned_of_a_custom_resource() {
     let check = |schema: Value, value: Value, owned: Value| {
-        let node = crate::custom::model::below(&serde_json::from_value(schema).expect("a schema"));
+        let node = crate::json_schema::below(&serde_json::from_value(schema).expect("a schema"));
         let walk = Walk::over(&value, &node);
-        assert!(walk.misfits.is_empty(), "{:?}", walk.misfits);
+        assert!(walk.errors.is_empty(), "{:?}", walk.errors);
         assert_eq!(walk.set, set(&owned), "{value}");
     };
     let text = || json!({"type": "string"});
@@ -494,12 +494,12 @@ fn updater(manager: &str, api_version: &str) -> Entry {
 #[test]
 fn a_version_is_compared_once_for_all_its_managers() {
     let (world, asked) = (config_maps(), AtomicUsize::new(0));
-    let elsewhere = |_: &str, _: &Value| -> Option<(Value, Node)> {
+    let convert = |_: &str, _: &Value| -> Option<(Value, Node)> {
         asked.fetch_add(1, Ordering::Relaxed);
         None
     };
     let managed = Managed(vec![updater("a", "v2"), updater("b", "v2")]);
-    let request = Request { elsewhere: &elsewhere, ..world.request("c", "") };
+    let request = Request { convert: &convert, ..world.request("c", "") };
     let left = update(&config(json!({"a": "1"})), &config(json!({"a": "2"})), managed, request);
     assert_eq!((left.0.len(), asked.load(Ordering::Relaxed)), (1, 1));
 }

@@ -1,4 +1,4 @@
-//! A value seen by its type: whether it is one thing, or made of parts that have owners of their own.
+//! Interprets a value by its schema: whether it is atomic, or has parts that are owned separately.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,20 +10,20 @@ use super::path::{Element, show};
 use super::set::{Branch, FieldSet, Paths};
 use crate::node::{ListType, Merge, Node, Object, Shape};
 
-/// Each repeats its path, whose keys may be most of a request.
-const MAX_MISFITS: usize = 16;
+/// Limits the errors, because each repeats its path, whose keys can be most of a request.
+const MAX_ERRORS: usize = 16;
 const UNDECLARED: &str = "field not declared in schema";
 
-/// A type and how its place merges it; without a node, anything goes.
+/// A schema node with its merge settings. Without a node, any value is allowed.
 #[derive(Clone, Copy)]
 pub(super) struct Type<'a> {
     node: Option<&'a Node>,
     merge: Option<&'a Merge>,
 }
 
-/// How ownership sees a value.
+/// The structure of a value for ownership.
 pub(super) enum Form<'a> {
-    /// Owned as a whole.
+    /// An atomic value.
     Leaf,
     Keyed(&'a [Arc<str>], Type<'a>),
     Set,
@@ -31,14 +31,14 @@ pub(super) enum Form<'a> {
     Map(Type<'a>),
 }
 
-/// What a configuration cannot say, and where.
+/// A value in a configuration that does not match the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Misfit {
+pub struct TypeError {
     pub path: Vec<Element>,
     pub why: String,
 }
 
-impl fmt::Display for Misfit {
+impl fmt::Display for TypeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", show(&self.path), self.why)
     }
@@ -51,10 +51,11 @@ impl<'a> Type<'a> {
 
     const ANY: Type<'static> = Type { node: None, merge: None };
 
-    /// What nobody described is deduced from a value: maps are made of their members, lists are one thing.
+    /// Returns the form of the type. Without a schema it is deduced from the values: maps are granular, and lists
+    /// atomic.
     pub fn form(self, values: [Option<&Value>; 2]) -> Form<'a> {
-        let said = || values.iter().flatten().filter(|v| !v.is_null());
-        let is_map = || said().all(|v| v.is_object()) && said().next().is_some();
+        let specified = || values.iter().flatten().filter(|v| !v.is_null());
+        let is_map = || specified().all(|v| v.is_object()) && specified().next().is_some();
         let whole = self.merge.and_then(|m| m.map_atomic);
         let is_raw = || self.node.and_then(Node::definition).is_some_and(|of| of.short_name() == "RawExtension");
         match self.node.map(|node| &node.resolve().shape) {
@@ -70,7 +71,7 @@ impl<'a> Type<'a> {
         }
     }
 
-    /// Paths into what is declared to be one thing: it was not, when they were written.
+    /// Finds atomic values that have owned paths inside them, which were recorded before the value became atomic.
     pub fn find_atomic(self, owned: Paths<'_>, path: &mut Vec<Element>, found: &mut FieldSet) {
         let is_declared = self.node.is_some_and(|node| !matches!(node.resolve().shape, Shape::Any | Shape::Scalar(_)));
         if owned.ends() || !is_declared {
@@ -103,7 +104,7 @@ impl<'a> Type<'a> {
 }
 
 impl<'a> Form<'a> {
-    /// The type of a member; `None`: an object that has no such field.
+    /// Returns the type of a member, or `None` if the schema does not declare it.
     pub fn member(&self, name: &str) -> Option<Type<'a>> {
         match self {
             Form::Fields(object) => match object.field(name) {
@@ -115,7 +116,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// Whether every such object has the member, be it empty.
+    /// Returns whether the member is always present, even if empty.
     pub fn always_has(&self, name: &str) -> bool {
         matches!(self, Form::Fields(object) if object.field(name).is_some_and(|field| field.always))
     }
@@ -131,7 +132,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// Which item of its list a value is.
+    /// Returns the path element that identifies a list item.
     pub fn item(&self, item: &Value) -> Result<Element, String> {
         match self {
             Form::Keyed(keys, of) => keyed(keys, *of, item),
@@ -173,16 +174,16 @@ fn of_set(item: &Value) -> Result<Element, String> {
     }
 }
 
-/// Everything that a value says, as paths; what it cannot say goes to `misfits`.
+/// Collects the paths that a value specifies, and its schema violations.
 pub(super) struct Walk {
     pub set: FieldSet,
-    pub misfits: Vec<Misfit>,
+    pub errors: Vec<TypeError>,
     path: Vec<Element>,
 }
 
 impl Walk {
     pub fn over(value: &Value, node: &Node) -> Self {
-        let mut walk = Self { set: FieldSet::default(), misfits: Vec::new(), path: Vec::new() };
+        let mut walk = Self { set: FieldSet::default(), errors: Vec::new(), path: Vec::new() };
         walk.set = walk.visit(value, Type::of(node)).below;
         walk
     }
@@ -239,14 +240,14 @@ impl Walk {
                 self.refuse(format!("duplicate entries for key {element}"));
             }
             self.path.push(element.clone());
-            // Of items that are there twice nobody can own a part.
+            // Items with a duplicate key are owned only as a whole.
             let below = if single { self.visit(item, form.items()).below } else { FieldSet::default() };
             set.put(self.path.pop().expect("pushed above"), Branch { member: true, below });
         }
         set
     }
 
-    /// What is owned as a whole may not have unknown fields either: they would be dropped without a word.
+    /// Checks an atomic value for unknown fields, which would otherwise be dropped silently.
     fn check_atomic(&mut self, value: &Value, node: &Node) {
         let mut below = |step: Element, part: &Value, of: Option<&Node>| {
             self.path.push(step);
@@ -273,8 +274,8 @@ impl Walk {
     }
 
     fn refuse(&mut self, why: String) {
-        if self.misfits.len() < MAX_MISFITS {
-            self.misfits.push(Misfit { path: self.path.clone(), why });
+        if self.errors.len() < MAX_ERRORS {
+            self.errors.push(TypeError { path: self.path.clone(), why });
         }
     }
 }

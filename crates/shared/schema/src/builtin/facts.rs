@@ -1,5 +1,5 @@
-//! What the generated types do not carry of Kubernetes 1.36: how fields merge, one line per fact, which zeros count,
-//! which values a text can have, and defaults.
+//! Schema details of Kubernetes 1.36 that the generated types lack: merge strategies, significant zero values, enums
+//! and defaults.
 
 use std::collections::{HashMap, HashSet};
 
@@ -49,7 +49,7 @@ impl Facts {
         self.parts.contains(&(definition, field))
     }
 
-    /// Empty where any text will do.
+    /// Returns the enum values of a field, or an empty list if it has none.
     pub fn values(&self, definition: &str, field: &str) -> Vec<&'static str> {
         self.enums.get(&(definition, field)).cloned().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! The types that the model starts from; everything that they are made of follows.
+//! The root types of the built-in schemas. All other types are reached from them.
 
 use api::promoted::{self, Promoted};
 use k8s_openapi::Resource;
@@ -33,7 +33,7 @@ fn part<T: JsonSchema>() -> Root {
     Root { gvk: None, schema: |generator| generator.subschema_for::<T>() }
 }
 
-/// `DeleteOptions` is accepted in every group; here it stands under the legacy one.
+/// `DeleteOptions` is accepted in every group. It is registered under the core group.
 fn delete_options() -> Root {
     Root { gvk: Some(Gvk::new("", "v1", "DeleteOptions")), ..part::<meta::DeleteOptions>() }
 }

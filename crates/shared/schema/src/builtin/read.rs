@@ -1,4 +1,4 @@
-//! From JSON Schema, as schemars makes it of the generated types, to the model.
+//! Builds schema nodes from the JSON Schema that schemars derives for the generated types.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +41,7 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
     Schemas::new(super::betas::add(definitions))
 }
 
-/// Equal texts are kept once.
+/// Interns strings.
 #[derive(Default)]
 struct Texts(HashSet<Arc<str>>);
 

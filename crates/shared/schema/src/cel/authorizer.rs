@@ -1,7 +1,7 @@
-//! `authorizer` in expressions: may the one who writes do something else, too?
+//! The `authorizer` variable, with which an expression checks other permissions of the requesting user.
 //!
-//! `authorizer.group('apps').resource('deployments').namespace('a').check('create').allowed()` is answered by whoever
-//! evaluates; here a question is only put together, step by step.
+//! A chain such as `authorizer.group('apps').resource('deployments').namespace('a').check('create').allowed()` builds a
+//! [`Check`] step by step. The caller of the evaluation supplies the function that decides it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
 use super::values::fault;
 
-/// What is asked for: a verb on a path, or on a resource.
+/// An authorization check: a verb on a path or a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Check {
-    /// Somebody else than the one who writes: namespace and name.
+    /// The namespace and name of a ServiceAccount to check instead of the requesting user.
     pub service_account: Option<(String, String)>,
     pub verb: String,
     pub path: String,
@@ -33,9 +33,7 @@ pub struct Decision {
     pub reason: String,
 }
 
-pub type Decide = Arc<dyn Fn(&Check) -> Decision + Send + Sync>;
-
-/// Like [`Decide`], but also receives the check's label selector, and returns the error if an authorizer failed.
+/// Decides a check with its label selector. Also returns the error if an authorizer failed.
 pub type Authorize = Arc<dyn Fn(&Check, &str) -> (Decision, Option<String>) + Send + Sync>;
 
 /// The result of `check()`.
@@ -45,41 +43,41 @@ struct Answer {
     error: Option<String>,
 }
 
-/// How far a question has come.
+/// The state of a check that is being built, which determines the methods that can follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    Who,
+    Principal,
     Path,
     Group,
     Resource,
 }
 
 #[derive(Clone)]
-pub(super) struct Question {
+pub(super) struct CheckBuilder {
     pub decide: Authorize,
     pub stage: Stage,
     pub check: Check,
     pub label_selector: String,
 }
 
-impl fmt::Debug for Question {
+impl fmt::Debug for CheckBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Question").field("check", &self.check).finish_non_exhaustive()
     }
 }
 
-impl PartialEq for Question {
+impl PartialEq for CheckBuilder {
     fn eq(&self, other: &Self) -> bool {
         (self.stage, &self.check, &self.label_selector) == (other.stage, &other.check, &other.label_selector)
     }
 }
 
-impl Eq for Question {}
+impl Eq for CheckBuilder {}
 
-impl Opaque for Question {
+impl Opaque for CheckBuilder {
     fn runtime_type_name(&self) -> &str {
         match self.stage {
-            Stage::Who => "kubernetes.authorization.Authorizer",
+            Stage::Principal => "kubernetes.authorization.Authorizer",
             Stage::Path => "kubernetes.authorization.PathCheck",
             Stage::Group => "kubernetes.authorization.GroupCheck",
             Stage::Resource => "kubernetes.authorization.ResourceCheck",
@@ -99,16 +97,16 @@ impl Opaque for Answer {
     }
 }
 
-/// One step: only from a certain stage, with one text.
-fn step(context: &mut Context<'_>, name: &'static str, from: Stage, to: Stage, set: fn(&mut Question, String)) {
+/// Registers a builder method that takes one string and is valid only in the stage `from`.
+fn step(context: &mut Context<'_>, name: &'static str, from: Stage, to: Stage, set: fn(&mut CheckBuilder, String)) {
     context.add_function(name, move |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
-        let mut question = question(&this).filter(|q| q.stage == from).ok_or(ExecutionError::NoSuchOverload)?.clone();
+        let mut builder = builder(&this).filter(|q| q.stage == from).ok_or(ExecutionError::NoSuchOverload)?.clone();
         if matches!(name, "path" | "resource") && text.trim().is_empty() {
             return Err(fault(format!("{name} must not be empty")));
         }
-        question.stage = to;
-        set(&mut question, text.to_string());
-        Ok(Value::Opaque(Arc::new(question)))
+        builder.stage = to;
+        set(&mut builder, text.to_string());
+        Ok(Value::Opaque(Arc::new(builder)))
     });
 }
 
@@ -120,7 +118,7 @@ fn check_account(namespace: &str, name: &str) -> Result<(), ExecutionError> {
     }
 }
 
-fn question(value: &Value) -> Option<&Question> {
+fn builder(value: &Value) -> Option<&CheckBuilder> {
     match value {
         Value::Opaque(opaque) => opaque.downcast_ref(),
         _ => None,
@@ -135,27 +133,27 @@ fn answer(value: &Value) -> Result<&Answer, ExecutionError> {
 }
 
 pub(super) fn register(context: &mut Context<'_>) {
-    use Stage::{Group, Path, Resource, Who};
-    step(context, "path", Who, Path, |question, text| question.check.path = text);
-    step(context, "group", Who, Group, |question, text| question.check.group = text);
-    step(context, "resource", Group, Resource, |question, text| question.check.resource = text);
-    step(context, "subresource", Resource, Resource, |question, text| question.check.subresource = text);
-    step(context, "namespace", Resource, Resource, |question, text| question.check.namespace = text);
-    step(context, "name", Resource, Resource, |question, text| question.check.name = text);
-    step(context, "fieldSelector", Resource, Resource, |question, text| question.check.field_selector = text);
-    step(context, "labelSelector", Resource, Resource, |question, text| question.label_selector = text);
+    use Stage::{Group, Path, Principal, Resource};
+    step(context, "path", Principal, Path, |builder, text| builder.check.path = text);
+    step(context, "group", Principal, Group, |builder, text| builder.check.group = text);
+    step(context, "resource", Group, Resource, |builder, text| builder.check.resource = text);
+    step(context, "subresource", Resource, Resource, |builder, text| builder.check.subresource = text);
+    step(context, "namespace", Resource, Resource, |builder, text| builder.check.namespace = text);
+    step(context, "name", Resource, Resource, |builder, text| builder.check.name = text);
+    step(context, "fieldSelector", Resource, Resource, |builder, text| builder.check.field_selector = text);
+    step(context, "labelSelector", Resource, Resource, |builder, text| builder.label_selector = text);
     context.add_function(
         "serviceAccount",
         |This(this): This<Value>, namespace: Arc<String>, name: Arc<String>| -> ResolveResult {
-            let of = question(&this).filter(|q| q.stage == Who).ok_or(ExecutionError::NoSuchOverload)?;
+            let of = builder(&this).filter(|q| q.stage == Principal).ok_or(ExecutionError::NoSuchOverload)?;
             check_account(&namespace, &name)?;
             let check = Check { service_account: Some((namespace.to_string(), name.to_string())), ..Check::default() };
-            Ok(Value::Opaque(Arc::new(Question { check, ..of.clone() })))
+            Ok(Value::Opaque(Arc::new(CheckBuilder { check, ..of.clone() })))
         },
     );
     context.add_function("check", |This(this): This<Value>, verb: Arc<String>| -> ResolveResult {
-        let asked = question(&this).filter(|q| matches!(q.stage, Path | Resource));
-        let Question { decide, check, label_selector, .. } = asked.ok_or(ExecutionError::NoSuchOverload)?;
+        let asked = builder(&this).filter(|q| matches!(q.stage, Path | Resource));
+        let CheckBuilder { decide, check, label_selector, .. } = asked.ok_or(ExecutionError::NoSuchOverload)?;
         let (decision, error) = decide(&Check { verb: verb.to_string(), ..check.clone() }, label_selector);
         Ok(Value::Opaque(Arc::new(Answer { decision, error })))
     });

@@ -1,5 +1,5 @@
-//! What one evaluation may cost, in time and in memory. Values are shared, so handing one on is a step like any other;
-//! whatever reads or makes one pays by its size, and pays before it allocates.
+//! Limits the time and memory of an evaluation. Values are shared, so passing one on costs one step. Reading or
+//! creating a value costs in proportion to its size, and is charged before memory is allocated.
 //!
 //! There are two meters. `charge` counts upstream's cost units against upstream's limits. `spend` counts actual work,
 //! and stops what upstream prices too low, such as comparing deeply nested values.
@@ -16,21 +16,21 @@ pub const COST_BUDGET: usize = 10_000_000;
 pub const MATCH_CONDITIONS_COST_BUDGET: usize = 2_500_000;
 
 const LIMIT: usize = 4_000_000 * STEP;
-/// Of all evaluations with the same variables: those of one policy, or the rules of one object.
+/// The work limit for all evaluations with the same variables: those of one policy, or the rules of one object.
 const TOTAL_LIMIT: usize = 10 * LIMIT;
 /// Counted as spent in advance, this leaves evaluations 20,000 steps.
 pub(super) const ALL_BUT_QUICK: usize = TOTAL_LIMIT - 20_000 * STEP;
-/// Of a node of the expression, or an item of a list or map.
+/// The work for one expression node, or one item of a list or map.
 pub(super) const STEP: usize = 32;
 pub(super) const BYTE: usize = 4;
-/// Variables can wrap one another without end, and whatever reads or drops a value recurses.
+/// Limits the depth of values. Variables can nest each other indefinitely, and reading or dropping a value recurses.
 const MAX_NESTING: usize = 500;
 
 pub(crate) const EXCEEDED: &str = "operation cancelled: actual cost limit exceeded";
 pub(crate) const EXHAUSTED: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
-pub(super) type Paid = Result<(), ExecutionError>;
+pub(super) type BudgetResult = Result<(), ExecutionError>;
 
 pub(super) struct Budget {
     limit: usize,
@@ -55,7 +55,7 @@ impl Budget {
 
     /// Adds a cost in upstream's units. After a failure, both meters keep failing.
     #[inline]
-    pub fn charge(&mut self, cost: usize) -> Paid {
+    pub fn charge(&mut self, cost: usize) -> BudgetResult {
         self.cost = self.cost.saturating_add(cost);
         self.spend(0, 0)
     }
@@ -64,9 +64,9 @@ impl Budget {
         self.spent.min(self.limit)
     }
 
-    /// Once it has failed it always does, so `||` cannot swallow that error.
+    /// Adds work. After a failure it keeps failing, so that `||` cannot swallow the error.
     #[inline]
-    pub fn spend(&mut self, count: usize, price: usize) -> Paid {
+    pub fn spend(&mut self, count: usize, price: usize) -> BudgetResult {
         self.spent = self.spent.saturating_add(count.saturating_mul(price));
         if self.cost <= self.cost_limit && self.spent <= self.limit { Ok(()) } else { Err(self.exceeded()) }
     }
@@ -77,12 +77,12 @@ impl Budget {
         fault(if is_shared { EXHAUSTED } else { EXCEEDED })
     }
 
-    /// Pays for all levels of a value: one that is doubled again and again looks small on top.
-    pub fn weigh(&mut self, value: &Value) -> Paid {
+    /// Adds work for every level of a value, because one that was doubled repeatedly looks small at the top level.
+    pub fn weigh(&mut self, value: &Value) -> BudgetResult {
         self.weigh_at(value, 0)
     }
 
-    fn weigh_at(&mut self, value: &Value, depth: usize) -> Paid {
+    fn weigh_at(&mut self, value: &Value, depth: usize) -> BudgetResult {
         self.spend(1, if depth > MAX_NESTING { usize::MAX } else { STEP })?;
         match value {
             Value::String(text) => self.spend(text.len(), BYTE),
@@ -94,7 +94,7 @@ impl Budget {
             }),
             Value::Opaque(_) => match as_optional(value) {
                 Some(optional) => optional.value().map_or(Ok(()), |inner| self.weigh_at(inner, depth + 1)),
-                // A URL or a version holds texts, and shows them in no other way.
+                // URLs and versions expose the length of their strings only through `Debug`.
                 None => self.spend(format!("{value:?}").len(), 1),
             },
             _ => Ok(()),

@@ -1,12 +1,12 @@
-//! Calls of functions. The library copies all that it is given and knows no budget, so what should cost nothing, and
-//! what can make far more than it is given, is done here.
+//! Dispatches function calls. The library copies all arguments and has no budget, so this module implements the
+//! functions that should be free and those whose result can be far larger than their input.
 
 use std::sync::Arc;
 
 use kube_cel::cel::ExecutionError::{self, NoSuchOverload};
 use kube_cel::cel::{ResolveResult, Value};
 
-use super::budget::{BYTE, Budget, Paid, STEP};
+use super::budget::{BYTE, Budget, BudgetResult, STEP};
 use super::macros::LISTED;
 use super::operators::bytes;
 use super::standard::{self, KEYS};
@@ -14,12 +14,12 @@ use super::values::{fault, optional, present};
 use super::{conversions, lists, macros, printing, quantity};
 use crate::re2::Pattern;
 
-/// Those of the functions here that the library has never heard of.
+/// The functions implemented here that the library does not declare.
 pub(super) const OWN: [&str; 2] = ["dyn", "type"];
-/// Of an item with an allocation of its own.
+/// The work for a list item that needs its own allocation.
 const PIECE: usize = 3 * STEP;
 
-/// A method's first operand is what it is called on.
+/// Calls a function. For a method, the first operand is the receiver.
 pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget) -> ResolveResult {
     match (name, operands) {
         ("dyn", [value]) => Ok(value.clone()),
@@ -53,12 +53,12 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
     }
 }
 
-/// The zero of times is the beginning of the year 1.
+/// As in Go, the zero timestamp is the start of year 1.
 fn is_zero(value: &Value) -> bool {
     value.is_zero() || matches!(value, Value::Timestamp(time) if time.timestamp_micros() == -62_135_596_800_000_000)
 }
 
-/// The numbers of a list's items, or the keys of a map.
+/// Returns the indexes of a list, or the keys of a map.
 pub(super) fn keys(value: &Value, budget: &mut Budget) -> Result<Vec<Value>, ExecutionError> {
     let keys: Vec<Value> = match value {
         Value::List(items) => (0..).take(items.len()).map(Value::Int).collect(),
@@ -88,14 +88,14 @@ fn contains(name: &str, is_method: bool, operands: &[Value]) -> Option<ResolveRe
     Some(Ok(Value::Bool(text.contains(&**part))))
 }
 
-/// As `+` adds: what overflows is an error.
+/// Implements `sum()`. As with `+`, overflow is an error.
 fn sum(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     let ("sum", [Value::List(items)]) = (name, operands) else { return None };
     let [first @ (Value::Duration(_) | Value::Int(_) | Value::UInt(_)), rest @ ..] = &items[..] else { return None };
     Some(rest.iter().try_fold(first.clone(), |sum, item| sum + item.clone()))
 }
 
-/// A search that begins outside of its text.
+/// Handles `indexOf` and `lastIndexOf` with an offset outside the string.
 fn out_of_range(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     let ("indexOf" | "lastIndexOf", [Value::String(text), Value::String(part), Value::Int(from)]) = (name, operands)
     else {
@@ -108,8 +108,8 @@ fn out_of_range(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     }
 }
 
-/// For the functions whose work is not in proportion to the `weight` of their operands.
-fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget) -> Paid {
+/// Charges extra for functions whose work is not proportional to the `weight` of their operands.
+fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget) -> BudgetResult {
     match (name, operands) {
         ("lists.range", [Value::Int(count), ..]) => budget.spend(usize::try_from(*count).unwrap_or(0), PIECE),
         ("distinct", [Value::List(items), ..]) => budget.spend(items.len(), weight / 8),
@@ -121,7 +121,7 @@ fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget)
     }
 }
 
-/// A last argument that says how often; a negative one is no bound.
+/// Reads the optional count argument. A negative count means no limit.
 fn at_most(rest: &[Value]) -> Result<usize, ExecutionError> {
     match rest {
         [] => Ok(usize::MAX),
@@ -151,7 +151,7 @@ fn replace(text: &str, from: &str, to: &str, most: usize, budget: &mut Budget) -
 fn split(text: &str, at: &str, most: usize, budget: &mut Budget) -> ResolveResult {
     budget.spend(text.len() + at.len(), BYTE)?;
     if at.is_empty() && most > 0 {
-        // Into letters: Rust also finds nothing before the first and behind the last.
+        // An empty separator splits into characters. Rust also yields an empty string at each end.
         return pieces(text.splitn(most.saturating_add(1), at).filter(|piece| !piece.is_empty()), budget);
     }
     pieces(text.splitn(most, at), budget)

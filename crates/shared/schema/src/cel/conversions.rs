@@ -1,13 +1,14 @@
-//! Conversions to numbers, texts, times, versions and ranges of addresses, where the library takes more than upstream does, or less.
+//! Conversions to numbers, strings, times, versions and CIDRs for which the library accepts other input than upstream
+//! does.
 
 use std::net::IpAddr;
 
 use kube_cel::cel::{ExecutionError, ResolveResult, Value};
 
-use super::standard::{TIMESTAMP, evaluators_own};
+use super::standard::{TIMESTAMP, call_builtin};
 use super::values::fault;
 
-/// `None`: the library's answer is right.
+/// Returns `None` if the library's result is correct.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     Some(match (name, operands) {
         ("int", [Value::Duration(length)]) => {
@@ -26,7 +27,7 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
             Err(unconvertible(TIMESTAMP))
         }
         ("timestamp", [text @ Value::String(_)]) => {
-            evaluators_own(name, text.clone()).map_err(|_| unconvertible(TIMESTAMP))
+            call_builtin(name, text.clone()).map_err(|_| unconvertible(TIMESTAMP))
         }
         ("isCIDR", [Value::String(text)]) if !is_plain_cidr(text) => Ok(Value::Bool(false)),
         ("cidr", [Value::String(text)]) | ("containsCIDR", [_, Value::String(text)]) if !is_plain_cidr(text) => {
@@ -46,7 +47,7 @@ fn exceeds(number: f64, bits: i32) -> bool {
     number.is_nan() || number.abs() >= 2_f64.powi(bits)
 }
 
-/// No number in it begins with a zero, which some programs would read as octal.
+/// Returns whether a CIDR has no number with a leading zero, which some programs read as octal.
 fn is_plain_cidr(text: &str) -> bool {
     let Some((address, bits)) = text.split_once('/') else { return false };
     address.parse::<IpAddr>().is_ok() && bits.parse::<u8>().is_ok_and(|number| number.to_string() == bits)
@@ -60,10 +61,10 @@ fn version(operands: &[Value]) -> Option<ResolveResult> {
     }
 }
 
-/// What follows a `+` must be well-formed, but does not count when versions are compared.
+/// Parses a version. Build metadata after `+` must be valid, but is ignored in comparisons.
 fn without_build(text: &str) -> ResolveResult {
-    let whole = evaluators_own("semver", text.into())?;
-    text.split_once('+').map_or(Ok(whole), |(bare, _)| evaluators_own("semver", bare.into()))
+    let whole = call_builtin("semver", text.into())?;
+    text.split_once('+').map_or(Ok(whole), |(bare, _)| call_builtin("semver", bare.into()))
 }
 
 /// `v01.2` is `1.2.0`.

@@ -1,4 +1,4 @@
-//! Expressions that select devices (KEP-4381): the type of `device`, its value, and what one evaluation may cost.
+//! Device selectors (KEP-4381): the type and value of `device`, and the cost limit.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -9,20 +9,20 @@ use kube_cel::cel::Value as Cel;
 use kube_cel::cel::objects::{Key, Map};
 use serde_json::{Value, json};
 
+use super::estimate;
 use super::types::QUANTITY;
 use super::{
-    Budget, CompileError, EvaluationError, Expression, Misfit, Models, Scope, Variables, Wanted, calls, quantity,
-    source,
+    Budget, CheckError, CompileError, EvaluationError, Expression, Models, ResultType, Scope, Variables, calls,
+    quantity, source,
 };
-use crate::custom::structural;
 
 const MAX_COST: u64 = 1_000_000;
 
 static DEVICE: LazyLock<JSONSchemaProps> = LazyLock::new(|| {
-    // By domain, then by name; a device has so many attributes and capacities together.
+    // Keyed by domain, then by name. A device has at most 32 attributes and capacities in total.
     let map = |of: Value| json!({"type": "object", "maxProperties": 32, "additionalProperties": of});
     let device = json!({"type": "object", "properties": {
-        // For the estimate, which counts four bytes a letter: a driver's name has at most 63 bytes.
+        // The estimate counts four bytes per character, and a driver name has at most 63 bytes.
         "driver": {"type": "string", "maxLength": 15},
         "allowMultipleAllocations": {"type": "boolean"},
         "attributes": map(map(json!({"x-kubernetes-int-or-string": true}))),
@@ -31,12 +31,12 @@ static DEVICE: LazyLock<JSONSchemaProps> = LazyLock::new(|| {
     serde_json::from_value(device).expect("it is a schema")
 });
 
-/// Whether a selector is affordable, if it is one.
-pub fn admit(text: &str) -> Result<bool, Misfit> {
+/// Type-checks a selector, and returns whether its estimated cost is within the limit.
+pub fn admit(text: &str) -> Result<bool, CheckError> {
     let mut models = Models::default();
     models.name_by_schema("device", &DEVICE);
-    models.admit(text, Scope { device: true, ..Scope::default() }, Wanted::Bool)?;
-    Ok(source::parse(text).is_ok_and(|tree| structural::cost(&tree, "device", &DEVICE) <= MAX_COST))
+    models.admit(text, Scope { device: true, ..Scope::default() }, ResultType::Bool)?;
+    Ok(source::parse(text).is_ok_and(|tree| estimate::cost(&tree, "device", &DEVICE) <= MAX_COST))
 }
 
 /// A device as selectors see it.
@@ -61,7 +61,8 @@ impl Subject {
         Self { device: Cel::Map(map(fields)), by_domain: vec![attributes, capacity] }
     }
 
-    /// A domain that the device has nothing of is empty; a name that is missing there is an error. Adds what it has cost.
+    /// Evaluates a selector, and adds the work to `spent`. An unknown domain is an empty map, but an unknown name in it
+    /// is an error.
     pub fn is_selected_by(&self, selector: &Expression, spent: &mut usize) -> Result<bool, EvaluationError> {
         let mut variables = Variables { lenient: self.by_domain.clone(), ..Variables::default() };
         variables.bind_value("device", self.device.clone());
@@ -81,7 +82,7 @@ fn attribute(of: &DeviceAttribute) -> Cel {
     of.version.as_deref().and_then(version).or_else(plain).unwrap_or(Cel::Null)
 }
 
-/// A name without a domain is in the driver's.
+/// Groups values by domain. A name without a domain belongs to the driver's.
 fn by_domain<'a>(driver: &'a str, values: impl Iterator<Item = (&'a String, Cel)>) -> Map {
     let mut domains: BTreeMap<&str, Vec<(&str, Cel)>> = BTreeMap::new();
     for (name, value) in values {

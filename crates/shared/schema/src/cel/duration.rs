@@ -1,13 +1,13 @@
-//! Lengths of time from texts, in nanoseconds.
+//! Parses durations into nanoseconds.
 
 pub use gosyntax::duration::nanoseconds as strict;
 use kube_cel::cel::ResolveResult;
 
-use super::standard::evaluators_own;
+use super::standard::call_builtin;
 
 const SECOND: i64 = 1_000_000_000;
 const HOUR: i64 = 3600 * SECOND;
-/// Go's names, a schema's further ones, how a word for it begins, and its length.
+/// For each unit: Go's names, the extra names of the OpenAPI format, the prefix of its full word, and its nanoseconds.
 const UNITS: [(&[&str], &[&str], &str, i64); 8] = [
     (&["ns"], &[], "nano", 1),
     (&["us", "µs", "μs"], &[], "micro", 1_000),
@@ -19,7 +19,7 @@ const UNITS: [(&[&str], &[&str], &str, i64); 8] = [
     (&[], &["w", "wk"], "week", 7 * 24 * HOUR),
 ];
 
-/// As a schema's format takes them: also `1d` and `5 minutes`, whatever stands around.
+/// Parses the OpenAPI `duration` format, which also accepts `1d` and `5 minutes`, and ignores surrounding text.
 pub(crate) fn lenient(text: &str) -> Option<i64> {
     let length = |(number, rest): (&str, &str)| {
         let word = rest.trim_start().split(|sign: char| !sign.is_alphabetic()).next()?.to_lowercase();
@@ -33,11 +33,11 @@ pub(crate) fn lenient(text: &str) -> Option<i64> {
 
 pub(crate) fn value(nanoseconds: i64) -> ResolveResult {
     // The library reads numbers as floats, which hold each of the two parts exactly.
-    let part = |text: String| evaluators_own("duration", text.into());
+    let part = |text: String| call_builtin("duration", text.into());
     part(format!("{}s", nanoseconds / SECOND))? + part(format!("{}ns", nanoseconds % SECOND))?
 }
 
-/// Each number, with what stands between it and the next.
+/// Splits text into pairs of a number and the text up to the next number.
 fn terms(mut rest: &str, in_number: fn(char) -> bool) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         let (number, after) = rest.split_at(rest.find(|sign| !in_number(sign)).unwrap_or(rest.len()));

@@ -1,5 +1,5 @@
-//! The walk that finds the value of a checked expression. Errors are values until something needs them: a name may stand
-//! for one, and `&&` and `||`, and so `all` and `exists`, drop one when the other side decides.
+//! Evaluates a checked expression. Errors propagate as values: a variable can hold one, and `&&`, `||`, `all` and
+//! `exists` ignore one if the other operand decides the result.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use kube_cel::cel::common::ast::{
 use kube_cel::cel::objects::Key;
 use kube_cel::cel::{ResolveResult, Value};
 
-use super::budget::{Budget, Paid, STEP};
+use super::budget::{Budget, BudgetResult, STEP};
 use super::lazy::Visible;
 use super::macros::{RESULT, TARGET};
 use super::operators::{self, Operators};
@@ -23,7 +23,7 @@ use super::{Expression, VARIABLES, Variables, calls, cost, standard};
 
 pub(super) fn evaluate(of: &Expression, visible: Visible, with: &Variables, budget: &mut Budget) -> ResolveResult {
     let outcome = Walk { of, visible, with, budget, bound: Vec::new(), is_root_free: false }.value(&of.tree);
-    // Whoever asked may keep the answer, or write it out.
+    // The result is charged by size, because the caller may store or serialize it.
     budget.weigh(outcome.as_ref().unwrap_or(&Value::Null))?;
     outcome
 }
@@ -33,7 +33,7 @@ struct Walk<'a> {
     visible: Visible,
     with: &'a Variables,
     budget: &'a mut Budget,
-    /// By the loops around, the innermost last.
+    /// The variables of the enclosing comprehensions, innermost last.
     bound: Vec<(&'a str, ResolveResult)>,
     /// The path that is about to be evaluated pays only for its fields and indexes.
     is_root_free: bool,
@@ -81,7 +81,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn charge_root(&mut self, is_free: bool) -> Paid {
+    fn charge_root(&mut self, is_free: bool) -> BudgetResult {
         let is_free = std::mem::take(&mut self.is_root_free) || is_free;
         self.budget.charge(usize::from(!is_free))
     }
@@ -120,13 +120,13 @@ impl<'a> Walk<'a> {
     }
 
     /// An optional lookup that finds nothing is free.
-    fn charge_lookup(&mut self, found: &ResolveResult) -> Paid {
+    fn charge_lookup(&mut self, found: &ResolveResult) -> BudgetResult {
         let is_absent = found.as_ref().ok().and_then(as_optional).is_some_and(|found| found.value().is_none());
         self.budget.charge(usize::from(!is_absent))
     }
 
     /// Charges for building a list or map. If its elements were free, it is a constant and free too.
-    fn charge_literal(&mut self, cost: usize, cost_before: usize, is_free: bool) -> Paid {
+    fn charge_literal(&mut self, cost: usize, cost_before: usize, is_free: bool) -> BudgetResult {
         self.budget.charge(if is_free || self.budget.cost() == cost_before { 0 } else { cost })
     }
 
@@ -141,7 +141,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// `[object]` shares the object, and pays for its own allocation only.
+    /// Charges for a list or map literal. `[object]` shares the object, and costs only its own allocation.
     fn written_out(&mut self, value: Value, steps: usize) -> ResolveResult {
         if self.of.may_nest_deeply {
             self.budget.weigh(&value)?;
@@ -172,7 +172,7 @@ impl<'a> Walk<'a> {
         bound.clone()
     }
 
-    /// Those that need not look at all their arguments are here.
+    /// Evaluates a call. Operators that short-circuit are handled here.
     fn call(&mut self, call: &'a CallExpr) -> ResolveResult {
         match (call.func_name.as_str(), call.target.as_deref(), &call.args[..]) {
             (LOGICAL_AND, _, [a, b]) => self.decided_by(false, a, b).map(Value::Bool),
@@ -230,7 +230,7 @@ impl<'a> Walk<'a> {
         if second == Ok(decisive) { second } else { first.and(second) }
     }
 
-    /// A loop's list is taken from its name, so that it grows in place.
+    /// Appends to a comprehension's accumulator. The list is moved out of its variable, so that it grows in place.
     fn collect(&mut self, more: &'a ListExpr, is_free: bool) -> ResolveResult {
         // For the accumulator and the addition.
         self.budget.charge(2)?;
@@ -259,7 +259,7 @@ impl<'a> Walk<'a> {
         result
     }
 
-    /// Of a list or map that is written out; `[?a]` has none if `a` is none.
+    /// Evaluates an item of a list or map literal. `[?a]` has no item if `a` is empty.
     fn item(&mut self, node: &'a IdedExpr, optional: bool) -> Result<Option<Value>, ExecutionError> {
         let value = self.value(node)?;
         if optional { present(&value) } else { Ok(Some(value)) }

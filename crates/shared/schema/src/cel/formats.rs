@@ -1,4 +1,4 @@
-//! `format.dns1123Label().validate(text)`: the checks that the API itself makes, in the same words.
+//! The `format` library, such as `format.dns1123Label().validate(text)`. It uses the API's own checks and messages.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use kube_cel::cel::extractors::This;
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
+use super::string_formats::fits;
 use super::values::optional;
-use crate::custom::formats::fits;
 
-type Complaints = fn(&str) -> Vec<String>;
+type Validator = fn(&str) -> Vec<String>;
 
-const FORMATS: &[(&str, Complaints)] = &[
+const FORMATS: &[(&str, Validator)] = &[
     ("dns1123Label", names::dns_1123_label),
     ("dns1123Subdomain", names::dns_1123_subdomain),
     ("dns1035Label", names::dns_1035_label),
@@ -28,7 +28,7 @@ const FORMATS: &[(&str, Complaints)] = &[
     ("datetime", |text| unless(fits("datetime", text), "invalid datetime")),
 ];
 
-/// By its place in `FORMATS`.
+/// An index into `FORMATS`.
 #[derive(Debug, PartialEq, Eq)]
 struct Format(usize);
 
@@ -54,7 +54,7 @@ pub(super) fn register(context: &mut Context<'_>) {
     });
 }
 
-/// A prefix may end in a dash. Upstream then overlooks the character before it, too.
+/// Completes a prefix that ends in a dash. Like upstream, this also masks the character before the dash.
 fn completed(prefix: &str) -> String {
     let stem = prefix.strip_suffix('-').and_then(|rest| rest.strip_suffix(|sign: char| sign.is_ascii()));
     stem.map_or_else(|| prefix.to_owned(), |stem| format!("{stem}a"))

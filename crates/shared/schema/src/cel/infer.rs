@@ -1,4 +1,4 @@
-//! The walk that finds the type of an expression, and what cannot be of the type that it is used as.
+//! Infers the type of an expression, and reports type errors.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::tree::{exists, undeclared};
 use super::types::{BOOL, LIST, MAP, OPTIONAL, Type, listed};
 use super::{Scope, VARIABLES, literals, macros, overloads, standard};
 
-/// Each `.map(a, {a: a})` doubles a type; one of more parts than this is forgotten.
+/// Larger types are treated as unknown, because each `.map(a, {a: a})` doubles the size of a type.
 const MAX_TYPE_SIZE: usize = 32;
 
 type Names<'n> = BTreeMap<String, Type<'n>>;
@@ -19,7 +19,7 @@ type Names<'n> = BTreeMap<String, Type<'n>>;
 pub(super) struct Walk<'n, 'v> {
     names: Names<'n>,
     variables: &'v Names<'n>,
-    /// `None`: the functions of all scopes are known.
+    /// With `None`, the functions of all scopes are available.
     scope: Option<Scope>,
     /// Within a call of `format` a list or a map may mix types.
     formats: bool,
@@ -35,7 +35,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         (self.visit(tree), self.errors)
     }
 
-    /// What is wrong in one place is no reason for complaints about others.
+    /// Records an error, and returns a type that causes no follow-up errors.
     fn refuse(&mut self, why: String) -> Type<'n> {
         self.errors.push(why);
         Type::Unknown
@@ -101,7 +101,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         Type::Of(MAP, vec![self.common(keys), self.common(values)])
     }
 
-    /// What is written out in a list or a map must all be of one type.
+    /// Returns the type that all items of a list or map literal must share.
     fn common(&mut self, items: Vec<Type<'n>>) -> Type<'n> {
         match items.iter().find(|item| !self.formats && !item.may_equal(&items[0])) {
             Some(other) => self.refuse(format!("expected type '{}' but found '{other}'", items[0])),
@@ -145,7 +145,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         if let Ok(Some(expanded)) = macros::expand(call) {
             self.errors.extend(macros::misnamed(call));
             let found = self.visit(&expanded);
-            // It gives what its argument gives, which need not be known as an optional.
+            // `optFlatMap` returns the type of its argument, which may not be known to be optional.
             return if name == "optFlatMap" && !found.is_known() { Type::Unknown } else { found };
         }
         if let Some(why) = literals::bad_argument(call) {
@@ -164,7 +164,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         }
     }
 
-    /// `sets` of `sets.contains(a, b)`: a family of functions is nobody's value.
+    /// Returns the namespace of a call such as `sets.contains(a, b)`, which is not a variable.
     fn family<'c>(&self, call: &'c CallExpr) -> Option<&'c str> {
         let Expr::Ident(name) = &call.target.as_ref()?.expr else { return None };
         let is_family = (name == "cel" && call.func_name == "bind")
@@ -191,11 +191,11 @@ impl<'n, 'v> Walk<'n, 'v> {
         })
     }
 
-    /// Those that no signature describes.
+    /// Handles the operators that no signature describes.
     fn operator(&mut self, name: &str, operands: &[IdedExpr], of: &[Type<'n>]) -> Option<Type<'n>> {
         let is_collected = |at: usize| matches!(&operands[at].expr, Expr::Ident(name) if name == macros::RESULT);
         Some(match (name, of) {
-            // A loop's list begins empty, and is of what is added to it.
+            // A comprehension's accumulator starts empty, and takes the type of the items added to it.
             ("_+_", [Type::Of(LIST, _), added]) if is_collected(0) => added.clone(),
             ("_?_:_", [only, more, _]) if is_collected(2) && only.fits(&BOOL) => more.clone(),
             ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.fits(&BOOL)) {
@@ -227,7 +227,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         let range = self.visit(&of.iter_range);
         let mut collected = self.visit(&of.accu_init);
         let outer = self.names.clone();
-        // A map is gone through by its keys.
+        // Iterating over a map yields its keys.
         let item = match range {
             Type::Of(LIST | MAP, parts) => parts[0].clone(),
             Type::Dyn | Type::Unknown => range,

@@ -9,10 +9,10 @@ use kube_cel::cel::{ExecutionError, ResolveResult, Value};
 use super::values::fault;
 use super::{Expression, MAX_MESSAGE, Variables};
 
-/// How many variables may wait for one another on the stack. Beyond that, the earlier ones are evaluated in order.
+/// Limits the recursion of variables that refer to each other. Beyond it, the earlier variables are evaluated in order.
 const MAX_WAITING: usize = 6;
 
-/// The value of the name `variables`: so many of them, from the first.
+/// The value of `variables`: the number of leading variables that an expression can see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Visible(pub usize);
 
@@ -41,7 +41,8 @@ impl Lazy {
         self.variables.push(Variable { name: name.to_owned(), expression, value: OnceCell::new() });
     }
 
-    /// One that fails does so in `has()` too: were it merely absent, a policy would let through what it could not judge.
+    /// Evaluates a variable. An error also makes `has()` fail; otherwise a policy could admit a request that it failed
+    /// to evaluate.
     pub fn get(&self, name: &str, visible: Visible, with: &Variables) -> Result<Option<Value>, ExecutionError> {
         let Some(&at) = self.positions.get(name).filter(|at| **at < visible.0) else { return Ok(None) };
         if self.waiting.get() >= MAX_WAITING && self.variables[at].value.get().is_none() {
@@ -57,7 +58,7 @@ impl Lazy {
             let outcome = expression.evaluate_seeing(Visible(at), with);
             self.waiting.set(before);
             outcome.map_err(|error| {
-                // Every variable that names this one repeats it.
+                // The message is truncated, because every variable that refers to this one repeats it.
                 let cause: String = error.cause.chars().take(MAX_MESSAGE).collect();
                 fault(format!("composited variable {name:?} fails to evaluate: {cause}"))
             })

@@ -1,11 +1,11 @@
-//! Functions that hand on the items of a list. The library would copy them, and a copy has lost its shape: its escaped
-//! fields are not found, and its sets have an order.
+//! List functions that return items of their input. The library would copy the items, and a copy loses its entry in
+//! `Shapes`: escaped fields would not be found, and sets would become ordered.
 
 use std::sync::Arc;
 
 use kube_cel::cel::Value;
 
-/// `None`: it is none of these, or its arguments are wrong, which the library says.
+/// Returns `None` for other functions and for invalid arguments, which the library then reports.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<Value> {
     let [Value::List(items), rest @ ..] = operands else { return None };
     let count = |number: &i64| usize::try_from(*number).ok();

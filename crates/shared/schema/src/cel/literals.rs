@@ -1,4 +1,4 @@
-//! Arguments that are written out, and so can be found wrong before an expression runs.
+//! Validates literal arguments at compile time.
 
 use kube_cel::cel::Value;
 use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue};
@@ -27,7 +27,7 @@ pub(super) fn text(node: &IdedExpr) -> Option<&str> {
     }
 }
 
-/// What is said of a pattern that is none, or of a constant that cannot be converted.
+/// Returns the error for an invalid regular expression, or a constant that cannot be converted.
 pub(super) fn bad_argument(call: &CallExpr) -> Option<String> {
     let name = call.func_name.as_str();
     let invalid = || format!("invalid {name} argument");
@@ -48,7 +48,7 @@ fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
         .unwrap_or_else(|_| Some("type conversion error".to_owned()))
 }
 
-/// The clauses of `'%s has %d'.format([a, b])` against its arguments.
+/// Checks the clauses of `'%s has %d'.format([a, b])` against the argument types.
 pub(super) fn check_template(mut template: &str, arguments: &[Type<'_>]) -> Result<(), String> {
     let mut used = 0;
     while let Some((_, after)) = template.split_once('%') {

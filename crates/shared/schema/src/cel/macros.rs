@@ -1,8 +1,7 @@
-//! Macros that the parser does not know, said with the one loop that the evaluator has. A loop over nothing gives a value
-//! a name; `m.all(key, value, ...)` is a loop over the keys, or over the numbers of a list's items, which names the value
-//! that stands there.
+//! Expands the macros that the parser lacks into comprehensions. A comprehension over an empty list binds a variable.
+//! `m.all(key, value, ...)` iterates over the keys or indexes, and binds the value for each.
 //!
-//! No argument is written twice: an expression grows by a constant for each macro in it.
+//! No argument is duplicated, so each macro grows an expression only by a constant.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -21,15 +20,15 @@ use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
 use super::standard::KEYS;
 
-/// What a loop has collected so far, as the parser calls it in its own.
+/// The accumulator variable, with the name that the parser uses in its own macros.
 pub(super) const RESULT: &str = "@result";
-/// What the macro is called on.
+/// The variable that holds the macro's receiver.
 pub(super) const TARGET: &str = "@target";
 pub(super) const LISTED: &str = "@listed";
 const MERGED: &str = "@merged";
 pub(super) const SORTED: &str = "@sorted";
 
-/// What a call stands for, if it is a macro.
+/// Returns the expansion of a call, or `None` if it is not a macro.
 pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
     let Some(target) = call.target.as_deref() else { return Ok(None) };
     let name = call.func_name.as_str();
@@ -60,7 +59,7 @@ pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
     Ok(Some(bind(TARGET, target.clone(), within)))
 }
 
-/// What is wrong with the names that a macro of two variables gives them.
+/// Returns the error if a two-variable macro has invalid variable names.
 pub(super) fn misnamed(call: &CallExpr) -> Option<String> {
     let [key, value, _, ..] = &call.args[..] else { return None };
     match (variable(key).ok()?, variable(value).ok()?) {
@@ -76,7 +75,7 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function("unwrapOpt", |This(optionals): This<Arc<Vec<Value>>>| present(&optionals));
 }
 
-/// Not through the library, whose copies of the items would have lost their shapes.
+/// Implements the helper functions of the expansions. The library would copy list items, which loses their shapes.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     Some(match (name, operands) {
         ("optional.unwrap" | "unwrapOpt", [Value::List(optionals)]) => present(optionals),
@@ -141,7 +140,7 @@ fn collected(only: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
     Loop { first: list([]), goes_on: truth(true), step, end }
 }
 
-/// A loop over a list of at most one, which makes another such list.
+/// Returns a comprehension that maps a list of at most one item to another such list.
 fn if_present(optional: &IdedExpr, value: &IdedExpr, made: IdedExpr) -> Result<IdedExpr, String> {
     let once = Loop { first: list([]), goes_on: truth(true), step: made, end: ident(RESULT) };
     Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))
@@ -204,7 +203,7 @@ fn list<const N: usize>(items: [IdedExpr; N]) -> IdedExpr {
     of(Expr::List(ListExpr::new(items.into())))
 }
 
-/// A map of one.
+/// Returns a map literal with one entry.
 fn entry(key: IdedExpr, value: IdedExpr) -> IdedExpr {
     let expr = EntryExpr::MapEntry(MapEntryExpr { key, value, optional: false });
     of(Expr::Map(MapExpr { entries: vec![IdedEntryExpr { id: 0, expr }] }))

@@ -1,4 +1,4 @@
-//! Judges an expression by the types of what it names.
+//! Type-checks an expression against the types of its variables.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSO
 use super::infer::Walk;
 use super::types::{BOOL, STRING, Type};
 use super::{CompileError, Expression, Scope, source};
-use crate::Schemas;
+use crate::builtin::Schemas;
 use crate::node::Node;
 
-/// The models of what an expression names; names without one can be anything.
+/// The types of an expression's variables. A variable without an entry can have any type.
 #[derive(Clone, Default)]
 pub struct Models<'n> {
     names: BTreeMap<String, Type<'n>>,
     variables: BTreeMap<String, Type<'n>>,
 }
 
-/// What the answer of an expression is used as.
+/// The type that an expression must return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ResultType {
     Bool,
     String,
     StringOrNull,
@@ -28,42 +28,42 @@ pub enum Wanted {
     Any,
 }
 
-impl Wanted {
+impl ResultType {
     fn takes(self, found: &Type<'_>) -> bool {
         match self {
-            Wanted::Bool => found.may_equal(&BOOL),
-            Wanted::String => found.may_equal(&STRING),
-            Wanted::StringOrNull => found.may_equal(&STRING) || matches!(found, Type::Null),
-            // What an expression constructs has no type here, so only what surely is something else is refused.
-            Wanted::Object => found.may_equal(&Type::Dyn),
-            Wanted::Patches => found.may_equal(&Type::Dyn) || found.may_equal(&Type::list(Type::Dyn)),
-            Wanted::Any => true,
+            ResultType::Bool => found.may_equal(&BOOL),
+            ResultType::String => found.may_equal(&STRING),
+            ResultType::StringOrNull => found.may_equal(&STRING) || matches!(found, Type::Null),
+            // Constructed objects have no type here, so only results that are certainly wrong are rejected.
+            ResultType::Object => found.may_equal(&Type::Dyn),
+            ResultType::Patches => found.may_equal(&Type::Dyn) || found.may_equal(&Type::list(Type::Dyn)),
+            ResultType::Any => true,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Wanted::Bool => "bool",
-            Wanted::String => "string",
-            Wanted::StringOrNull => "one of [string null_type]",
-            Wanted::Object => "Object",
-            Wanted::Patches => "list(JSONPatch)",
-            Wanted::Any => "any",
+            ResultType::Bool => "bool",
+            ResultType::String => "string",
+            ResultType::StringOrNull => "one of [string null_type]",
+            ResultType::Object => "Object",
+            ResultType::Patches => "list(JSONPatch)",
+            ResultType::Any => "any",
         }
     }
 }
 
-/// Why an expression is not taken.
+/// The reason why an expression is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
+pub enum CheckError {
     #[error(transparent)]
     Compile(#[from] CompileError),
     #[error("must evaluate to {} but got {found}", wanted.name())]
-    Answer { wanted: Wanted, found: String },
+    Answer { wanted: ResultType, found: String },
 }
 
 impl<'n> Models<'n> {
-    /// What the expressions of webhooks and policies name, whatever kind they are about.
+    /// Returns the variables that admission webhooks and policies have for any kind.
     pub fn of_admission() -> Self {
         let mut models = Self::default();
         models.name("request", &super::request::REQUEST);
@@ -83,8 +83,8 @@ impl<'n> Models<'n> {
         self.names.insert(name.to_owned(), Type::optional(Type::of_schema(schema)));
     }
 
-    /// Judges an expression that is about to be stored. What is stored already is compiled without regard to types.
-    pub fn admit(&self, text: &str, scope: Scope, wanted: Wanted) -> Result<(), Misfit> {
+    /// Type-checks an expression before it is stored. Stored expressions are compiled without type checks.
+    pub fn admit(&self, text: &str, scope: Scope, wanted: ResultType) -> Result<(), CheckError> {
         let refusal = |error: &str| CompileError(source::located(error, text));
         Expression::compile(text, scope).map_err(|error| refusal(&error.0))?;
         let (found, errors) = self.infer(text, Some(scope));
@@ -92,20 +92,20 @@ impl<'n> Models<'n> {
             (Some(error), _) => Err(refusal(&format!("ERROR: {error}")).into()),
             (None, Type::Dyn) if scope.device => Ok(()),
             (None, found) if wanted.takes(&found) => Ok(()),
-            (None, Type::Null) => Err(Misfit::Answer { wanted, found: "null_type".to_owned() }),
-            (None, found) => Err(Misfit::Answer { wanted, found: found.to_string() }),
+            (None, Type::Null) => Err(CheckError::Answer { wanted, found: "null_type".to_owned() }),
+            (None, found) => Err(CheckError::Answer { wanted, found: found.to_string() }),
         }
     }
 
-    /// `variables.name` from here on, and what is wrong with it.
+    /// Defines `variables.<name>` for later expressions, and returns its type errors.
     pub fn define(&mut self, name: &str, text: &str) -> Vec<String> {
         let (found, errors) = self.infer(text, None);
         self.variables.insert(name.to_owned(), found.of_variable());
         errors
     }
 
-    /// What is wrong with an expression.
-    pub fn check(&self, text: &str, wanted: Wanted) -> Vec<String> {
+    /// Returns the type errors of an expression.
+    pub fn check(&self, text: &str, wanted: ResultType) -> Vec<String> {
         let (found, mut errors) = self.infer(text, None);
         if errors.is_empty() && !wanted.takes(&found) {
             errors.push(format!("must evaluate to {}", wanted.name()));
@@ -114,7 +114,7 @@ impl<'n> Models<'n> {
     }
 
     fn infer(&self, text: &str, scope: Option<Scope>) -> (Type<'n>, Vec<String>) {
-        // What cannot be read has been refused before.
+        // Syntax errors have already been reported.
         let Ok(tree) = source::parse(text) else {
             return (Type::Unknown, Vec::new());
         };
@@ -126,7 +126,7 @@ impl<'n> Models<'n> {
 mod tests {
     use super::*;
 
-    fn check(text: &str, wanted: Wanted, expected: &[&str]) {
+    fn check(text: &str, wanted: ResultType, expected: &[&str]) {
         let schemas = Schemas::builtin();
         let mut models = Models::of_admission();
         models.name("object", schemas.kind("apps", "v1", "Deployment").expect("a kind"));
@@ -156,15 +156,15 @@ mod tests {
             "object.metadata.__namespace__ == object.metadata.namespace",
             "(object.spec.paused ? 'a' : 'b') in ['a'] && 1.5 > 1 && string(1) + 'a' != ''",
         ] {
-            check(text, Wanted::Bool, &[]);
+            check(text, ResultType::Bool, &[]);
         }
-        check("'wants more, got ' + string(object.spec.replicas)", Wanted::String, &[]);
+        check("'wants more, got ' + string(object.spec.replicas)", ResultType::String, &[]);
     }
 
     #[test]
     fn what_cannot_be() {
         let overload = |of: &str| format!("found no matching overload for {of}");
-        let check = |text: &str, of: &str| check(text, Wanted::Bool, &[of]);
+        let check = |text: &str, of: &str| check(text, ResultType::Bool, &[of]);
         check("object.spec.replicas > '1'", &overload("'_>_' applied to '(int, string)'"));
         check("variables.replicas == 'a'", &overload("'_==_' applied to '(int, string)'"));
         check("object.spec.replicas.startsWith('1')", &overload("'startsWith' applied to 'int.(string)'"));
@@ -177,7 +177,7 @@ mod tests {
         check("object.spec.replicas", "must evaluate to bool");
         super::tests::check(
             "'wants more, got ' + object.spec.replicas",
-            Wanted::String,
+            ResultType::String,
             &[&overload("'_+_' applied to '(string, int)'")],
         );
     }

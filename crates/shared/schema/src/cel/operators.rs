@@ -1,4 +1,4 @@
-//! What operators make of their operands, and how fields, keys and items are found.
+//! Evaluates operators, field selection and indexing.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -82,7 +82,7 @@ impl Operators<'_> {
         all(b.iter(), |item| Ok(self.position(&index, item)?.is_some()))
     }
 
-    /// An item of `b` takes the place of the one that has its keys; the others are appended.
+    /// Merges two unordered lists. An item of `b` replaces the item of `a` with the same keys, or else is appended.
     fn union(&mut self, a: &[Value], b: &[Value], keys: &[String]) -> Result<Vec<Value>, ExecutionError> {
         self.budget.spend(8, STEP)?;
         let (mut items, mut index) = (Vec::new(), Index::new());
@@ -112,7 +112,7 @@ impl Operators<'_> {
     fn look_up_or_compute(&self, name: &str, a: &Value, b: &Value) -> ResolveResult {
         match (name, b) {
             (op::IN, Value::Map(_) | Value::Opaque(_)) if as_optional(b).is_none() => {
-                // What cannot be a key is not one.
+                // A value that cannot be a map key is not in the map.
                 Ok(Value::Bool(key(a).map_or(Ok(None), |key| self.find(b, key))?.is_some()))
             }
             (op::INDEX, _) if as_optional(a).is_none() => self.find(a, key(b)?)?.ok_or_else(|| missing(a, b)),
@@ -130,7 +130,7 @@ impl Operators<'_> {
         }
     }
 
-    /// In null, as in any scalar, nothing is found.
+    /// Looks up a key or index. Null and other scalars contain nothing.
     fn find(&self, of: &Value, key: KeyRef<'_>) -> Found {
         let item = |items: &[Value], at: Option<usize>| Ok(at.and_then(|at| items.get(at)).cloned());
         match (of, key) {
@@ -153,7 +153,7 @@ fn all<T>(items: impl Iterator<Item = T>, holds: impl FnMut(T) -> Answer) -> Ans
     items.map(holds).find(|answer| *answer != Ok(true)).unwrap_or(Ok(true))
 }
 
-/// The same for equal values, in whatever order their parts are.
+/// Returns a hash that does not depend on the order of items or entries.
 fn digest(value: &Value) -> u64 {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     match value {
@@ -167,7 +167,7 @@ fn digest(value: &Value) -> u64 {
     }
 }
 
-/// The length of a text; nothing for other values.
+/// Returns the length of a string, or zero for other values.
 pub(super) fn bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),
@@ -194,7 +194,8 @@ fn binary(name: &str, a: &Value, b: &Value) -> ResolveResult {
     }
 }
 
-/// The sum of nothing is 0, whatever was to be added up: types are not known any more when an expression runs.
+/// Converts the integer 0 to the type of `other`. An empty list sums to 0, because its item type is unknown at run
+/// time.
 fn zero_like(zero: &Value, other: &Value) -> Option<Value> {
     match (zero, other) {
         (Value::Int(0), Value::Float(_)) => Some(Value::Float(0.0)),

@@ -1,5 +1,5 @@
-//! What operators and functions take and give, from `data/functions.txt`. The evaluator has more functions than are
-//! declared there; expressions that are stored already may go on using them.
+//! The signatures of operators and functions, from `data/functions.txt`. The evaluator has more functions than are
+//! declared there, and stored expressions may keep using them.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -8,17 +8,17 @@ use super::types::Type;
 
 const PARAMETERS: [&str; 2] = ["A", "B"];
 
-/// What the parameters stand for in one call.
+/// The types bound to the type parameters in one call.
 type Bound<'n> = [Option<Type<'n>>; 2];
 
 struct Overload {
     is_method: bool,
-    /// The receiver first.
+    /// The argument types, starting with the receiver.
     takes: Vec<Type<'static>>,
     gives: Type<'static>,
 }
 
-/// One for each `X`.
+/// The lines of the table, with `X` expanded for each type after `for`.
 static LINES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let lines =
         include_str!("../../data/functions.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -39,7 +39,7 @@ pub(crate) fn is_declared(name: &str) -> bool {
     OVERLOADS.contains_key(name)
 }
 
-/// What a call gives; `None` if no overload takes such operands.
+/// Returns the result type of a call, or `None` if no overload accepts the operands.
 pub(super) fn resolve<'n>(name: &str, is_method: bool, operands: &[Type<'n>]) -> Option<Type<'n>> {
     let alike = OVERLOADS.get(name)?.iter().filter(|of| of.is_method == is_method && of.takes.len() == operands.len());
     let mut results = alike.filter_map(|overload| overload.apply(operands));

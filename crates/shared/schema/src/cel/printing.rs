@@ -1,4 +1,4 @@
-//! `'%s has %d'.format([a, b])`, with values written as upstream writes them.
+//! Implements `'%s has %d'.format([a, b])` with upstream's formatting.
 
 use kube_cel::cel::{ExecutionError, Value};
 
@@ -29,7 +29,7 @@ pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -
     Ok(out + rest)
 }
 
-/// Precision, verb, and the text that follows.
+/// Parses a clause. Returns its precision, its verb and the remaining text.
 pub(super) fn clause(text: &str) -> Option<(u16, char, &str)> {
     let (precision, rest) = match text.strip_prefix('.') {
         Some(text) => text.split_at(text.find(|sign: char| !sign.is_ascii_digit())?),
@@ -40,13 +40,12 @@ pub(super) fn clause(text: &str) -> Option<(u16, char, &str)> {
 }
 
 fn by_verb(verb: char, precision: usize, value: &Value, budget: &mut Budget) -> Text {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(match (verb, value) {
         ('s', Value::List(_) | Value::Map(_)) => literal(value, budget)?,
         ('s', _) => scalar(value)?,
         ('X', _) => by_verb('x', precision, value, budget)?.to_uppercase(),
-        ('x', Value::String(text)) => hex(text.as_bytes()),
-        ('x', Value::Bytes(bytes)) => hex(bytes),
+        ('x', Value::String(text)) => hex::encode(text.as_bytes()),
+        ('x', Value::Bytes(bytes)) => hex::encode(bytes.as_slice()),
         ('b', Value::Bool(truth)) => u8::from(*truth).to_string(),
         ('b' | 'o' | 'd' | 'x', Value::Int(number)) if *number < 0 => {
             format!("-{}", digits(verb, number.unsigned_abs()))
@@ -118,7 +117,7 @@ fn scalar(value: &Value) -> Text {
     }
 }
 
-/// Within a list or a map, a value looks as it would in an expression.
+/// Formats a value inside a list or map, where it appears as a CEL literal.
 fn literal(value: &Value, budget: &mut Budget) -> Text {
     let mut inner = |value: &Value| literal(value, budget);
     let text = match value {

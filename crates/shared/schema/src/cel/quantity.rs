@@ -1,5 +1,5 @@
-//! Quantities, read as the rest of the server reads them, and so capped at 2^63-1. Those of the library overflow
-//! when they are compared.
+//! The quantity library. It uses the API's parser, which caps values at 2^63-1. The `kube-cel` version overflows in
+//! comparisons.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ impl Opaque for Amount {
     }
 }
 
-/// `None`: the call is not about quantities.
+/// Returns `None` if the call is not a quantity function.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     match (name, operands) {
         ("quantity", [Value::String(text)]) => Some(text.parse().map(value).map_err(fault)),

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use serde_json::{Map, Value, json};
 
-use crate::custom::model;
+use crate::json_schema;
 use crate::node::Node;
 
 pub(super) static REQUEST: LazyLock<Node> = LazyLock::new(|| {
@@ -23,7 +23,7 @@ pub(super) static REQUEST: LazyLock<Node> = LazyLock::new(|| {
             ("options", json!({})),
         ],
     );
-    model::below(&serde_json::from_value(request).expect("it is a schema"))
+    json_schema::below(&serde_json::from_value(request).expect("it is a schema"))
 });
 
 fn object<const N: usize>(texts: &[&str], others: [(&str, Value); N]) -> Value {

@@ -1,5 +1,5 @@
-//! What a schema says about lists and maps and a value has no room for. It is kept by the value's address; a weak
-//! reference keeps the address from being used again.
+//! Schema information that CEL values cannot hold: which lists are unordered, and which maps are objects. It is keyed
+//! by the value's address, and a weak reference prevents reuse of that address.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

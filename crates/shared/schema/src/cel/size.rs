@@ -1,19 +1,19 @@
-//! How large an expression may be. What parses and evaluates it calls itself for every level of it, and a stack that is too
-//! short ends the whole process: so that is found out before, by a look at its characters.
+//! Limits the length and depth of an expression. The parser and evaluator recurse for each level, and a stack overflow
+//! aborts the process, so the depth is estimated from the source text first.
 
-/// Both as upstream's.
+/// Both limits equal upstream's.
 const MAX_CODE_POINTS: usize = 100_000;
 pub(super) const MAX_DEPTH: usize = 250;
 
-/// Operators one after the other between two brackets, by how tightly they bind: each is a level above those to its left.
+/// Counts the consecutive operators within one pair of brackets, by precedence. Each adds a level to the syntax tree.
 #[derive(Default)]
 struct Chain {
     conditionals: usize,
     others: usize,
     members: usize,
-    /// Of the brackets among the operands: what follows them stands above all that is in them.
+    /// The depth of the bracketed operands. Later operators add levels on top of it.
     below: usize,
-    /// Of all that has been read between the two brackets.
+    /// The greatest depth so far within this pair of brackets.
     deepest: usize,
 }
 
@@ -35,7 +35,7 @@ impl Chain {
     }
 }
 
-/// The error is in upstream's words.
+/// Checks the limits, and returns upstream's error message.
 pub fn check(text: &str) -> Result<(), String> {
     let size = text.chars().count();
     if size > MAX_CODE_POINTS {
@@ -66,13 +66,13 @@ fn is_deep(text: &str) -> bool {
                 chain.members += 1;
                 chain.below = chain.below.max(closed.deepest);
             }
-            // The end of `in`, or of a name, which then counts for more than it is.
+            // This ends the operator `in`, or a name, which only overestimates the depth.
             'n' if before == 'i'
                 && !rest.as_str().starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_') =>
             {
                 chain.others += 1
             }
-            // `==` is one.
+            // `==` is a single operator.
             '=' if sign == before => {}
             _ => chain.operator(sign),
         }
@@ -85,7 +85,7 @@ fn is_deep(text: &str) -> bool {
     false
 }
 
-/// What follows a string whose first quote has been read. In a raw one a backslash escapes nothing.
+/// Returns the text after a string literal whose opening quote has been consumed. A raw string has no escapes.
 pub(super) fn behind_text(rest: &str, quote: char, raw: bool) -> &str {
     let three = quote.to_string().repeat(3);
     let (within, end) = rest.strip_prefix(&three[1..]).map_or((rest, &three[2..]), |within| (within, &three));
@@ -93,7 +93,7 @@ pub(super) fn behind_text(rest: &str, quote: char, raw: bool) -> &str {
     while !signs.as_str().starts_with(end) {
         match signs.next() {
             Some('\\') if !raw => _ = signs.next(),
-            // It never ends, and the parser reads on.
+            // The string is unterminated, and the parser continues on the next line.
             Some('\n' | '\r') if end.len() == 1 => return signs.as_str(),
             None => return "",
             Some(_) => {}

@@ -1,15 +1,15 @@
-//! From a text to its tree. The parser takes `!!a` for `!a` and `--a` for `-a`, and misreads quotes within strings, so it
-//! is given a text that means the same and has none of these.
+//! Parses an expression. The parser reads `!!a` as `!a` and `--a` as `-a`, and mishandles quotes inside strings, so the
+//! text is first rewritten to an equivalent without these.
 
 use kube_cel::cel::IdedExpr;
 use kube_cel::cel::parser::Parser;
 
 use super::size;
 
-/// Of a text with syntax errors the parser skips what it likes and makes a tree of the rest, whose depth no look at the text
-/// foretells. But each level takes two characters, and of a stack only what is used takes memory.
+/// After a syntax error the parser skips arbitrary text, so the depth of its tree cannot be estimated. Each level takes
+/// at least two characters, though, and only the used part of a stack takes memory.
 const STACK_BYTES_PER_CHARACTER: usize = 8 << 10;
-/// Each is shown with its whole line.
+/// Limits the errors, because each includes its whole source line.
 const MAX_ERRORS: usize = 10;
 
 pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
@@ -27,8 +27,8 @@ pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
     parsed.unwrap_or_else(|_| Err("ERROR: Syntax error".to_owned()))
 }
 
-/// An error about an unknown name, with a mark under that name. The parser keeps no positions, so there is one only if the
-/// name is written once.
+/// Adds the source line and a caret to an error about an unknown name. The parser keeps no positions, so this works
+/// only if the name occurs once.
 pub(super) fn located(error: &str, text: &str) -> String {
     let marked = || {
         let said = error.strip_prefix("ERROR: ")?;
@@ -41,7 +41,7 @@ pub(super) fn located(error: &str, text: &str) -> String {
     marked().unwrap_or_else(|| error.to_owned())
 }
 
-/// A call is at its parenthesis, a field at its dot.
+/// Returns the position of a name. As upstream, that is the parenthesis for a call, and the dot for a field.
 fn position(name: &str, text: &str) -> Option<usize> {
     let in_word = |sign: char| sign.is_alphanumeric() || sign == '_';
     let around = text.match_indices(name).map(|(at, _)| (&text[..at], &text[at + name.len()..]));
@@ -50,7 +50,7 @@ fn position(name: &str, text: &str) -> Option<usize> {
     Some(if after.starts_with('(') { before.len() + name.len() } else { before.trim_end_matches(['.', '?']).len() })
 }
 
-/// From the next token on.
+/// Skips white space and comments.
 fn skip_blank(mut text: &str) -> &str {
     while let Some(comment) = text.trim_start().strip_prefix("//") {
         text = comment.trim_start_matches(|sign| sign != '\n');
@@ -94,7 +94,7 @@ fn as_decimal<'t>(text: &'t str, out: &mut String) -> &'t str {
     rest
 }
 
-/// Writes the string that `text` begins with as one that is neither raw nor in three quotes; returns what follows.
+/// Rewrites the string literal at the start of `text` without raw or triple-quote syntax. Returns the remaining text.
 fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
     let raw = out.ends_with(['r', 'R']);
     let rest = size::behind_text(&text[1..], quote, raw);
@@ -105,7 +105,7 @@ fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
         return rest;
     };
     out.truncate(out.len() - usize::from(raw));
-    // Behind another string these would be three quotes.
+    // Directly after another string, these quotes would form a triple quote.
     if out.ends_with(quote) {
         out.push(' ');
     }

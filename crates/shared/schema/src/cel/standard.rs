@@ -1,5 +1,5 @@
-//! Functions of CEL's standard library that the `cel` crate does not have, or has otherwise: lengths are those of letters,
-//! times are of a zone, and every value can be asked for its type.
+//! The functions of CEL's standard library that the `cel` crate lacks or implements differently: `size()` counts
+//! characters, time accessors take a zone, and `type()` accepts every value.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ use super::{duration, printing};
 
 const DURATION: &str = "google.protobuf.Duration";
 pub(super) const TIMESTAMP: &str = "google.protobuf.Timestamp";
-/// What `type()` can be compared with.
+/// The type names that `type()` can be compared with.
 const TYPES: [&str; 15] = [
     "bool",
     "bytes",
@@ -34,7 +34,7 @@ const TYPES: [&str; 15] = [
     DURATION,
     TIMESTAMP,
 ];
-/// The items of a list by number, or the members of a map by key.
+/// An internal function that returns the indexes of a list, or the keys of a map.
 pub(crate) const KEYS: &str = "@keys";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -90,7 +90,8 @@ pub(super) fn register(context: &mut Context<'_>) {
     part(context, "getMilliseconds", |time| time.millisecond().into());
 }
 
-/// A part of a time, in UTC or in the zone that is asked for; or the whole of a duration in that unit.
+/// Registers an accessor such as `getHours`. It returns a part of a timestamp, in UTC or a given zone, or a whole
+/// duration in that unit.
 fn part(context: &mut Context<'_>, name: &'static str, of: fn(&Zoned) -> i64) {
     context.add_function(name, move |This(this): This<Value>, Arguments(args): Arguments| -> ResolveResult {
         let failed = |why: &str| ExecutionError::function_error(name, why);
@@ -173,7 +174,7 @@ pub(super) fn to_string(value: Value) -> ResolveResult {
             let rest = f64::from(length.subsec_nanos()) / 1e9;
             format!("{}s", whole as f64 + rest)
         }
-        _ => return evaluators_own("string", value),
+        _ => return call_builtin("string", value),
     };
     Ok(Value::String(Arc::new(text)))
 }
@@ -181,7 +182,7 @@ pub(super) fn to_string(value: Value) -> ResolveResult {
 fn to_int(value: Value) -> ResolveResult {
     match value {
         Value::Timestamp(time) => Ok(Value::Int(time.timestamp())),
-        other => evaluators_own("int", other),
+        other => call_builtin("int", other),
     }
 }
 
@@ -191,19 +192,19 @@ fn to_timestamp(value: Value) -> ResolveResult {
         Value::Int(seconds) => {
             let time = Timestamp::from_second(seconds);
             let time = time.map_err(|_| ExecutionError::function_error("timestamp", "timestamp overflow"))?;
-            evaluators_own("timestamp", Value::String(Arc::new(time.to_string())))
+            call_builtin("timestamp", Value::String(Arc::new(time.to_string())))
         }
-        other => evaluators_own("timestamp", other),
+        other => call_builtin("timestamp", other),
     }
 }
 
-/// A function by the name of one that is here, as it was before.
-pub(crate) fn evaluators_own(function: &str, argument: Value) -> ResolveResult {
+/// Calls the library's version of a function that this module overrides.
+pub(crate) fn call_builtin(function: &str, argument: Value) -> ResolveResult {
     static OWN: OnceLock<Context<'static>> = OnceLock::new();
     call_in(OWN.get_or_init(|| Context::default().with_all()), function, false, &[argument])
 }
 
-/// The library's functions can be reached only by an expression that calls them.
+/// Calls a library function by building an expression, which is the only way to reach it.
 pub(super) fn call_in(library: &Context<'_>, function: &str, is_method: bool, operands: &[Value]) -> ResolveResult {
     let mut scope = library.new_inner_scope();
     let mut names = operands.iter().enumerate().map(|(at, operand)| {

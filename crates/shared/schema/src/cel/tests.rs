@@ -302,7 +302,7 @@ fn rights() {
         reason: format!("{:?} {}/{}", check.service_account, check.group, check.resource),
     };
     let written = Check { resource: "pods".to_owned(), namespace: "a".to_owned(), ..Check::default() };
-    variables.authorize(Arc::new(decide), written);
+    variables.authorize(Arc::new(move |check: &Check, _: &str| (decide(check), None)), written);
     let check = |text: &str, expected: bool| {
         assert_eq!(Expression::compile(text, ALL).expect(text).holds(&variables), Ok(expected), "{text}");
     };

@@ -1,5 +1,5 @@
-//! An expression between its parser and its evaluation: names are checked, macros expanded, and an object that is made
-//! of a type, `Object.spec{replicas: 1}`, becomes a map.
+//! Prepares a parsed expression for evaluation: checks names, expands macros, and turns object constructors such as
+//! `Object.spec{replicas: 1}` into maps.
 
 use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, IdedExpr, LiteralValue, MapEntryExpr, MapExpr,
@@ -12,7 +12,7 @@ use super::{AUTHORIZER, REQUEST_RESOURCE, Scope, VARIABLES, calls, functions, ma
 const OBJECT: &str = "Object";
 const PATCH: &str = "JSONPatch";
 const DEVICE: &str = "device";
-/// What is known of a device when it is selected.
+/// The fields of `device` in a selector.
 const DEVICE_FIELDS: [&str; 4] = ["allowMultipleAllocations", "attributes", "capacity", "driver"];
 
 pub fn check(tree: &mut IdedExpr, scope: Scope) -> Result<(), String> {
@@ -21,9 +21,9 @@ pub fn check(tree: &mut IdedExpr, scope: Scope) -> Result<(), String> {
 
 struct Walk {
     scope: Scope,
-    /// By the comprehensions around.
+    /// The variables of the enclosing comprehensions.
     bound: Vec<String>,
-    /// Of the tree as it is evaluated, where a macro is several levels.
+    /// The depth after macro expansion, where one macro is several levels.
     depth: usize,
 }
 
@@ -107,7 +107,7 @@ impl Walk {
             Expr::Ident(name) => Some(name.clone()),
             _ => None,
         };
-        // In `ips.all(ip, ip.isCanonical(ip))` the function counts more than the variable.
+        // In `ips.all(ip, ip.isCanonical(ip))`, the function namespace takes precedence over the variable.
         let is_family =
             |name: &String| !self.knows(name) || (!standard::is_type(name) && exists(Some(name), &call.func_name));
         let family = call.target.as_deref().and_then(named).filter(is_family);
@@ -163,7 +163,7 @@ impl Walk {
     }
 }
 
-/// An object stands in the field that its type is named after.
+/// Checks that the type name of a nested object constructor matches its field path.
 fn fits(value: &IdedExpr, wanted: &str) -> Result<(), String> {
     match &value.expr {
         Expr::Struct(made) if made.type_name != wanted => Err(format!(
@@ -184,7 +184,7 @@ pub(super) fn undeclared(name: &str) -> String {
     format!("undeclared reference to '{name}' (in container '')")
 }
 
-/// `google.protobuf.Duration` reads like fields of something.
+/// Returns the dotted name of a selection, because a type such as `google.protobuf.Duration` parses as one.
 fn dotted(select: &SelectExpr) -> Option<String> {
     match &select.operand.expr {
         Expr::Ident(first) => Some(format!("{first}.{}", select.field)),
@@ -197,7 +197,7 @@ fn is_operator(name: &str) -> bool {
     !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// Nobody tells which functions there are, but a call of one that is missing says so.
+/// Returns whether a function exists. The library cannot list its functions, so this calls it and inspects the error.
 pub(super) fn exists(family: Option<&str>, name: &str) -> bool {
     let target = family.map(|family| Box::new(IdedExpr { id: 0, expr: Expr::Ident(family.to_owned()) }));
     let call = CallExpr { func_name: name.to_owned(), target, args: Vec::new() };

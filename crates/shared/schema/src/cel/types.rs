@@ -1,5 +1,4 @@
-//! What an expression's parts are, as far as the models of its names tell. Expressions are refused for their types, so in
-//! doubt nothing is known.
+//! The static types of expressions. Type errors reject an expression, so any doubtful type is `Unknown`.
 
 use std::fmt;
 use std::mem::discriminant;
@@ -16,7 +15,7 @@ pub(super) const INT: Type<'static> = Type::Plain("int");
 pub(super) const STRING: Type<'static> = Type::Plain("string");
 const DURATION: &str = "duration";
 const TIMESTAMP: &str = "timestamp";
-/// No definition can have a field of this type; a device has.
+/// The type of a device's capacities. No CRD can have a field of this type.
 pub(super) const QUANTITY: &str = "kubernetes.Quantity";
 pub(super) const LIST: &str = "list";
 pub(super) const MAP: &str = "map";
@@ -24,19 +23,19 @@ pub(super) const OPTIONAL: &str = "optional";
 
 #[derive(Clone, Debug)]
 pub(super) enum Type<'n> {
-    /// Upstream may know it; here it fits everywhere.
+    /// A type that upstream may know and we do not. It is accepted everywhere.
     Unknown,
-    /// Known to be anything: it fits every operand, but is no `bool` where one must be the answer.
+    /// `dyn`, which is accepted as any operand, but not as a result that must be `bool`.
     Dyn,
     Null,
-    /// By its name; those of the libraries' types have a dot.
+    /// A type without parameters. The names of library types contain a dot.
     Plain(&'static str),
     /// A list, a map or an optional, with the types that it holds.
     Of(&'static str, Vec<Type<'n>>),
     Object(Fields<'n>),
 }
 
-/// Who tells an object's fields.
+/// The source of an object's field types.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fields<'n> {
     Model(&'n Node),
@@ -44,7 +43,7 @@ pub(super) enum Fields<'n> {
 }
 
 impl<'n> Fields<'n> {
-    /// Names that CEL keeps for itself may be written between underscores.
+    /// Returns the type of a field. Reserved words can be escaped with underscores.
     pub fn get(self, name: &str) -> Option<Type<'n>> {
         match self {
             Self::Model(node) => {
@@ -52,11 +51,11 @@ impl<'n> Fields<'n> {
                 let field = object.field(name).or_else(|| object.field(&unescaped(name)));
                 field.map(|field| Type::of(&field.node)).or(object.open.then_some(Type::Unknown))
             }
-            // A resource has them, whatever its schema says.
+            // Every resource has `metadata`, even if its schema omits it.
             Self::Schema(schema) if name == "metadata" => {
                 match schema.properties.as_ref().and_then(|all| all.get(name)) {
                     Some(own) if !is_bare_object(own) => Some(Type::Unknown),
-                    _ => Self::Model(crate::Schemas::builtin().kind("", "v1", "Namespace")?).get(name),
+                    _ => Self::Model(crate::builtin::Schemas::builtin().kind("", "v1", "Namespace")?).get(name),
                 }
             }
             Self::Schema(schema) if matches!(name, "apiVersion" | "kind") => {
@@ -141,7 +140,7 @@ impl<'n> Type<'n> {
         Self::Of(OPTIONAL, vec![value])
     }
 
-    /// Whether a value could be of both.
+    /// Returns whether a value could have both types.
     pub fn fits(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Dyn | Self::Unknown, _) | (_, Self::Dyn | Self::Unknown) => true,
@@ -151,7 +150,7 @@ impl<'n> Type<'n> {
         }
     }
 
-    /// Whether they could be the very same type. Objects at two places of a schema never are.
+    /// Returns whether the types could be identical. Objects at different paths of a schema never are.
     pub fn may_equal(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Object(Fields::Schema(a)), Self::Object(Fields::Schema(b))) => std::ptr::eq(*a, *b),
@@ -162,7 +161,7 @@ impl<'n> Type<'n> {
         }
     }
 
-    /// What is known of a value that is one or the other.
+    /// Returns the type of a value that has either type.
     pub fn or(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::Unknown, _) | (_, Self::Unknown) => Self::Unknown,
@@ -175,7 +174,7 @@ impl<'n> Type<'n> {
         }
     }
 
-    /// As the variable of a policy, which keeps only the types that a schema could describe.
+    /// Returns the type as a policy variable, which keeps only types that a schema can describe.
     pub fn of_variable(&self) -> Self {
         match self {
             Self::Of(OPTIONAL, _) | Self::Plain("type") => Self::Dyn,
@@ -192,7 +191,7 @@ impl<'n> Type<'n> {
         }
     }
 
-    /// How many types it is made of.
+    /// Returns the number of nodes in the type.
     pub fn size(&self) -> usize {
         match self {
             Self::Of(_, parts) => 1 + parts.iter().map(Self::size).sum::<usize>(),

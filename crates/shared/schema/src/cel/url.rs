@@ -1,4 +1,4 @@
-//! URLs as Go reads them: taken apart, and never normalized as a browser would. `https://A:443` has the host `A:443`.
+//! Parses URLs as Go does, without normalizing them. `https://A:443` has the host `A:443`.
 
 use std::collections::HashMap;
 use std::net::Ipv6Addr;
@@ -90,7 +90,8 @@ fn scheme(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// Brackets hold an address of IPv6, and nothing in ASCII hides behind an escape, but for the `%` of a zone.
+/// Validates a host. Brackets must hold an IPv6 address, and ASCII characters may not be percent-encoded, except the
+/// `%` of a zone.
 fn is_host(host: &str) -> bool {
     let Some((name, _)) = name_and_port(host) else { return false };
     if host.starts_with('[') {

@@ -1,4 +1,4 @@
-//! JSON as CEL sees it, and back; optionals and errors.
+//! Converts between JSON and CEL values, and builds optionals and errors.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub fn to_json(value: &Value) -> Result<Json, String> {
         Value::Bool(value) => (*value).into(),
         Value::Int(number) => (*number).into(),
         Value::UInt(number) => (*number).into(),
-        // As Go writes it, and so it fits where a whole number belongs.
+        // As in Go, a whole float is written as an integer, so that it fits an integer field.
         Value::Float(number) if number.fract() == 0.0 && number.abs() < 9e15 => (*number as i64).into(),
         Value::Float(number) => (*number).into(),
         Value::String(text) => text.as_str().into(),
@@ -56,12 +56,12 @@ pub fn as_optional(value: &Value) -> Option<&OptionalValue> {
     }
 }
 
-/// What an optional holds.
+/// Returns the content of an optional.
 pub fn present(optional: &Value) -> Result<Option<Value>, ExecutionError> {
     Ok(as_optional(optional).ok_or(ExecutionError::NoSuchOverload)?.value().cloned())
 }
 
-/// An error that is told in just these words.
+/// Returns an error with exactly this message.
 pub fn fault(words: impl ToString) -> ExecutionError {
     ExecutionError::function_error("", words)
 }

@@ -1,4 +1,4 @@
-//! Values against what the schema says of them, in the words of upstream's OpenAPI validator.
+//! Validates values against their schema, with the messages of upstream's OpenAPI validator.
 
 use std::cmp::Ordering;
 
@@ -6,59 +6,60 @@ use api::ErrorList;
 use api::field::{Error, Path};
 use serde_json::{Map, Value};
 
-use super::place::{Checks, Limit, Others, Place, Range};
-use super::{embedded, formats, past};
+use super::compiled::{AdditionalProperties, Checks, Limit, Range, Subschema};
+use super::{embedded, ratcheting};
+use crate::cel::string_formats;
 
-/// What is as it was in `old` is not looked at.
-pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place, path: &str) -> ErrorList {
+/// Validates a value. Parts that are unchanged from `old` are skipped.
+pub(super) fn check(value: &Value, old: Option<&Value>, subschema: &Subschema, path: &str) -> ErrorList {
     let mut errors = ErrorList::new();
-    if !past::is_unchanged(value, old, place) {
-        at(value, old, place, path, &mut errors);
+    if !ratcheting::is_unchanged(value, old, subschema) {
+        at(value, old, subschema, path, &mut errors);
     }
     errors
 }
 
 /// Checks a value on its own. Messages name fields relative to it, and the errors' paths begin with `parent`.
-pub(super) fn check_below(value: &Value, old: Option<&Value>, place: &Place, parent: &Path) -> ErrorList {
+pub(super) fn check_below(value: &Value, old: Option<&Value>, subschema: &Subschema, parent: &Path) -> ErrorList {
     let placed = |mut error: Error| {
         error.path = if error.path.as_str().is_empty() { parent.clone() } else { parent.child(error.path.as_str()) };
         error
     };
-    let mut errors: ErrorList = check(value, old, place, "").iter().cloned().map(placed).collect();
-    if place.embedded && value.is_object() && Some(value) != old {
+    let mut errors: ErrorList = check(value, old, subschema, "").iter().cloned().map(placed).collect();
+    if subschema.embedded && value.is_object() && Some(value) != old {
         errors.extend(embedded::check(value, parent));
     }
     errors
 }
 
-fn at(value: &Value, old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
+fn at(value: &Value, old: Option<&Value>, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
     if value.is_null() {
-        if !place.types.is_empty() && !place.nullable {
-            errors.push(mistyped(path, &place.types.join(","), "null"));
+        if !subschema.types.is_empty() && !subschema.nullable {
+            errors.push(mistyped(path, &subschema.types.join(","), "null"));
         } else {
-            among_allowed(value, &place.checks, path, errors);
+            among_allowed(value, &subschema.checks, path, errors);
         }
         return;
     }
-    let checks = &place.checks;
-    if !place.types.is_empty() && !place.types.iter().any(|wanted| is_of(value, wanted)) {
-        errors.push(mistyped(path, &place.types.join(","), type_name(value)));
+    let checks = &subschema.checks;
+    if !subschema.types.is_empty() && !subschema.types.iter().any(|wanted| is_of(value, wanted)) {
+        errors.push(mistyped(path, &subschema.types.join(","), type_name(value)));
     }
-    junctions(value, checks, path, errors);
+    junctors(value, checks, path, errors);
     match value {
         Value::String(text) => string(text, checks, path, errors),
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
-            width(number, place, path, errors);
+            width(number, subschema, path, errors);
             limits(value, number, checks, path, errors);
         }
-        Value::Array(items) => list(items, old, place, path, errors),
+        Value::Array(items) => list(items, old, subschema, path, errors),
         Value::Object(members) => {
-            // The whole object is checked as every other is.
-            if place.embedded && !path.is_empty() {
+            // The root object's metadata is validated elsewhere, like that of any kind.
+            if subschema.embedded && !path.is_empty() {
                 errors.extend(embedded::check(value, &field(path)));
             }
-            object(members, old, place, path, errors);
+            object(members, old, subschema, path, errors);
         }
         Value::Null | Value::Bool(_) => {}
     }
@@ -74,10 +75,10 @@ fn among_allowed(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorL
     }
 }
 
-fn list(items: &[Value], old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
-    sizes(items.len(), &place.checks.items, "items", path, errors);
-    let Some(of) = &place.items else { return };
-    for (at, (item, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
+fn list(items: &[Value], old: Option<&Value>, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
+    sizes(items.len(), &subschema.checks.items, "items", path, errors);
+    let Some(of) = &subschema.items else { return };
+    for (at, (item, old)) in items.iter().zip(ratcheting::of_items(items, old, subschema)).enumerate() {
         errors.extend(check(item, old, of, &format!("{path}[{at}]")));
         if errors.is_full() {
             return;
@@ -85,15 +86,21 @@ fn list(items: &[Value], old: Option<&Value>, place: &Place, path: &str, errors:
     }
 }
 
-fn object(members: &Map<String, Value>, old: Option<&Value>, place: &Place, path: &str, errors: &mut ErrorList) {
-    sizes(members.len(), &place.checks.properties, "properties", path, errors);
-    for name in place.checks.required.iter().filter(|name| !members.contains_key(*name)) {
+fn object(
+    members: &Map<String, Value>,
+    old: Option<&Value>,
+    subschema: &Subschema,
+    path: &str,
+    errors: &mut ErrorList,
+) {
+    sizes(members.len(), &subschema.checks.properties, "properties", path, errors);
+    for name in subschema.checks.required.iter().filter(|name| !members.contains_key(*name)) {
         errors.push(Error::required(&field(&join(path, name)), ""));
     }
     for (name, member) in members {
-        if let Some(of) = place.member(name) {
+        if let Some(of) = subschema.member(name) {
             errors.extend(check(member, old.and_then(|old| old.get(name)), of, &join(path, name)));
-        } else if matches!(place.others, Others::Forbidden) {
+        } else if matches!(subschema.others, AdditionalProperties::Forbidden) {
             let why = format!("{} in body is a forbidden property", join(path, name));
             errors.push(Error::invalid(&field(path), name.as_str(), &why));
         }
@@ -117,7 +124,8 @@ fn invalid(path: &str, value: &Value, why: &str) -> Error {
     Error::invalid(&field(path), value.clone(), &format!("{path} in body {why}"))
 }
 
-/// A whole number is an integer, however it is written, as far as floats are exact.
+/// Returns whether a value has an OpenAPI type. A whole float counts as an integer within the range where floats are
+/// exact.
 fn is_of(value: &Value, wanted: &str) -> bool {
     let found = type_name(value);
     let whole = || value.as_f64().is_some_and(|number| number.fract() == 0.0 && number.abs() < 2_f64.powi(53));
@@ -148,14 +156,15 @@ fn string(text: &str, checks: &Checks, path: &str, errors: &mut ErrorList) {
     } else if let Some(pattern) = checks.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
         errors.push(invalid(path, &value, &format!("should match '{pattern}'")));
     }
-    if !formats::fits(&checks.format, text) {
+    if !string_formats::fits(&checks.format, text) {
         errors.push(mistyped(path, &checks.format, text));
     }
 }
 
-/// A client with typed fields could not read a number that is too wide for its format, nor any list that has it.
-fn width(number: f64, place: &Place, path: &str, errors: &mut ErrorList) {
-    let ([sort], format) = (&place.types[..], place.checks.format.as_str()) else { return };
+/// Checks the range of a number's format. A typed client could not decode a larger number, or any list that contains
+/// the object.
+fn width(number: f64, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
+    let ([sort], format) = (&subschema.types[..], subschema.checks.format.as_str()) else { return };
     let fits = match (sort.as_str(), format) {
         ("integer", "int32") => (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number),
         ("number", "float") => (number as f32).is_finite(),
@@ -176,7 +185,7 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
         errors.push(Error::invalid_shown(&field(path), &factor.to_string(), &why));
     }
     let or_equal = |exclusive: bool| if exclusive { "" } else { " or equal to" };
-    // Large integers that differ may be the same as floats.
+    // Distinct large integers can be equal as floats.
     let compare = |limit: &Limit| {
         let exactly = || value.as_i64().map_or(Ordering::Equal, |whole| i128::from(whole).cmp(&(limit.value as i128)));
         number.partial_cmp(&limit.value).unwrap_or(Ordering::Equal).then_with(exactly)
@@ -191,7 +200,7 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
     }
 }
 
-/// As floats, 0.3 is only nearly three times 0.1.
+/// Allows a rounding error, because in floating point 0.3 is not exactly three times 0.1.
 fn is_multiple(value: &Value, factor: f64) -> bool {
     if let Some(whole) = value.as_i64().filter(|_| factor.fract() == 0.0) {
         return whole % factor as i64 == 0;
@@ -210,9 +219,11 @@ fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut E
     }
 }
 
-/// `allOf`, `anyOf`, `oneOf` and `not`; with what comes closest to being fulfilled.
-fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
-    let tried = |places: &[Place]| places.iter().map(|place| check(value, None, place, path)).collect::<Vec<_>>();
+/// Checks `allOf`, `anyOf`, `oneOf` and `not`. On failure, it also reports the errors of the closest alternative.
+fn junctors(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
+    let tried = |subschemas: &[Subschema]| {
+        subschemas.iter().map(|subschema| check(value, None, subschema, path)).collect::<Vec<_>>()
+    };
     let refuse = |why: String| Error::invalid(&Path::default(), "", &format!("{path:?} {why}"));
     let all = tried(&checks.all_of);
     let failed = all.iter().filter(|found| !found.is_empty()).count();
@@ -241,12 +252,12 @@ fn junctions(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList)
 }
 
 /// The errors of the first alternative that describes most of the value.
-fn closest(value: &Value, alternatives: &[Place], tried: Vec<ErrorList>) -> ErrorList {
-    let best = alternatives.iter().zip(tried).rev().max_by_key(|(place, _)| described(value, place));
+fn closest(value: &Value, alternatives: &[Subschema], tried: Vec<ErrorList>) -> ErrorList {
+    let best = alternatives.iter().zip(tried).rev().max_by_key(|(subschema, _)| described(value, subschema));
     best.map(|(_, errors)| errors).unwrap_or_default()
 }
 
-fn described(value: &Value, place: &Place) -> usize {
+fn described(value: &Value, subschema: &Subschema) -> usize {
     let members = value.as_object().into_iter().flatten();
-    members.filter_map(|(name, member)| Some(1 + described(member, place.member(name)?))).sum()
+    members.filter_map(|(name, member)| Some(1 + described(member, subschema.member(name)?))).sum()
 }

@@ -2,29 +2,29 @@
 
 use serde_json::Value;
 
-use super::place::Place;
+use super::compiled::Subschema;
 
 /// Returns false in case of doubt, such as for nulls and embedded resources.
-pub(super) fn is_current(object: &Value, root: &Place) -> bool {
+pub(super) fn is_current(object: &Value, root: &Subschema) -> bool {
     check(object, root, false, true)
 }
 
 /// `is_unpruned` holds for the metadata of the object itself.
-fn check(value: &Value, place: &Place, is_unpruned: bool, is_root: bool) -> bool {
+fn check(value: &Value, subschema: &Subschema, is_unpruned: bool, is_root: bool) -> bool {
     match value {
         Value::Null => false,
         Value::Array(items) => {
-            place.items.as_ref().is_some_and(|of| items.iter().all(|item| check(item, of, false, false)))
+            subschema.items.as_ref().is_some_and(|of| items.iter().all(|item| check(item, of, false, false)))
         }
         Value::Object(members) => {
             let is_kept = |(name, member): (&String, &Value)| {
-                let is_meta = is_root && place.is_meta(name);
-                place
+                let is_meta = is_root && subschema.is_meta(name);
+                subschema
                     .member(name)
-                    .map_or(is_meta || is_unpruned || place.preserves, |of| check(member, of, is_meta, false))
+                    .map_or(is_meta || is_unpruned || subschema.preserves, |of| check(member, of, is_meta, false))
             };
-            (is_root || !place.embedded)
-                && place.properties.iter().all(|(name, of)| of.default.is_none() || members.contains_key(name))
+            (is_root || !subschema.embedded)
+                && subschema.properties.iter().all(|(name, of)| of.default.is_none() || members.contains_key(name))
                 && members.iter().all(is_kept)
         }
         _ => true,
@@ -35,7 +35,8 @@ fn check(value: &Value, place: &Place, is_unpruned: bool, is_root: bool) -> bool
 mod tests {
     use serde_json::json;
 
-    use crate::{Custom, Gvk};
+    use crate::custom::Custom;
+    use crate::node::Gvk;
 
     #[test]
     fn only_unchanged_objects_are_current() {

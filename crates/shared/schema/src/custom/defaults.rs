@@ -1,13 +1,14 @@
-//! Defaults, and the nulls that stand in their way.
+//! Applies defaults, and prunes nulls in fields that are not nullable.
 
 use serde_json::{Map, Value};
 
+use super::compiled::Subschema;
 use super::metadata;
-use super::place::Place;
 
-/// No larger object can be stored. Each item of a list may get the same long default, and each item of that one more.
+/// The size limit of a stored object. Defaults can multiply: each list item may get a long default, whose items get
+/// further ones.
 const MAX_FILLED_BYTES: usize = (3 << 20) / 2;
-/// The least that a value counts for: `{"a":0}` is seven bytes as text and hundreds in memory.
+/// The minimum size charged for a value. `{"a":0}` is seven bytes as text, but hundreds in memory.
 const VALUE_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,18 +40,18 @@ fn count(value: &Value) -> usize {
     }
 }
 
-pub(super) fn fill(object: &mut Value, root: &Place) -> Result<(), TooManyDefaults> {
+pub(super) fn fill(object: &mut Value, root: &Subschema) -> Result<(), TooManyDefaults> {
     let mut room = MAX_FILLED_BYTES;
     fill_below(object, root, &mut room)
 }
 
-fn fill_within(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), TooManyDefaults> {
-    if let Some(default) = place.default.as_ref().filter(|_| value.is_null() && !place.nullable) {
+fn fill_within(value: &mut Value, subschema: &Subschema, room: &mut usize) -> Result<(), TooManyDefaults> {
+    if let Some(default) = subschema.default.as_ref().filter(|_| value.is_null() && !subschema.nullable) {
         *value = default.copy("", room)?;
     }
-    fill_below(value, place, room)?;
+    fill_below(value, subschema, room)?;
     // Defaults may have unknown metadata fields, which are pruned when they are used.
-    if place.embedded
+    if subschema.embedded
         && *room < MAX_FILLED_BYTES
         && let Some(metadata) = value.get_mut("metadata")
     {
@@ -59,15 +60,15 @@ fn fill_within(value: &mut Value, place: &Place, room: &mut usize) -> Result<(),
     Ok(())
 }
 
-fn fill_below(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), TooManyDefaults> {
-    match (value, &place.items) {
+fn fill_below(value: &mut Value, subschema: &Subschema, room: &mut usize) -> Result<(), TooManyDefaults> {
+    match (value, &subschema.items) {
         (Value::Object(members), _) => {
-            for (name, of) in place.properties.iter() {
+            for (name, of) in subschema.properties.iter() {
                 if let Some(default) = of.default.as_ref().filter(|_| !members.contains_key(name)) {
                     members.insert(name.clone(), default.copy(name, room)?);
                 }
             }
-            let mut known = members.iter_mut().filter_map(|(name, member)| Some((member, place.member(name)?)));
+            let mut known = members.iter_mut().filter_map(|(name, member)| Some((member, subschema.member(name)?)));
             known.try_for_each(|(member, of)| fill_within(member, of, room))
         }
         (Value::Array(items), Some(of)) => items.iter_mut().try_for_each(|item| fill_within(item, of, room)),
@@ -75,39 +76,39 @@ fn fill_below(value: &mut Value, place: &Place, room: &mut usize) -> Result<(), 
     }
 }
 
-/// A null that the schema does not allow, and has no default for, says nothing.
-pub(super) fn drop_nulls(value: &mut Value, place: &Place) {
-    drop_nulls_at(value, place, |_| true);
+/// Removes nulls that the schema neither allows nor has a default for.
+pub(super) fn drop_nulls(value: &mut Value, subschema: &Subschema) {
+    drop_nulls_at(value, subschema, |_| true);
 }
 
-/// Only those that validation would not refuse.
-pub(super) fn drop_untyped_nulls(value: &mut Value, place: &Place) {
-    drop_nulls_at(value, place, |of| of.types.is_empty());
+/// Removes only the nulls that validation would not reject.
+pub(super) fn drop_untyped_nulls(value: &mut Value, subschema: &Subschema) {
+    drop_nulls_at(value, subschema, |of| of.types.is_empty());
 }
 
-fn drop_nulls_at(value: &mut Value, place: &Place, chosen: fn(&Place) -> bool) {
-    let below = |value: &mut Value, of: &Place| drop_nulls_at(value, of, chosen);
+fn drop_nulls_at(value: &mut Value, subschema: &Subschema, chosen: fn(&Subschema) -> bool) {
+    let below = |value: &mut Value, of: &Subschema| drop_nulls_at(value, of, chosen);
     match value {
         Value::Object(members) => {
-            let stays = |of: &Place| of.nullable || of.default.is_some() || !chosen(of);
-            members.retain(|name, member| !member.is_null() || place.member(name).is_none_or(stays));
-            each_member(members, place, below);
+            let stays = |of: &Subschema| of.nullable || of.default.is_some() || !chosen(of);
+            members.retain(|name, member| !member.is_null() || subschema.member(name).is_none_or(stays));
+            each_member(members, subschema, below);
         }
-        Value::Array(items) => each_item(items, place, below),
+        Value::Array(items) => each_item(items, subschema, below),
         _ => {}
     }
 }
 
-fn each_member(members: &mut Map<String, Value>, place: &Place, act: impl Fn(&mut Value, &Place)) {
+fn each_member(members: &mut Map<String, Value>, subschema: &Subschema, act: impl Fn(&mut Value, &Subschema)) {
     for (name, member) in members {
-        if let Some(of) = place.member(name) {
+        if let Some(of) = subschema.member(name) {
             act(member, of);
         }
     }
 }
 
-fn each_item(items: &mut [Value], place: &Place, act: impl Fn(&mut Value, &Place)) {
-    if let Some(of) = &place.items {
+fn each_item(items: &mut [Value], subschema: &Subschema, act: impl Fn(&mut Value, &Subschema)) {
+    if let Some(of) = &subschema.items {
         items.iter_mut().for_each(|item| act(item, of));
     }
 }

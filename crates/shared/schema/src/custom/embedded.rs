@@ -1,4 +1,5 @@
-//! Resources within a resource have a kind, a version and metadata like any other, but need no name.
+//! Embedded resources (`x-kubernetes-embedded-resource`). They need `apiVersion`, `kind` and valid metadata, but no
+//! name.
 
 use api::ErrorList;
 use api::field::{Error, Path};
@@ -8,14 +9,14 @@ use api::table::Scope;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::model;
 use crate::decode::{self, FieldValidation};
+use crate::json_schema;
 use crate::node::Gvk;
 
 /// Reads the metadata at `path` as that of any object, and returns the warnings.
 pub(super) fn decode(metadata: &mut Value, path: &str) -> Result<Vec<String>, Error> {
     let (object, gvk) = (json!({"metadata": metadata}), Gvk::new("", "v1", "Object"));
-    let decoded = decode::decode_value(&object, &gvk, &model::envelope(), FieldValidation::Warn);
+    let decoded = decode::decode_value(&object, &gvk, &json_schema::envelope(), FieldValidation::Warn);
     let (mut object, warnings) = decoded.map_err(|error| {
         let cause = error.cause().replace("ObjectMeta.metadata.", "ObjectMeta.");
         Error::invalid(&Path::new(path), metadata.clone(), &cause)

@@ -1,4 +1,4 @@
-//! Lists that are sets or maps have no item twice.
+//! Checks that lists of type `set` and `map` have no duplicate items.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,21 @@ use api::ErrorList;
 use api::field::{Error, Path};
 use serde_json::{Map, Value};
 
-use super::place::{List, Place};
+use super::compiled::{List, Subschema};
 
-pub(super) fn check(value: &Value, place: &Place, path: &Path) -> ErrorList {
+pub(super) fn check(value: &Value, subschema: &Subschema, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     match value {
         Value::Object(members) => {
             for (name, member) in members.iter().filter(|(_, member)| member.is_object() || member.is_array()) {
-                if let Some(of) = place.member(name) {
-                    errors.extend(check(member, of, &place.path_of(name, path)));
+                if let Some(of) = subschema.member(name) {
+                    errors.extend(check(member, of, &subschema.path_of(name, path)));
                 }
             }
         }
         Value::Array(items) => {
-            errors.extend(repeated(items, place, path));
-            if let Some(of) = &place.items {
+            errors.extend(repeated(items, subschema, path));
+            if let Some(of) = &subschema.items {
                 items.iter().enumerate().for_each(|(i, item)| errors.extend(check(item, of, &path.index(i))));
             }
         }
@@ -29,26 +29,26 @@ pub(super) fn check(value: &Value, place: &Place, path: &Path) -> ErrorList {
     errors
 }
 
-/// What tells an item from the others.
+/// Returns the value that identifies an item: its keys, or in a set the item itself.
 pub(super) fn identity(item: &Value, list: &List) -> Value {
     let List::Map(keys) = list else { return item.clone() };
     let key = |name: &String| Some((name.clone(), item.get(name)?.clone()));
     Value::Object(keys.iter().filter_map(key).collect::<Map<_, _>>())
 }
 
-fn repeated(items: &[Value], place: &Place, path: &Path) -> ErrorList {
-    if matches!(place.list, List::Atomic) {
+fn repeated(items: &[Value], subschema: &Subschema, path: &Path) -> ErrorList {
+    if matches!(subschema.list, List::Atomic) {
         return ErrorList::new();
     }
     let stray = items.iter().position(|item| !item.is_object() && !item.is_null());
-    if let (List::Map(_), Some(at)) = (&place.list, stray) {
+    if let (List::Map(_), Some(at)) = (&subschema.list, stray) {
         let why = "must be an object for an array of list-type map";
         return ErrorList::from_iter([Error::invalid(&path.index(at), items[at].clone(), why)]);
     }
     let (mut seen, mut errors) = (BTreeMap::new(), ErrorList::new());
     for (at, item) in items.iter().enumerate() {
-        let found = identity(item, &place.list);
-        // Told once, at the first that repeats.
+        let found = identity(item, &subschema.list);
+        // Each duplicate is reported once, at its first repetition.
         match seen.get_mut(&found.to_string()) {
             Some(true) => {}
             Some(told) => {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::place::{Others, Place};
+use super::compiled::{AdditionalProperties, Subschema};
 
 /// The limit on an object's keys and strings, with [`VALUE_BYTES`] added for each value.
 const MAX_OBJECT_BYTES: usize = 8 << 10;
@@ -27,21 +27,22 @@ fn size(value: &Value) -> usize {
 }
 
 /// Whether a schema's checks take little time for each value. CEL rules have their own budget.
-pub(super) fn is_simple(root: &Place) -> bool {
-    let (mut places, mut branches) = (vec![root], 0);
-    while let Some(place) = places.pop() {
-        let (checks, before) = (&place.checks, places.len());
-        places.extend(checks.all_of.iter().chain(&checks.any_of).chain(&checks.one_of).chain(checks.not.as_deref()));
-        branches += places.len() - before;
+pub(super) fn is_simple(root: &Subschema) -> bool {
+    let (mut subschemas, mut branches) = (vec![root], 0);
+    while let Some(subschema) = subschemas.pop() {
+        let (checks, before) = (&subschema.checks, subschemas.len());
+        subschemas
+            .extend(checks.all_of.iter().chain(&checks.any_of).chain(&checks.one_of).chain(checks.not.as_deref()));
+        branches += subschemas.len() - before;
         if branches > MAX_BRANCHES
-            || checks.allowed.len() + checks.required.len() + place.rules.len() > MAX_NAMES
+            || checks.allowed.len() + checks.required.len() + subschema.rules.len() > MAX_NAMES
             || checks.pattern.as_ref().is_some_and(|pattern| !pattern.is_small())
         {
             return false;
         }
-        places.extend(place.properties.values().chain(place.items.as_deref()));
-        if let Others::Of(others) = &place.others {
-            places.push(others);
+        subschemas.extend(subschema.properties.values().chain(subschema.items.as_deref()));
+        if let AdditionalProperties::Of(others) = &subschema.others {
+            subschemas.push(others);
         }
     }
     true

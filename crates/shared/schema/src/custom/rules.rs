@@ -1,4 +1,4 @@
-//! `x-kubernetes-validations`: rules in CEL, also over what an object was before.
+//! Evaluates the CEL rules in `x-kubernetes-validations`, including transition rules.
 
 use std::sync::OnceLock;
 
@@ -10,8 +10,8 @@ use kube_cel::cel::Value as Cel;
 use kube_cel::cel::objects::KeyRef;
 use serde_json::Value;
 
-use super::place::{Others, Place};
-use super::{past, typed};
+use super::compiled::{AdditionalProperties, Subschema};
+use super::{ratcheting, typed};
 use crate::cel::budget::{EXCEEDED, EXHAUSTED};
 use crate::cel::shapes::Shapes;
 use crate::cel::{Expression, Scope, Variables, values};
@@ -39,18 +39,18 @@ pub(super) struct Rule {
 struct Parsed {
     rule: Result<Expression, String>,
     message: Option<Expression>,
-    /// It asks what was before.
+    /// Whether the rule uses `oldSelf`.
     transition: bool,
 }
 
-pub(super) struct Verdict {
+pub(super) struct RuleErrors {
     pub errors: ErrorList,
     /// Rules broken by values that have not changed.
-    pub excused: ErrorList,
+    pub ratcheted: ErrorList,
 }
 
-pub(super) fn check(value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
-    check_with(Effort::Full, value, old, place)
+pub(super) fn check(value: &Value, old: Option<&Value>, subschema: &Subschema) -> RuleErrors {
+    check_with(Effort::Full, value, old, subschema)
 }
 
 /// How much time a validation may take.
@@ -62,20 +62,20 @@ pub(super) enum Effort {
     Quick,
 }
 
-pub(super) fn check_with(effort: Effort, value: &Value, old: Option<&Value>, place: &Place) -> Verdict {
+pub(super) fn check_with(effort: Effort, value: &Value, old: Option<&Value>, subschema: &Subschema) -> RuleErrors {
     let names = if effort == Effort::Quick { Variables::quick() } else { Variables::default() };
     let mut walk = Walk { effort, names, ..Walk::default() };
-    walk.visit(Subject { value, old, place, path: &Path::default(), unchanged: false }, None);
-    Verdict { errors: walk.errors, excused: walk.excused }
+    walk.visit(Subject { value, old, subschema, path: &Path::default(), unchanged: false }, None);
+    RuleErrors { errors: walk.errors, ratcheted: walk.ratcheted }
 }
 
 #[derive(Clone, Copy)]
 struct Subject<'a> {
     value: &'a Value,
     old: Option<&'a Value>,
-    place: &'a Place,
+    subschema: &'a Subschema,
     path: &'a Path,
-    /// It is as it was, or something around it is: it may go on breaking rules that are not about change.
+    /// Whether the value or an ancestor is unchanged. Violations of rules without `oldSelf` are then ratcheted.
     unchanged: bool,
 }
 
@@ -84,68 +84,71 @@ struct Walk {
     effort: Effort,
     names: Variables,
     errors: ErrorList,
-    excused: ErrorList,
+    ratcheted: ErrorList,
     out_of_budget: bool,
 }
 
 impl Walk {
     /// `converted` is the value in CEL's form, if a rule further up has needed it.
     fn visit(&mut self, subject: Subject<'_>, mut converted: Option<Cel>) {
-        let Subject { value, old, place, path, unchanged } = subject;
+        let Subject { value, old, subschema, path, unchanged } = subject;
         if value.is_null() || self.out_of_budget {
             return;
         }
-        let unchanged = unchanged || past::is_unchanged(value, old, place);
-        if !place.rules.is_empty() {
+        let unchanged = unchanged || ratcheting::is_unchanged(value, old, subschema);
+        if !subschema.rules.is_empty() {
             let now = converted.get_or_insert_with(|| {
                 self.names.shapes = Shapes::default();
-                typed::value(value, Some(place), &mut self.names.shapes)
+                typed::value(value, Some(subschema), &mut self.names.shapes)
             });
             self.judge(Subject { unchanged, ..subject }, now.clone());
         }
         for (name, value) in value.as_object().into_iter().flatten() {
             if let Some(of) =
-                place.member(name).filter(|of| !of.rules.is_empty() || value.is_object() || value.is_array())
+                subschema.member(name).filter(|of| !of.rules.is_empty() || value.is_object() || value.is_array())
             {
                 let old = old.and_then(|old| old.get(name));
                 let member =
                     if let Some(Cel::Map(all)) = &converted { all.get(&KeyRef::String(name)).cloned() } else { None };
-                self.visit(Subject { value, old, place: of, path: &place.path_of(name, path), unchanged }, member);
+                self.visit(
+                    Subject { value, old, subschema: of, path: &subschema.path_of(name, path), unchanged },
+                    member,
+                );
             }
         }
-        if let (Value::Array(items), Some(of)) = (value, &place.items) {
+        if let (Value::Array(items), Some(of)) = (value, &subschema.items) {
             // A schema that has `items` but is no array gives them no CEL type.
-            if !of.rules.is_empty() && !place.types.is_empty() && *place.types != ["array"] {
+            if !of.rules.is_empty() && !subschema.types.is_empty() && *subschema.types != ["array"] {
                 let untyped = |at| Error::invalid(&path.index(at), sort(of), UNTYPED);
                 return self.errors.extend((0..items.len()).map(untyped).collect());
             }
-            for (at, (value, old)) in items.iter().zip(past::of_items(items, old, place)).enumerate() {
+            for (at, (value, old)) in items.iter().zip(ratcheting::of_items(items, old, subschema)).enumerate() {
                 let item = if let Some(Cel::List(all)) = &converted { all.get(at).cloned() } else { None };
-                self.visit(Subject { value, old, place: of, path: &path.index(at), unchanged }, item);
+                self.visit(Subject { value, old, subschema: of, path: &path.index(at), unchanged }, item);
             }
         }
     }
 
     fn judge(&mut self, subject: Subject<'_>, now: Cel) {
-        if self.effort == Effort::Quick && subject.place.rules.iter().any(|rule| rule.parsed.get().is_none()) {
-            self.errors.push(Error::invalid(subject.path, sort(subject.place), EXHAUSTED));
+        if self.effort == Effort::Quick && subject.subschema.rules.iter().any(|rule| rule.parsed.get().is_none()) {
+            self.errors.push(Error::invalid(subject.path, sort(subject.subschema), EXHAUSTED));
             self.out_of_budget = true;
             return;
         }
         let reads_old =
-            subject.place.rules.iter().map(Rule::parsed).any(|rule| rule.transition || rule.message.is_some());
+            subject.subschema.rules.iter().map(Rule::parsed).any(|rule| rule.transition || rule.message.is_some());
         let old = subject.old.filter(|old| reads_old && !old.is_null());
-        let old = old.map(|old| typed::value(old, Some(subject.place), &mut self.names.shapes));
+        let old = old.map(|old| typed::value(old, Some(subject.subschema), &mut self.names.shapes));
         self.names.bind_value("self", now);
-        for rule in &subject.place.rules {
+        for rule in &subject.subschema.rules {
             match rule.holds(old.clone(), &mut self.names) {
                 Ok(false) if rule.parsed().transition || !subject.unchanged => {
                     self.errors.push(rule.broken(subject, &self.names))
                 }
-                Ok(false) => self.excused.push(rule.broken(subject, &self.names)),
+                Ok(false) => self.ratcheted.push(rule.broken(subject, &self.names)),
                 Ok(true) => {}
                 Err(cause) => {
-                    self.errors.push(Error::invalid(subject.path, sort(subject.place), &rule.failed(&cause)));
+                    self.errors.push(Error::invalid(subject.path, sort(subject.subschema), &rule.failed(&cause)));
                     self.out_of_budget = cause == EXCEEDED || cause == EXHAUSTED;
                 }
             }
@@ -157,12 +160,12 @@ impl Walk {
 }
 
 /// Parses all rules that [`check`] could evaluate.
-pub(super) fn parse_all(place: &Place) {
-    for rule in &place.rules {
+pub(super) fn parse_all(subschema: &Subschema) {
+    for rule in &subschema.rules {
         rule.parsed();
     }
-    place.properties.values().chain(place.items.as_deref()).for_each(parse_all);
-    if let Others::Of(others) = &place.others {
+    subschema.properties.values().chain(subschema.items.as_deref()).for_each(parse_all);
+    if let AdditionalProperties::Of(others) = &subschema.others {
         parse_all(others);
     }
 }
@@ -172,7 +175,7 @@ impl Parsed {
         let rule = Expression::compile(&given.rule, SCOPE).map_err(|error| error.to_string());
         let transition = rule.as_ref().is_ok_and(|rule| rule.names("oldSelf"));
         let message = given.message_expression.as_deref().filter(|text| !text.is_empty());
-        // A message that cannot be made is not missed: there is another.
+        // An invalid `messageExpression` is ignored, because there is a fallback message.
         let message = message.and_then(|text| Expression::compile(text, SCOPE).ok());
         Self { rule, message, transition }
     }
@@ -187,7 +190,7 @@ impl Rule {
         self.parsed.get_or_init(|| Box::new(Parsed::new(&self.given)))
     }
 
-    /// One about change holds where there was nothing before.
+    /// Evaluates the rule. A transition rule passes if there is no old value, unless `optionalOldSelf` is set.
     fn holds(&self, old: Option<Cel>, names: &mut Variables) -> Result<bool, String> {
         let old = if self.given.optional_old_self == Some(true) { Some(values::optional(old)) } else { old };
         if self.parsed().transition && old.is_none() {
@@ -212,11 +215,11 @@ impl Rule {
         format!("'{cause}': {why} for rule: {rule}")
     }
 
-    /// Where `fieldPath` leads.
+    /// Resolves the rule's `fieldPath`.
     fn blamed(&self, subject: Subject<'_>) -> Option<Path> {
-        let (mut place, mut path) = (subject.place, subject.path.clone());
+        let (mut subschema, mut path) = (subject.subschema, subject.path.clone());
         for name in self.given.field_path.as_ref()?.parse::<JsonPath>().ok()?.fields()? {
-            (path, place) = (place.path_of(name, &path), place.member(name).unwrap_or(place));
+            (path, subschema) = (subschema.path_of(name, &path), subschema.member(name).unwrap_or(subschema));
         }
         Some(path)
     }
@@ -226,7 +229,7 @@ impl Rule {
         let message = made.or(self.said().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
         let path = self.blamed(subject).unwrap_or_else(|| subject.path.clone());
-        let is_compound = matches!(sort(subject.place), "object" | "array");
+        let is_compound = matches!(sort(subject.subschema), "object" | "array");
         match self.given.reason.as_deref() {
             Some("FieldValueForbidden") => Error::forbidden(&path, &message),
             Some("FieldValueRequired") => Error::required(&path, &message),
@@ -238,7 +241,7 @@ impl Rule {
     }
 }
 
-/// Of a value on which a rule cannot be evaluated only its type is told.
-fn sort(place: &Place) -> &str {
-    if let [only] = &place.types[..] { only } else { "" }
+/// Returns the schema's type, which errors show in place of a value on which a rule could not be evaluated.
+fn sort(subschema: &Subschema) -> &str {
+    if let [only] = &subschema.types[..] { only } else { "" }
 }

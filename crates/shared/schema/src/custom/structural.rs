@@ -1,10 +1,7 @@
-//! What a schema must be like, so that each place of an object has one place in it: upstream's rules for structural
-//! schemas, and for what it takes of OpenAPI at all.
+//! Validates a CRD's schema: upstream's rules for structural schemas, and its restrictions on OpenAPI.
 
-mod bounds;
 mod costs;
 mod defaults;
-mod expression;
 mod lists;
 mod nested;
 mod rules;
@@ -17,29 +14,28 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 
-use super::formats;
-use super::place::Place;
+use super::compiled::Subschema;
+use crate::cel::{bounds, string_formats};
 use crate::re2::Pattern;
 use costs::Costs;
-pub(crate) use expression::cost;
 use rules::Within;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 const ITEMS_LIST: &str = "items must be a schema object and not an array";
 const META: &[&str] = &["metadata", "kind", "apiVersion"];
 
-/// Everything that is wrong with the schema of a version.
+/// Returns all errors in the schema of one version.
 pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     let mut found = ErrorList::new();
     if root.nullable == Some(true) {
         found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
     let mut walk = Walk::new(&mut found, path);
-    walk.place(root, path, Level::Root, Within::NOTHING, None);
+    walk.subschema(root, path, Level::Root, Within::NOTHING, None);
     walk.costs.check_total(path, walk.found);
     if found.is_empty() {
-        match Place::root(root) {
-            Ok(place) => defaults::check(&place, root, path, &[], &mut found),
+        match Subschema::root(root) {
+            Ok(subschema) => defaults::check(&subschema, root, path, &[], &mut found),
             Err(error) => found.push(Error::invalid(path, "", &error.to_string())),
         }
     }
@@ -51,7 +47,13 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
 /// Unlike [`validate`], this ignores rules, defaults and list types.
 pub fn violations(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     let mut found = ErrorList::new();
-    Walk { only_structure: true, ..Walk::new(&mut found, path) }.place(root, path, Level::Root, Within::NOTHING, None);
+    Walk { only_structure: true, ..Walk::new(&mut found, path) }.subschema(
+        root,
+        path,
+        Level::Root,
+        Within::NOTHING,
+        None,
+    );
     found
 }
 
@@ -72,10 +74,10 @@ pub fn needs_structure(schema: &JSONSchemaProps) -> bool {
         || members.any(needs_structure)
 }
 
-/// The formats in a schema by which nothing is checked.
+/// Returns the formats in a schema that are not validated.
 pub fn unknown_formats(schema: &JSONSchemaProps) -> Vec<&str> {
     let of_type = schema.type_.as_deref().unwrap_or_default();
-    let own = schema.format.as_deref().filter(|format| !formats::is_known(of_type, format));
+    let own = schema.format.as_deref().filter(|format| !string_formats::is_known(of_type, format));
     let members = schema.properties.iter().flat_map(|all| all.values()).chain(bounds::items(schema));
     let nested = [&schema.all_of, &schema.any_of, &schema.one_of].into_iter().flatten().flatten();
     own.into_iter().chain(members.chain(nested).chain(schema.not.as_deref()).flat_map(unknown_formats)).collect()
@@ -92,7 +94,7 @@ struct Walk<'a> {
     found: &'a mut ErrorList,
     costs: Costs,
     root: &'a Path,
-    /// What each takes, in bytes.
+    /// The compiled size of each pattern, in bytes.
     patterns: BTreeMap<String, usize>,
     /// Skips the checks that are not about being structural.
     only_structure: bool,
@@ -103,8 +105,8 @@ impl<'a> Walk<'a> {
         Self { found, costs: Costs::default(), root, patterns: BTreeMap::new(), only_structure: false }
     }
 
-    /// `no_defaults`: why none may be set here.
-    fn place(
+    /// Validates one subschema. `no_defaults` is the reason why defaults are forbidden here, if they are.
+    fn subschema(
         &mut self,
         schema: &JSONSchemaProps,
         path: &Path,
@@ -126,7 +128,7 @@ impl<'a> Walk<'a> {
         }
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {
-                self.place(items, &path.child("items"), Level::Item, within.and(schema, path), no_defaults);
+                self.subschema(items, &path.child("items"), Level::Item, within.and(schema, path), no_defaults);
             }
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
                 self.found.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
@@ -155,7 +157,7 @@ impl<'a> Walk<'a> {
             if resource && META.contains(&name.as_str()) {
                 self.meta(name, member, &at, level);
             }
-            self.place(member, &at, Level::Field, within, no_defaults.or(of_root));
+            self.subschema(member, &at, Level::Field, within, no_defaults.or(of_root));
         }
         let others = path.child("additionalProperties");
         let Some(additional) = &schema.additional_properties else { return };
@@ -168,7 +170,7 @@ impl<'a> Walk<'a> {
         }
         self.fields_or_map(schema, path);
         if let JSONSchemaPropsOrBool::Schema(values) = additional {
-            self.place(values, &others, Level::Field, within.and(schema, path), no_defaults);
+            self.subschema(values, &others, Level::Field, within.and(schema, path), no_defaults);
         }
     }
 
@@ -180,7 +182,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Metadata has a schema already; a definition may only narrow the name.
+    /// Validates the schema of `apiVersion`, `kind` or `metadata`. At the root, a CRD may restrict only the name in the
+    /// metadata.
     fn meta(&mut self, name: &str, schema: &JSONSchemaProps, path: &Path, level: Level) {
         let kind = schema.type_.clone().unwrap_or_default();
         if name != "metadata" {
@@ -209,7 +212,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// What of OpenAPI is taken.
+    /// Rejects the OpenAPI features that CRDs do not support.
     fn allowed(&mut self, schema: &JSONSchemaProps, path: &Path, no_defaults: Option<&str>) {
         let unsupported = [
             ("id", schema.id.is_some()),

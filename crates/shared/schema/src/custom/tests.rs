@@ -128,7 +128,7 @@ fn only_what_is_as_it_was_may_be_wrong() {
 }
 
 #[test]
-fn junctions() {
+fn junctors() {
     let either = custom(json!({"type": "object", "properties": {
         "a": {"type": "integer", "oneOf": [{"minimum": 5}, {"multipleOf": 2}], "not": {"enum": [8]}},
         "b": {"type": "string", "anyOf": [{"pattern": "^x"}, {"maxLength": 1}]},
@@ -291,7 +291,7 @@ fn a_long_property_name_is_cut_in_the_paths_below_it() {
     let name = "n".repeat(100_000);
     let mut root = json!({"type": "object"});
     root["properties"][&name] = json!({"type": "object", "properties": {"a": {"type": "string", "pattern": "("}}});
-    let error = Place::root(&schema(root)).expect_err("the pattern is invalid");
+    let error = Subschema::root(&schema(root)).expect_err("the pattern is invalid");
     assert_eq!(error.path, format!("{}.a", api::field::shortened(&name)));
 }
 
@@ -361,10 +361,10 @@ fn equal_parts_of_a_schema_share_memory_and_similar_ones_do_not() {
     let errors = custom.validate(&object(json!({"a": {"n": 2}, "b": {"n": 2}, "c": {"n": 2}})), None);
     assert_eq!(Vec::from_iter(errors.iter().map(|error| error.path.as_str())), ["spec.a.n", "spec.c.n"]);
     let [a, b, c] = ["a", "b", "c"].map(|name| {
-        let place = custom.root().member("spec").and_then(|spec| spec.member(name)?.member("n")).expect("declared");
+        let subschema = custom.root().member("spec").and_then(|spec| spec.member(name)?.member("n")).expect("declared");
         let node = &custom.node().field("spec").and_then(|spec| spec.node.field(name)).expect("declared").node;
         assert!(node.definition().is_none());
-        (std::ptr::from_ref(place), std::ptr::from_ref(node.resolve()))
+        (std::ptr::from_ref(subschema), std::ptr::from_ref(node.resolve()))
     });
     assert!(a == c && a.0 != b.0 && a.1 != b.1);
 }

@@ -1,4 +1,4 @@
-//! Values as rules see them: of the types that the schema gives them.
+//! Converts JSON to CEL values of the types that the schema declares.
 
 use std::sync::Arc;
 
@@ -6,48 +6,49 @@ use kube_cel::cel::Value as Cel;
 use kube_cel::cel::objects::{Key, Map};
 use serde_json::Value;
 
-use super::formats;
-use super::place::{List, Place};
+use super::compiled::{List, Subschema};
 use crate::cel::shapes::Shapes;
-use crate::cel::standard::evaluators_own;
+use crate::cel::standard::call_builtin;
+use crate::cel::string_formats;
 use crate::cel::{duration, values};
 
-/// Without a place, values are what they look like.
-pub(super) fn value(json: &Value, place: Option<&Place>, shapes: &mut Shapes) -> Cel {
-    let Some(place) = place else { return values::from_json(json) };
+/// Without a schema, the types follow from the JSON.
+pub(super) fn value(json: &Value, subschema: Option<&Subschema>, shapes: &mut Shapes) -> Cel {
+    let Some(subschema) = subschema else { return values::from_json(json) };
     match json {
         Value::Object(members) => {
             // A field that is null is absent; a map's value is not.
-            let present = members.iter().filter(|(name, of)| !of.is_null() || !place.properties.contains_key(name));
-            let members = present.map(|(name, of)| (Key::from(name.as_str()), value(of, place.member(name), shapes)));
+            let present = members.iter().filter(|(name, of)| !of.is_null() || !subschema.properties.contains_key(name));
+            let members =
+                present.map(|(name, of)| (Key::from(name.as_str()), value(of, subschema.member(name), shapes)));
             let members = Map { map: Arc::new(members.collect()) };
-            if !place.properties.is_empty() {
+            if !subschema.properties.is_empty() {
                 shapes.mark_object(&members);
             }
             Cel::Map(members)
         }
         Value::Array(items) => {
-            let items = items.iter().map(|item| value(item, place.items.as_deref(), shapes)).collect();
-            match &place.list {
+            let items = items.iter().map(|item| value(item, subschema.items.as_deref(), shapes)).collect();
+            match &subschema.list {
                 List::Atomic => Cel::List(Arc::new(items)),
                 List::Set => shapes.unordered(items, Arc::default()),
                 List::Map(keys) => shapes.unordered(items, keys.clone()),
             }
         }
-        Value::Number(number) if *place.types == ["number"] => Cel::Float(number.as_f64().unwrap_or(f64::NAN)),
-        Value::String(text) if *place.types == ["string"] => {
-            formatted(text, &place.checks.format).unwrap_or_else(|| values::from_json(json))
+        Value::Number(number) if *subschema.types == ["number"] => Cel::Float(number.as_f64().unwrap_or(f64::NAN)),
+        Value::String(text) if *subschema.types == ["string"] => {
+            formatted(text, &subschema.checks.format).unwrap_or_else(|| values::from_json(json))
         }
         _ => values::from_json(json),
     }
 }
 
-/// `None`: it stays a text.
+/// Converts a string by its format. Returns `None` if it stays a string.
 fn formatted(text: &str, format: &str) -> Option<Cel> {
     match format {
-        "byte" => formats::bytes(text).map(Cel::from),
-        "date-time" => evaluators_own("timestamp", text.replace(',', ".").into()).ok(),
-        "date" => evaluators_own("timestamp", format!("{text}T00:00:00Z").into()).ok(),
+        "byte" => string_formats::bytes(text).map(Cel::from),
+        "date-time" => call_builtin("timestamp", text.replace(',', ".").into()).ok(),
+        "date" => call_builtin("timestamp", format!("{text}T00:00:00Z").into()).ok(),
         "duration" => duration::value(duration::lenient(text)?).ok(),
         _ => None,
     }

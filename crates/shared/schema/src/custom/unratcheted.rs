@@ -4,29 +4,29 @@ use api::ErrorList;
 use api::field::Path;
 use serde_json::Value;
 
-use super::place::Place;
+use super::compiled::Subschema;
 use super::{checks, embedded};
 
 /// Checks `apiVersion` and `kind`. Conversion sets them, so the old object says nothing about their validity.
-pub(super) fn type_meta(object: &Value, root: &Place) -> ErrorList {
+pub(super) fn type_meta(object: &Value, root: &Subschema) -> ErrorList {
     let mut errors = ErrorList::new();
     for name in ["apiVersion", "kind"] {
-        if let Some((value, place)) = object.get(name).zip(root.properties.get(name)) {
-            errors.extend(checks::check(value, None, place, name));
+        if let Some((value, subschema)) = object.get(name).zip(root.properties.get(name)) {
+            errors.extend(checks::check(value, None, subschema, name));
         }
     }
     errors
 }
 
 /// Checks the type and metadata of all embedded resources below `path`.
-pub(super) fn embedded_resources(value: &Value, place: &Place, path: &str, errors: &mut ErrorList) {
-    match (value, &place.items) {
+pub(super) fn embedded_resources(value: &Value, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
+    match (value, &subschema.items) {
         (Value::Object(members), _) => {
-            if place.embedded && !path.is_empty() {
+            if subschema.embedded && !path.is_empty() {
                 errors.extend(embedded::check(value, &Path::new(path)));
             }
             for (name, member) in members.iter().filter(|(_, member)| member.is_object() || member.is_array()) {
-                if let Some(of) = place.member(name) {
+                if let Some(of) = subschema.member(name) {
                     embedded_resources(member, of, &checks::join(path, name), errors);
                 }
             }

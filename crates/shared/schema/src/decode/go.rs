@@ -1,4 +1,4 @@
-//! The words of Go's decoders: names of types, syntax errors, times and base64.
+//! Reproduces the error messages of Go's decoders for type names, syntax, times and base64.
 
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -9,7 +9,7 @@ use crate::node::{Node, Scalar, Shape};
 /// How much of a body an error shows.
 const SUMMARY_MAX: usize = 30;
 
-/// What a body says it is.
+/// The `apiVersion` and `kind` of a body.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Header {
@@ -34,7 +34,7 @@ impl Header {
         if !error.is_data() {
             return Err(syntax::error(bytes).unwrap_or_else(|| error.to_string()));
         }
-        // Of a field that is there twice, the last counts.
+        // If a field is repeated, the last value wins.
         let value = serde_json::from_slice::<serde_json::Value>(bytes)
             .map_err(|error| syntax::error(bytes).unwrap_or_else(|| error.to_string()))?;
         if !value.is_object() {
@@ -73,7 +73,7 @@ pub(super) fn summary(bytes: &[u8]) -> String {
     match bytes.first() {
         None => "<empty>".to_owned(),
         Some(b'{') => format!("{}{more}", String::from_utf8_lossy(cut)),
-        Some(_) => format!("{}{more}", cut.iter().map(|b| format!("{b:02x}")).collect::<String>()),
+        Some(_) => format!("{}{more}", hex::encode(cut)),
     }
 }
 
@@ -107,7 +107,7 @@ fn scalar_name(scalar: Scalar) -> &'static str {
     }
 }
 
-/// Where standard base64 with padding breaks; line ends do not count.
+/// Returns the offset of the first error in padded standard base64. Line breaks are ignored.
 pub(super) fn base64_error(text: &str) -> Option<usize> {
     let is_digit = |b: u8| b.is_ascii_alphanumeric() || b == b'+' || b == b'/';
     let mut places = text.bytes().enumerate().filter(|&(_, b)| b != b'\r' && b != b'\n');
@@ -129,14 +129,14 @@ pub(super) fn base64_error(text: &str) -> Option<usize> {
     (in_group != 0).then(|| text.len() - in_group)
 }
 
-/// RFC 3339, or Go's complaint.
+/// Parses an RFC 3339 time, or returns Go's error message.
 pub(super) fn parse_time(text: &str, micro: bool) -> Result<Timestamp, String> {
     let layout = if micro { "2006-01-02T15:04:05.000000Z07:00" } else { "2006-01-02T15:04:05Z07:00" };
     let complain = |rest: String| format!("parsing time {text:?} as {layout:?}: {rest}");
     if let Err((rest, element)) = match_layout(text, micro) {
         return Err(complain(format!("cannot parse {rest:?} as {element:?}")));
     }
-    // Go knows no leap second.
+    // Go rejects leap seconds.
     text.parse::<Timestamp>().ok().filter(|_| text.get(17..19) != Some("60")).ok_or_else(|| {
         let number = |range: std::ops::Range<usize>| text.get(range).and_then(|s| s.parse::<u32>().ok()).unwrap_or(0);
         let what = match () {
@@ -150,7 +150,7 @@ pub(super) fn parse_time(text: &str, micro: bool) -> Result<Timestamp, String> {
     })
 }
 
-/// Which element of the layout the text first departs from, and what stands there.
+/// Fails with the remaining text and the first layout element that it does not match.
 fn match_layout(text: &str, micro: bool) -> Result<(), (&str, &'static str)> {
     const ELEMENTS: [(&str, usize); 11] = [
         ("2006", 4),

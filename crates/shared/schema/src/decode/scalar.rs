@@ -1,4 +1,4 @@
-//! Single values: which JSON value fits which type, and its canonical form.
+//! Decodes scalars: checks a JSON value against its type, and returns its canonical form.
 
 use api::meta;
 use api::quantity::Quantity;
@@ -19,7 +19,7 @@ pub(super) enum Found<'a> {
 }
 
 impl Found<'_> {
-    /// As Go's decoder calls it.
+    /// Returns the name of the JSON type in Go's error messages.
     pub fn go_name(&self) -> &str {
         match self {
             Self::Bool(_) => "bool",
@@ -29,7 +29,7 @@ impl Found<'_> {
         }
     }
 
-    /// With the number, for types that take numbers, but not this one.
+    /// Like `go_name`, and includes the value of a number that does not fit a numeric type.
     fn with_number(&self) -> String {
         match self {
             Self::Number(number) => format!("number {number}"),
@@ -39,9 +39,9 @@ impl Found<'_> {
 }
 
 pub(super) enum Refusal {
-    /// What was found does not go into the field; the walk knows the field.
+    /// The JSON type does not fit the field. The caller adds the field to the message.
     Mismatch(String),
-    /// The type's own decoder has its own words.
+    /// The complete message of a type with a custom decoder.
     Text(String),
 }
 
@@ -67,7 +67,7 @@ pub(super) fn read(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> 
     }
 }
 
-/// What Go has where a list or a map holds a null.
+/// Returns the zero value that Go uses for a null in a list or map.
 pub(super) fn zero(scalar: Scalar) -> Option<Value> {
     match scalar {
         Scalar::String => Some("".into()),

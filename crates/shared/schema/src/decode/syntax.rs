@@ -1,4 +1,4 @@
-//! What is wrong with a text that should be JSON, in the words of Go's `encoding/json`, which clients know and match.
+//! Reports JSON syntax errors with the messages of Go's `encoding/json`, which clients match on.
 
 type Checked = Result<(), String>;
 
@@ -51,9 +51,9 @@ impl Scanner<'_> {
         format!("invalid character {shown} {context}")
     }
 
-    /// Keeps a list of what is open: calls for each level would fill the stack, which ends the whole process.
+    /// Scans one value. It uses an explicit stack, because recursion could overflow and abort the process.
     fn value(&mut self) -> Checked {
-        /// Go's.
+        /// Go's limit.
         const MAX_DEPTH: usize = 10_000;
         let mut open: Vec<u8> = Vec::new();
         loop {
@@ -78,13 +78,13 @@ impl Scanner<'_> {
                 Some(b'n') => self.literal("null")?,
                 _ => return Err(self.invalid("looking for beginning of value")),
             }
-            if !self.goes_on(&mut open)? {
+            if !self.has_next(&mut open)? {
                 return Ok(());
             }
         }
     }
 
-    /// Up to a member's value.
+    /// Consumes the name and colon of an object member. In a list it does nothing.
     fn begin(&mut self, close: u8) -> Checked {
         if close == b']' {
             return Ok(());
@@ -102,8 +102,8 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Behind a value: closes what ends there. Whether another value follows.
-    fn goes_on(&mut self, open: &mut Vec<u8>) -> Result<bool, String> {
+    /// Consumes the closing brackets after a value, and returns whether another value follows.
+    fn has_next(&mut self, open: &mut Vec<u8>) -> Result<bool, String> {
         while let Some(&close) = open.last() {
             self.blanks();
             match self.peek() {

@@ -1,4 +1,4 @@
-//! The walk: a serde visitor that takes whatever comes and compares it with the node it should be.
+//! A serde visitor that decodes any JSON and checks it against a schema.
 
 use std::fmt::{self, Write as _};
 
@@ -11,10 +11,10 @@ use crate::node::{Field, Node, Object, Shape};
 
 /// How many unknown or duplicate fields are reported.
 const STRICT_MAX: usize = 100;
-/// How many characters of the path to one of them.
+/// The length limit of a reported field's path.
 const PATH_MAX: usize = 512;
 
-/// Notes `unknown field "spec.foo"`, or the like.
+/// Records a warning such as `unknown field "spec.foo"`.
 pub(super) fn report(found: &mut Vec<String>, what: &str, path: &str, name: &str) {
     if found.len() >= STRICT_MAX {
         return;
@@ -32,7 +32,7 @@ pub(super) fn report(found: &mut Vec<String>, what: &str, path: &str, name: &str
     }
 }
 
-/// What was found on the way, and where the walk is.
+/// The errors so far, and the current position.
 #[derive(Default)]
 pub(super) struct State<'n> {
     /// `unknown field "spec.foo"`, each text once, in order.
@@ -70,7 +70,7 @@ impl State<'_> {
     }
 }
 
-/// Reads one value; `None` is a null, or what was refused.
+/// Decodes one value. The result is `None` for a null or a rejected value.
 pub(super) struct Seed<'s, 'n> {
     pub state: &'s mut State<'n>,
     pub node: &'n Node,
@@ -81,7 +81,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<Value>, D::Error> {
         match self.node.resolve().shape {
-            // Kept as it is, nulls and all.
+            // Untyped values are kept unchanged, including nulls.
             Shape::Any => {
                 let value: Value = serde::Deserialize::deserialize(deserializer)?;
                 Ok(Some(value).filter(|v| !v.is_null()))
@@ -169,7 +169,7 @@ impl<'n> Seed<'_, 'n> {
     }
 }
 
-/// What Go has where a list or a map holds a null.
+/// Returns the zero value that Go uses for a null in a list or map.
 fn zero(node: &Node) -> Option<Value> {
     match &node.resolve().shape {
         Shape::Object(_) => Some(Value::Object(Map::new())),
@@ -202,7 +202,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 
     fn visit_f64<E>(self, v: f64) -> Result<Option<Value>, E> {
-        // JSON has no other numbers than finite ones.
+        // JSON numbers are always finite.
         Ok(Number::from_f64(v).and_then(|number| self.scalar(&Found::Number(number))))
     }
 
@@ -244,7 +244,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 }
 
-/// Types with a decoder of their own complain in their own words.
+/// Rejects a list or object. Types with a custom decoder in Go have their own message.
 fn refuse_composite(state: &mut State<'_>, node: &Node, found: &str) {
     let Shape::Scalar(wanted) = node.resolve().shape else { return state.mismatch(found, node) };
     match scalar::read(wanted, &Found::Composite(found)) {

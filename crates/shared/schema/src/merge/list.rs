@@ -1,20 +1,20 @@
-//! Lists: scalars merge as a set, objects by their merge key. Items of the patch come in the patch's order; items that
-//! only the original has keep their places among those they had before.
+//! Merges lists: scalars as a set, and objects by their merge key. The patch's items keep the patch's order, and the
+//! other items keep their relative positions.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};
 
 use serde_json::Value;
 
-use super::order::Places;
+use super::order::ItemIndex;
 use super::{MergeError, Object, PATCH, go_map, merge_map, order, plain};
 use crate::node::Node;
 
-/// A patch may name an item twice, and each time all that the item has become is gone through. That may add up to so many
-/// times the size of the lists.
+/// Limits the work to this multiple of the lists' size. A patch can name an item repeatedly, and each merge traverses
+/// the whole item.
 const MAX_PASSES: usize = 4;
 
-/// `deletes`: the items of the patch are taken out instead.
+/// With `deletes`, the patch's items are removed instead of added.
 pub(super) fn merge_list(
     original: Vec<Value>,
     patch: Vec<Value>,
@@ -42,7 +42,7 @@ pub(super) fn merge_list(
     Ok(order::arrange(merged, &patch, &original, Some(key)))
 }
 
-/// Whether the items are objects. All must be of one sort, and none a list.
+/// Returns whether the items are objects. Fails if their types differ, or if they are lists.
 pub(super) fn of_objects(original: &[Value], patch: &[Value]) -> Result<bool, MergeError> {
     let mut items = original.iter().chain(patch);
     let objects = items.clone().next().is_some_and(Value::is_object);
@@ -52,7 +52,7 @@ pub(super) fn of_objects(original: &[Value], patch: &[Value]) -> Result<bool, Me
     if items.any(|item| item.is_object() != objects) { Err(MergeError::Mixed) } else { Ok(objects) }
 }
 
-/// Carries out `$patch: delete` and `$patch: replace`; what is left of the patch is merged.
+/// Applies `$patch: delete` and `$patch: replace` items. The rest of the patch is merged afterwards.
 fn special_items(
     mut original: Vec<Value>,
     patch: Vec<Value>,
@@ -82,7 +82,7 @@ fn merge_items(
     element: Option<&Node>,
     key: &str,
 ) -> Result<Vec<Value>, MergeError> {
-    let (mut merged, mut places) = (original.to_vec(), Places::of(original, Some(key)));
+    let (mut merged, mut places) = (original.to_vec(), ItemIndex::of(original, Some(key)));
     let size = |item: &Value| item.to_string().len();
     let room = LazyCell::new(|| MAX_PASSES * original.iter().chain(patch).map(size).sum::<usize>());
     let (mut met, mut again) = (BTreeSet::new(), 0);

@@ -1,4 +1,4 @@
-//! The order of merged lists, and `$setElementOrder`, by which a patch states it.
+//! Orders merged lists, and implements `$setElementOrder`.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,7 @@ use super::list::{merge_list, no_key, of_objects};
 use super::{MergeError, Object, PATCH, SET_ORDER, child, go_list, plain};
 use crate::node::Node;
 
-/// Carries out every `$setElementOrder/<list>` of the patch, together with the list itself if the patch has it too.
+/// Applies every `$setElementOrder/<list>` directive, and merges that list if the patch has it too.
 pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Node>) -> Result<(), MergeError> {
     let directives: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ORDER)).cloned().collect();
     for directive in directives {
@@ -45,16 +45,16 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
     Ok(())
 }
 
-/// For each item that the patch deletes, upstream takes one that it adds to have stood at the end. So a variable that is renamed
-/// stays behind one that somebody has injected, and can still refer to it.
+/// Returns the old order as upstream sees it: for each deleted item, one added item counts as having been at the end. A
+/// renamed environment variable thus stays after an injected one, and can still refer to it.
 fn with_replacements(old: &[Value], patch: &[Value], key: Option<&str>) -> Vec<Value> {
     let deletions = Vec::from_iter(patch.iter().filter(|item| item[PATCH] == "delete").cloned());
     if deletions.is_empty() {
         return old.to_vec();
     }
-    let deleted = Places::of(&deletions, key);
+    let deleted = ItemIndex::of(&deletions, key);
     let mut before = Vec::from_iter(old.iter().filter(|item| deleted.find(item).is_none()).cloned());
-    let mut known = Places::of(&before, key);
+    let mut known = ItemIndex::of(&before, key);
     for item in patch.iter().filter(|item| item.get(PATCH).is_none()) {
         if before.len() < old.len() && known.find(item).is_none() {
             known.add(item, before.len());
@@ -64,7 +64,7 @@ fn with_replacements(old: &[Value], patch: &[Value], key: Option<&str>) -> Vec<V
     before
 }
 
-/// An explicit null is no list, and is left for the patch itself to carry out.
+/// Returns `None` for an explicit null, which the regular merge handles.
 fn list_of(value: Option<&Value>) -> Result<Option<Vec<Value>>, MergeError> {
     match value {
         None | Some(Value::Null) => Ok(None),
@@ -73,7 +73,7 @@ fn list_of(value: Option<&Value>) -> Result<Option<Vec<Value>>, MergeError> {
     }
 }
 
-/// The items of the patch, but for those it deletes, must come in the stated order.
+/// Checks that the patch's items, except deletions, are in the specified order.
 fn check_order(patch: &[Value], wanted: &[Value], key: Option<&str>) -> Result<(), MergeError> {
     let directive = |item: &Value| item.get(PATCH).and_then(Value::as_str).map(str::to_owned);
     if wanted.is_empty() || patch.iter().any(|item| directive(item).as_deref() == Some("replace")) {
@@ -91,20 +91,20 @@ fn check_order(patch: &[Value], wanted: &[Value], key: Option<&str>) -> Result<(
     Ok(())
 }
 
-/// Where the items of a list are, by their key or as a whole.
-pub(super) struct Places<'k> {
+/// The positions of list items, by merge key or by value.
+pub(super) struct ItemIndex<'k> {
     key: Option<&'k str>,
     by_identity: HashMap<String, usize>,
 }
 
-impl<'k> Places<'k> {
+impl<'k> ItemIndex<'k> {
     pub fn of(list: &[Value], key: Option<&'k str>) -> Self {
         let mut places = Self { key, by_identity: HashMap::with_capacity(list.len()) };
         list.iter().enumerate().for_each(|(at, item)| places.add(item, at));
         places
     }
 
-    /// The first of several that are the same counts.
+    /// Records a position. For duplicates, the first is kept.
     pub fn add(&mut self, item: &Value, at: usize) {
         if let Some(identity) = self.identity(item) {
             self.by_identity.entry(identity).or_insert(at);
@@ -123,9 +123,9 @@ impl<'k> Places<'k> {
     }
 }
 
-/// `merged`, with what is in `first` in its order, and all else where it stood relative to them in `before`.
+/// Sorts `merged`. Items in `first` get its order, and the others keep their position relative to them in `before`.
 pub(super) fn arrange(merged: Vec<Value>, first: &[Value], before: &[Value], key: Option<&str>) -> Vec<Value> {
-    let (first, before) = (Places::of(first, key), Places::of(before, key));
+    let (first, before) = (ItemIndex::of(first, key), ItemIndex::of(before, key));
     let mut named: Vec<(usize, Option<usize>, Value)> = Vec::new();
     let mut others: Vec<(Option<usize>, Value)> = Vec::new();
     for item in merged {

@@ -1,6 +1,6 @@
-//! The definitions of custom resources: their schemas as they were written, with the fields that every object has.
+//! The OpenAPI definitions of custom resources: the CRD's schema, plus the fields that every object has.
 //!
-//! kubectl refuses what OpenAPI v2 does not list, so there whatever is not wholly described is left open.
+//! kubectl rejects fields that OpenAPI v2 does not list, so in v2 a partly described object allows any field.
 
 use api::table::Resource;
 use serde_json::{Map, Value, json};
@@ -83,12 +83,12 @@ fn add_meta(dialect: Dialect, schema: &mut Map<String, Value>) {
     properties["metadata"] = metadata.into();
 }
 
-/// Rewrites one place of a schema, and all below it.
+/// Rewrites a subschema and its descendants.
 fn place(dialect: Dialect, body: &mut Map<String, Value>) {
     if dialect == Dialect::V2 {
         loosen(body);
     } else if is(body, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
-        // For generators that know nothing of the extension.
+        // For code generators that do not know the extension.
         body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
     }
     for (name, value) in &mut *body {
@@ -113,7 +113,7 @@ fn place(dialect: Dialect, body: &mut Map<String, Value>) {
     }
 }
 
-/// Takes away what v2 cannot say, and what its readers would hold against valid objects.
+/// Removes what v2 cannot express, and what would make v2 clients reject valid objects.
 fn loosen(body: &mut Map<String, Value>) {
     JUNCTIONS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
     // One list without items makes kubectl refuse the whole document.

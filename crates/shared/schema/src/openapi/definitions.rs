@@ -1,4 +1,5 @@
-//! The definitions of a document: every type that its kinds are made of, with the extensions that clients merge by.
+//! Renders the definitions of a document: all types that its kinds use, with the extensions that clients need for
+//! merging.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +115,7 @@ fn collect_kind<'a>(schemas: &'a Schemas, group: &str, version: &str, kind: &str
     }
 }
 
-/// The definition and all that it is made of.
+/// Collects a definition and all that it refers to.
 fn collect<'a>(definition: &'a Definition, found: &mut Found<'a>) {
     if found.insert(&definition.name, definition).is_none() {
         collect_node(definition.node(), found);
@@ -138,7 +139,7 @@ fn definition_body(dialect: Dialect, definition: &Definition, table: &Table) -> 
     }
     let mut gvks: Vec<Value> = definition.gvks.iter().map(|g| gvk(&g.group, &g.version, &g.kind)).collect();
     if &*definition.name == DELETE_OPTIONS {
-        // It is accepted in every group; upstream names those that are built in.
+        // It is accepted in every group, but upstream lists only the built-in ones.
         let builtin = |(group, version): &(&str, &str)| table.of(group, version).any(|row| row.custom.is_none());
         let versions = table.group_versions().into_iter().filter(builtin);
         gvks = versions.map(|(group, version)| gvk(group, version, "DeleteOptions")).collect();

@@ -1,4 +1,4 @@
-//! The paths that tell what is served. Generated clients have a method for each.
+//! The OpenAPI paths of the discovery endpoints. Generated clients have a method for each.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const GROUPS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroupList";
 const VERSIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIVersions";
 pub(super) const BUILD: &str = "io.k8s.apimachinery.pkg.version.Info";
 
-/// What they answer with. A document of v3 is of one group version, and has nothing above that.
+/// Returns the response types. A v3 document covers one group version, and omits the endpoints above it.
 pub(super) fn definitions(dialect: Dialect) -> &'static [&'static str] {
     match dialect {
         Dialect::V2 => &[RESOURCES, GROUP, GROUPS, VERSIONS, BUILD],

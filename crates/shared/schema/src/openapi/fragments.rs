@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
-use super::{Dialect, Foreign, Release, bytes, custom, definitions, hash, paths, protobuf, v2_frame};
+use super::{AggregatedSpec, Dialect, Release, bytes, custom, definitions, hash, paths, protobuf, v2_frame};
 use crate::builtin::Schemas;
 
 /// The members of the document that fragments add to.
@@ -69,8 +69,8 @@ impl V2Fragment {
     }
 
     /// Encodes the part of an aggregated API server.
-    pub fn of_foreign(encoding: V2Encoding, foreign: &Foreign) -> Self {
-        Self::new(encoding, [&foreign.paths, &foreign.definitions])
+    pub fn of_aggregated(encoding: V2Encoding, aggregated: &AggregatedSpec) -> Self {
+        Self::new(encoding, [&aggregated.paths, &aggregated.definitions])
     }
 
     fn new(encoding: V2Encoding, sections: [&Map<String, Value>; 2]) -> Self {

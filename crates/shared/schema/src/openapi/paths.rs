@@ -1,4 +1,4 @@
-//! The paths of a document: what can be done to each resource, with the parameters that clients probe for.
+//! Renders the paths of a document: the operations on each resource, with the parameters that clients probe for.
 
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ impl Place<'_> {
         self.with_parameters(operations, scope)
     }
 
-    /// The old way to watch, which upstream documents, too.
+    /// Returns the deprecated `/watch/` paths, which upstream also documents.
     fn watched(&self, root: &str, collection: &str, scope: &Parameters, named: &Parameters) -> Vec<(String, Value)> {
         let below = |path: &str| format!("{root}/watch{}", path.strip_prefix(root).unwrap_or(path));
         let watch = |action: &str, suffix: &str, parameters: &Parameters| {
@@ -190,7 +190,7 @@ impl Place<'_> {
     fn patch(&self, target: &Target, suffix: &str) -> Value {
         let query = ["dryRun", "fieldManager", "fieldValidation", "force"];
         let mut operation = self.operation("patch", "patch", target, suffix, &query);
-        // What is merged by strategy is known of built-in kinds only.
+        // Only built-in kinds support strategic merge patches.
         let known = |kind: &&str| self.row.custom.is_none() || *kind != STRATEGIC;
         let types: Vec<&str> = PATCH_TYPES.iter().copied().filter(known).collect();
         self.add_body(&mut operation, Some(&format!("{META}.Patch")), &types);
@@ -207,7 +207,8 @@ impl Place<'_> {
         operation
     }
 
-    /// Generated clients name their methods after its id, in which group and version follow the first word of `verb`.
+    /// Generated clients name their methods after the operation ID, in which group and version follow the first word of
+    /// `verb`.
     fn operation(&self, action: &str, verb: &str, target: &Target, suffix: &str, query: &[&str]) -> Value {
         let group = group_word(self.row);
         let tag = format!("{group}_{}", self.row.version);
@@ -318,7 +319,7 @@ impl Place<'_> {
     }
 }
 
-/// What an operation is about.
+/// The kind that an operation reads or writes.
 struct Target {
     gvk: Value,
     definition: Option<String>,
@@ -342,7 +343,7 @@ pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str
     for (code, description) in successes {
         let answer = &mut responses[code];
         *answer = json!({"description": description});
-        // What is no object is a stream.
+        // A response without a definition is a stream.
         let schema =
             definition.map_or_else(|| json!({"type": "string"}), |name| json!({"$ref": dialect.reference(name)}));
         match dialect {

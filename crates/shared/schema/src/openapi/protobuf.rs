@@ -1,5 +1,5 @@
-//! The v2 document as protobuf, in gnostic's messages (`openapi.v2.Document`): the only form in which older clients ask
-//! for it. A table says which member of the JSON goes under which tag; there is no decoder.
+//! Encodes the v2 document as gnostic's `openapi.v2.Document` protobuf, the only form that older clients request. A
+//! table maps JSON members to tags. There is no decoder.
 
 use serde_json::Value;
 
@@ -29,7 +29,7 @@ enum Kind {
     /// Entries of name and value, under this tag of a message of their own.
     Entries(u32, &'static Kind),
     Parameter,
-    /// The one sort of security definition there is here.
+    /// An API key, the only kind of security definition that is used.
     ApiKey,
 }
 
@@ -193,7 +193,7 @@ fn message(what: &Message, value: &Value) -> Vec<u8> {
             let any = delimited(2, yaml::write(value).as_bytes());
             out.extend(delimited(what.extensions, &entry(key, &any)));
         } else if let Some((_, tag, kind)) = what.members.iter().find(|(name, ..)| name == key) {
-            // Others there are in schemas of custom resources only: `oneOf`, say, which v2 does not know.
+            // Members without a tag occur only in CRD schemas, such as `oneOf`, which v2 lacks.
             member(*tag, kind, value, &mut out);
         }
     }

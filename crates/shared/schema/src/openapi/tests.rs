@@ -1,7 +1,9 @@
 use super::*;
 
+const RELEASE: Release<'_> = Release("v1.36.0");
+
 fn document(group: &str, version: &str) -> Value {
-    let bytes = v3(Schemas::builtin(), &Table::builtin(), group, version);
+    let bytes = RELEASE.v3(Schemas::builtin(), &Table::builtin(), group, version);
     serde_json::from_slice(&bytes).expect("JSON")
 }
 
@@ -34,8 +36,8 @@ fn every_reference_of_every_document_leads_somewhere() {
     for (group, version) in table.group_versions() {
         check(&document(group, version));
     }
-    check(&serde_json::from_slice(&v2(Schemas::builtin(), &table, &[])).expect("JSON"));
-    assert!(!v2_protobuf(Schemas::builtin(), &table, &[]).is_empty());
+    check(&serde_json::from_slice(&RELEASE.v2(Schemas::builtin(), &table, &[])).expect("JSON"));
+    assert!(!RELEASE.v2_protobuf(Schemas::builtin(), &table, &[]).is_empty());
 }
 
 #[test]
@@ -62,7 +64,7 @@ fn merge_facts_stand_where_clients_look_for_them() {
 
 #[test]
 fn the_index_names_each_document_with_its_hash() {
-    let index = v3_index(&[("", "v1", "AB"), ("apps", "v1", "CD")]);
+    let index = v3_index([(document_path("", "v1"), "AB"), (document_path("apps", "v1"), "CD")]);
     let index: Value = serde_json::from_slice(&index).expect("JSON");
     assert_eq!(
         index,

@@ -9,17 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Repetition};
 
-/// Each is asked about each run of letters.
+/// Limits the classes, because each is tested against each character range.
 const MAX_CLASSES: usize = 64;
-/// Where UTF-8 takes a byte more. A letter stands for others of its length, so places in a text stay what they are.
+/// The characters at which UTF-8 needs one more byte. A representative has the same length, so offsets in the text do
+/// not change.
 const LONGER: [char; 3] = ['\u{80}', '\u{800}', '\u{10000}'];
 
-/// The first letter of each run of letters, in order, and the one that stands for the run. ASCII stands for itself.
+/// The first character of each range, in order, with the range's representative. ASCII represents itself.
 #[derive(Debug)]
 pub(super) struct Alphabet(Vec<(char, char)>);
 
 impl Alphabet {
-    /// With the pattern in its letters; `None` for one that is malformed or tells too many apart.
+    /// Returns the alphabet and the rewritten pattern, or `None` if the pattern is malformed or has too many classes.
     pub fn of(pattern: &str) -> Option<(Self, String)> {
         let tree = ParserBuilder::new().octal(true).build().parse(pattern).ok()?;
         let mut classes = BTreeSet::new();
@@ -50,7 +51,7 @@ fn contains(class: &[ClassUnicodeRange], letter: char) -> bool {
     class.get(class.partition_point(|range| range.end() < letter)).is_some_and(|range| range.start() <= letter)
 }
 
-/// The classes that have more than ASCII. A letter that is written out is a class of its own.
+/// Collects the classes with non-ASCII characters. A literal character is its own class.
 fn collect(tree: &Hir, classes: &mut BTreeSet<Vec<ClassUnicodeRange>>) {
     match tree.kind() {
         HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => drop(classes.insert(class.ranges().to_vec())),

@@ -2,7 +2,7 @@
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef, Variable};
-use schema::cel::{Scope, Wanted};
+use schema::cel::{ResultType, Scope};
 
 use super::{Names, expression};
 use crate::validation::{Error, ErrorList, Path, each, items, one_of, selector, text};
@@ -99,7 +99,7 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
         expression(
             &variable.expression,
             &known,
-            Wanted::Any,
+            ResultType::Any,
             "expression is not specified",
             &path.child("expression"),
             errs,

@@ -49,7 +49,10 @@ fn an_expression_may_cost_one_million() {
 #[test]
 fn authorization_checks_use_up_the_limit_and_the_budgets() {
     let mut variables = Variables::default();
-    variables.authorize(Arc::new(|_: &Check| Decision { allowed: true, reason: String::new() }), Check::default());
+    variables.authorize(
+        Arc::new(|_: &Check, _: &str| (Decision { allowed: true, reason: String::new() }, None)),
+        Check::default(),
+    );
     let checks = |count| run(&vec!["authorizer.path('/').check('get').allowed()"; count].join(" && "), &variables);
     assert_eq!([checks(2), checks(3)], [Ok(true), Err(budget::EXCEEDED.to_owned())]);
     for (budget, affordable) in [(MATCH_CONDITIONS_COST_BUDGET, 7), (COST_BUDGET, 28)] {

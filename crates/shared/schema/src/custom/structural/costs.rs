@@ -5,7 +5,8 @@ use std::cmp::Reverse;
 use api::ErrorList;
 use api::field::{Error, Path};
 
-pub(super) const LIMIT: u64 = 10_000_000;
+use crate::cel::estimate::LIMIT;
+
 const TOTAL_LIMIT: u64 = 10 * LIMIT;
 /// How many expressions are named when the total is too high.
 const MAX_BLAMED: usize = 4;

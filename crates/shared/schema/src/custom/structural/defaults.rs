@@ -1,4 +1,5 @@
-//! A default is a value like any other, and complete. As upstream, those within a map's values are not looked at.
+//! Checks that defaults are valid and have no unknown fields. As upstream, defaults within a map's values are not
+//! checked.
 
 use api::ErrorList;
 use api::field::{Error, Path};
@@ -7,50 +8,57 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use serde_json::{Value, json};
 
-use crate::custom::place::{Others, Place};
+use crate::custom::compiled::{AdditionalProperties, Subschema};
 use crate::custom::{checks, embedded, prune, rules};
 
-/// From a resource to a place in its kind, version or metadata: names of members, `None` for an item. Empty elsewhere.
+/// The path from a resource into its `apiVersion`, `kind` or `metadata`, with `None` for a list item. Empty for other
+/// fields.
 type InMeta<'a> = &'a [Option<&'a str>];
 
-pub(super) fn check(place: &Place, schema: &JSONSchemaProps, path: &Path, meta: InMeta<'_>, found: &mut ErrorList) {
-    if let Some(default) = place.default.as_ref().map(|default| &default.value) {
-        found.extend(check_one(default, place, &path.child("default"), meta));
+pub(super) fn check(
+    subschema: &Subschema,
+    schema: &JSONSchemaProps,
+    path: &Path,
+    meta: InMeta<'_>,
+    found: &mut ErrorList,
+) {
+    if let Some(default) = subschema.default.as_ref().map(|default| &default.value) {
+        found.extend(check_one(default, subschema, &path.child("default"), meta));
     }
-    if !meta.is_empty() && matches!(&place.others, Others::Of(values) if values.default.is_some()) {
+    if !meta.is_empty() && matches!(&subschema.others, AdditionalProperties::Of(values) if values.default.is_some()) {
         let why = "must not be set inside additionalProperties applying to object metadata";
         found.push(Error::forbidden(&path.child("additionalProperties").child("default"), why));
     }
     let below = |step, is_meta: bool| if is_meta || !meta.is_empty() { [meta, &[step]].concat() } else { Vec::new() };
     for (name, member) in schema.properties.iter().flatten() {
-        if let Some(of) = place.properties.get(name) {
-            check(of, member, &path.child("properties").key(name), &below(Some(name), place.is_meta(name)), found);
+        if let Some(of) = subschema.properties.get(name) {
+            check(of, member, &path.child("properties").key(name), &below(Some(name), subschema.is_meta(name)), found);
         }
     }
-    if let (Some(JSONSchemaPropsOrArray::Schema(items)), Some(place)) = (&schema.items, &place.items) {
-        check(place, items, &path.child("items"), &below(None, false), found);
+    if let (Some(JSONSchemaPropsOrArray::Schema(items)), Some(subschema)) = (&schema.items, &subschema.items) {
+        check(subschema, items, &path.child("items"), &below(None, false), found);
     }
 }
 
-fn check_one(default: &Value, place: &Place, path: &Path, meta: InMeta<'_>) -> ErrorList {
-    let misfit = if meta.is_empty() {
+fn check_one(default: &Value, subschema: &Subschema, path: &Path, meta: InMeta<'_>) -> ErrorList {
+    let error = if meta.is_empty() {
         // Metadata of any object is pruned when the default is used.
-        let unknown = prune::prune(&mut default.clone(), place).unknown;
+        let unknown = prune::prune(&mut default.clone(), subschema).unknown;
         unknown.iter().any(|warning| !warning.contains("metadata.")).then(|| "must not have unknown fields".to_owned())
     } else {
         as_metadata(default, meta).map(|error| format!("must result in valid metadata: {error}"))
     };
-    if let Some(why) = misfit {
+    if let Some(why) = error {
         return ErrorList::from_iter([Error::invalid(path, default.clone(), &why)]);
     }
-    let mut errors = checks::check(default, None, place, "");
-    if place.embedded {
+    let mut errors = checks::check(default, None, subschema, "");
+    if subschema.embedded {
         errors.extend(embedded::check(default, &Path::default()));
     }
-    // An object is created with it, and may be updated without a change to it.
+    // The default must be valid both on create and in an update that leaves it unchanged.
     for old in [None, Some(default)] {
         if errors.is_empty() {
-            errors = rules::check(default, old, place).errors;
+            errors = rules::check(default, old, subschema).errors;
         }
     }
     let placed = |mut error: Error| {
@@ -60,7 +68,7 @@ fn check_one(default: &Value, place: &Place, path: &Path, meta: InMeta<'_>) -> E
     errors.iter().cloned().map(placed).collect()
 }
 
-/// The first fault of a resource that has nothing but this default.
+/// Validates a resource that contains only this default, and returns the first error.
 fn as_metadata(default: &Value, meta: InMeta<'_>) -> Option<Error> {
     let mut resource = json!({"apiVersion": "v1", "kind": "Object", "metadata": {}});
     resource[meta[0]?] = meta[1..].iter().rev().fold(default.clone(), |inner, step| match step {

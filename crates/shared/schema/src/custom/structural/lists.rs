@@ -1,4 +1,4 @@
-//! How lists and maps say that they are merged.
+//! Validates `x-kubernetes-list-type`, `x-kubernetes-list-map-keys` and `x-kubernetes-map-type`.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ fn sort(
     }
 }
 
-/// What a set holds is one thing.
+/// Checks that the items of a set are atomic.
 fn set_items(items: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     const WHY: &str = "must be atomic as item of a list with x-kubernetes-list-type=set";
     let (name, given) = match items.type_.as_deref() {

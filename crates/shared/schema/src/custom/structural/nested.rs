@@ -1,4 +1,4 @@
-//! `allOf`, `anyOf`, `oneOf` and `not` may check values, but say nothing of what there is.
+//! Validates `allOf`, `anyOf`, `oneOf` and `not`, which may constrain values but not declare types or fields.
 
 use api::ErrorList;
 use api::field::{Error, Path};
@@ -6,7 +6,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 
-/// As upstream, only those at the `root` must keep to the fields that the schema defines.
+/// As upstream, only junctors at the `root` are limited to the fields that the schema declares.
 pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &mut ErrorList) {
     let around = root.then_some(schema);
     let mut checked = JSONSchemaProps {
@@ -21,7 +21,7 @@ pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &m
         first.any_of.take_if(|list| is_int_or_string(list));
     }
     for (of, at) in alternatives(&checked, path) {
-        junction(of, around, &at, found);
+        junctor(of, around, &at, found);
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn alternatives<'s>(schema: &'s JSONSchemaProps, path: &Path) -> Vec<
     all
 }
 
-/// The one pattern in which types may stand below: `anyOf: [{type: integer}, {type: string}]`.
+/// Matches the only form in which a junctor may contain types: `anyOf: [{type: integer}, {type: string}]`.
 fn is_int_or_string(list: &[JSONSchemaProps]) -> bool {
     let of = |name: &str| JSONSchemaProps { type_: Some(name.to_owned()), ..JSONSchemaProps::default() };
     *list == [of("integer"), of("string")]
@@ -65,8 +65,8 @@ fn only_checks(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     }
 }
 
-/// `around` is what the schema itself says of the same place, if that counts.
-fn junction(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &Path, found: &mut ErrorList) {
+/// Validates one alternative. `around` is the enclosing schema, if the alternative is limited to its fields.
+fn junctor(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &Path, found: &mut ErrorList) {
     only_checks(schema, path, found);
     for (name, member) in schema.properties.iter().flatten() {
         let at = path.child("properties").key(name);
@@ -77,22 +77,22 @@ fn junction(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &P
         if around.is_some() && defined.is_none() {
             found.push(Error::required(&missing(&at), &format!("because it is defined in {at}")));
         }
-        junction(member, defined, &at, found);
+        junctor(member, defined, &at, found);
     }
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
         let at = path.child("items");
-        let defined = around.filter(|around| around.items.is_some()).and_then(super::bounds::items);
+        let defined = around.filter(|around| around.items.is_some()).and_then(crate::cel::bounds::items);
         if around.is_some() && defined.is_none() {
             found.push(Error::required(&missing(&at), &format!("because it is defined in {at}")));
         }
-        junction(items, defined, &at, found);
+        junctor(items, defined, &at, found);
     }
     for (of, at) in alternatives(schema, path) {
-        junction(of, around, &at, found);
+        junctor(of, around, &at, found);
     }
 }
 
-/// Where it would have to be defined: the same path without the junction that leads to it.
+/// Returns the path at which a field must be declared: the same path without its junctors.
 fn missing(path: &Path) -> Path {
     let kept = path.as_str().split('.').filter(|step| {
         let name = step.split('[').next().unwrap_or_default();

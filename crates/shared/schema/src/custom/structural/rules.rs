@@ -1,4 +1,4 @@
-//! Rules in CEL must name what there is, be of the right types, and be affordable.
+//! Validates CEL rules: their fields must exist, their types must match, and their cost must be within the limit.
 
 use std::cell::LazyCell;
 
@@ -7,27 +7,27 @@ use api::field::{Error, Path};
 use api::jsonpath::JsonPath;
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JSONSchemaProps, ValidationRule};
 
-use super::bounds;
 use super::costs::Costs;
-use super::expression::look;
-use crate::cel::{Expression, Misfit, Models, Wanted, is_typed, source};
+use crate::cel::bounds;
+use crate::cel::estimate::estimate_rule;
+use crate::cel::{CheckError, Expression, Models, ResultType, is_typed, source};
 use crate::custom::rules::SCOPE;
 
 const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-/// What the lists and maps around a place mean for its rules.
+/// The effect of the enclosing lists and maps on a subschema's rules.
 #[derive(Clone, Copy)]
 pub(super) struct Within<'a> {
-    /// How often the place can be in one object, if all of them are bounded.
+    /// How often the value can occur in one object, if all enclosing lists and maps are bounded.
     times: Option<u64>,
-    /// The outermost list whose items have no past.
+    /// The outermost list whose items cannot be correlated with old ones.
     uncorrelatable: Option<&'a Path>,
 }
 
 impl<'a> Within<'a> {
     pub const NOTHING: Self = Self { times: Some(1), uncorrelatable: None };
 
-    /// For the items of a list, or the values of a map.
+    /// Returns the context for the items of a list, or the values of a map.
     pub fn and(self, schema: &JSONSchemaProps, path: &'a Path) -> Self {
         let keyed = schema.items.is_none() || schema.x_kubernetes_list_type.as_deref() == Some("map");
         Self {
@@ -50,7 +50,7 @@ pub(super) fn check(
         let path = path.child("x-kubernetes-validations").index(at);
         let at = path.child("rule");
         let estimate = |text, wanted| cost(text, wanted, &models(rule, schema), schema, root);
-        match estimate(&rule.rule, Wanted::Bool) {
+        match estimate(&rule.rule, ResultType::Bool) {
             _ if rule.rule.trim().is_empty() => found.push(Error::required(&at, "rule is not specified")),
             Err(why) => found.push(unfit(rule, &at, &why)),
             Ok(cost) => {
@@ -61,7 +61,7 @@ pub(super) fn check(
         refusal(rule, schema, &path, found);
         let Some(message) = rule.message_expression.as_ref().filter(|text| !text.is_empty()) else { continue };
         let at = path.child("messageExpression");
-        match estimate(message, Wanted::String) {
+        match estimate(message, ResultType::String) {
             _ if message.trim().is_empty() => {
                 found.push(Error::required(&at, "messageExpression must be non-empty if specified"))
             }
@@ -83,7 +83,7 @@ fn transition(rule: &ValidationRule, within: Within<'_>, path: &Path, found: &mu
     }
 }
 
-/// What is said when the rule is broken.
+/// Validates the fields that describe a violation, such as `message` and `fieldPath`.
 fn refusal(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
     let message = rule.message.clone().unwrap_or_default();
     let broken = |text: &str| text.trim().contains(['\n', '\r']);
@@ -123,23 +123,29 @@ fn models<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> Models<'s> 
     models
 }
 
-/// Of a rule a bool is wanted, of its message a string.
-fn compile(text: &str, wanted: Wanted, models: &Models<'_>) -> Result<(), String> {
-    models.admit(text, SCOPE, wanted).map_err(|misfit| match (wanted, misfit) {
-        (Wanted::Bool, Misfit::Answer { .. }) => "cel expression must evaluate to a bool".to_owned(),
-        (Wanted::Bool, Misfit::Compile(error)) => error.to_string(),
-        (_, Misfit::Answer { .. }) => "messageExpression must evaluate to a string".to_owned(),
-        (_, Misfit::Compile(error)) => format!("messageExpression {error}"),
+/// Type-checks a rule, which must return a boolean, or a message expression, which must return a string.
+fn compile(text: &str, wanted: ResultType, models: &Models<'_>) -> Result<(), String> {
+    models.admit(text, SCOPE, wanted).map_err(|error| match (wanted, error) {
+        (ResultType::Bool, CheckError::Answer { .. }) => "cel expression must evaluate to a bool".to_owned(),
+        (ResultType::Bool, CheckError::Compile(error)) => error.to_string(),
+        (_, CheckError::Answer { .. }) => "messageExpression must evaluate to a string".to_owned(),
+        (_, CheckError::Compile(error)) => format!("messageExpression {error}"),
     })
 }
 
-/// Of one evaluation, if the rule can run at all.
-fn cost(text: &str, wanted: Wanted, models: &Models<'_>, schema: &JSONSchemaProps, root: bool) -> Result<u64, String> {
+/// Returns the estimated cost of one evaluation, or the error if the expression is invalid.
+fn cost(
+    text: &str,
+    wanted: ResultType,
+    models: &Models<'_>,
+    schema: &JSONSchemaProps,
+    root: bool,
+) -> Result<u64, String> {
     if !root && !is_typed(schema) {
         return Err("failed to construct type information for x-kubernetes-validations rules".to_owned());
     }
     compile(text, wanted, models)?;
-    let seen = look(&source::parse(text)?, schema, root);
+    let seen = estimate_rule(&source::parse(text)?, schema, root);
     seen.error.map_or(Ok(seen.cost), |error| Err(format!("compilation failed: ERROR: {error}")))
 }
 

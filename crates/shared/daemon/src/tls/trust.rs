@@ -1,6 +1,6 @@
-//! Whom to believe, from files of authorities that may change while the daemon runs: a new authority counts from the
-//! next handshake on, and so two can be trusted while one takes over from the other. What they have revoked is in a file
-//! beside. One that cannot be used is refused, and what was trusted before stays trusted.
+//! Certificate verifiers that reload their CA bundle and CRL. A new CA applies from the next handshake on, so both the
+//! old and the new CA can be trusted during a rotation. If a changed file is unusable, the previous content stays in
+//! effect.
 
 use std::fmt::{self, Debug};
 use std::path::{Path, PathBuf};
@@ -16,17 +16,17 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use x509_parser::certificate::Validity;
 
-use crate::ca_names::CaNames;
-use crate::direct::{self, Authorities, Purpose};
-use crate::revoked::Revoked;
+use super::ca_names::CaNames;
+use crate::cert_chain::{self, CaBundle, Purpose};
 use crate::servers::Servers;
+use crate::tls::crl::Revoked;
 use crate::tls::{Error, authorities};
 use crate::watch_file::Watch;
 
 /// How long a connection's certificate counts as verified.
 const VERIFIED_FOR: Duration = Duration::from_secs(60);
 
-/// The authorities, and what they have revoked.
+/// The paths of a CA bundle and its CRL.
 #[derive(Debug, Clone)]
 struct Files {
     ca: PathBuf,
@@ -39,11 +39,11 @@ impl Files {
     }
 }
 
-/// A verifier made from files, and made again when they change.
+/// A verifier that is rebuilt when its files change.
 pub struct Reloading<V: ?Sized> {
     files: Files,
     current: ArcSwap<Arc<V>>,
-    /// How often it was made.
+    /// Incremented on each reload.
     generation: AtomicU64,
     make: fn(&Files) -> Result<Arc<V>, Error>,
 }
@@ -96,16 +96,16 @@ async fn follow<V: ?Sized + Send + Sync + 'static>(trust: Weak<Reloading<V>>, mu
     }
 }
 
-/// Those whose clients a server believes, but for those in a list of revoked ones.
+/// Returns a verifier for client certificates that `ca` issued and `crl` does not list.
 pub fn of_clients(ca: &Path, crl: Option<&Path>, required: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let trust = Reloading::load(Files::new(ca, crl), Verifier::make)?;
-    Ok(Arc::new(Clients { trust, front_proxy: None, names: CaNames::new(), required, judged_later: false }))
+    Ok(Arc::new(ClientVerifier { trust, front_proxy: None, names: CaNames::new(), required, verifies_later: false }))
 }
 
-/// Whom to believe as a client.
+/// Verifies client certificates against a CA bundle and a CRL.
 #[derive(Debug)]
 struct Verifier {
-    authorities: Authorities,
+    authorities: CaBundle,
     names: Vec<Vec<u8>>,
     revoked: Revoked,
 }
@@ -123,7 +123,7 @@ impl Verifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        if std::iter::once(own).chain(others).any(|certificate| self.revoked.holds(certificate)) {
+        if std::iter::once(own).chain(others).any(|certificate| self.revoked.contains(certificate)) {
             return Err(CertificateError::Revoked.into());
         }
         self.authorities.verify(own, others, Purpose::Client, now)?;
@@ -131,8 +131,8 @@ impl Verifier {
     }
 }
 
-/// Those whose clients a server believes, asked after the handshake: a certificate that is not believed gets an answer
-/// in the server's own words, and counts no longer once its authority does not, on open connections too.
+/// The client CAs of a server that verifies certificates after the handshake. An untrusted client then gets an HTTP
+/// error instead of a TLS alert, and removing a CA also affects open connections.
 #[derive(Debug)]
 pub struct ClientTrust {
     clients: Arc<Reloading<Verifier>>,
@@ -153,36 +153,36 @@ impl ClientTrust {
         Ok(Arc::new(Self { clients: self.clients.clone(), front_proxy }))
     }
 
-    /// Changes whenever the answers of [`ClientTrust::believes`] may.
+    /// Returns a number that changes whenever the CA bundle is reloaded.
     pub fn generation(&self) -> u64 {
         self.clients.generation.load(Ordering::Acquire)
     }
 
-    /// Whether a chain, the client's own certificate first, ends at an authority and holds now.
-    pub fn believes(&self, chain: &[CertificateDer<'_>]) -> bool {
-        self.believed(chain, UnixTime::now())
+    /// Returns whether a chain, leaf first, is currently valid and leads to a trusted CA.
+    pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.trusts_at(chain, UnixTime::now())
     }
 
-    fn believed(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
+    fn trusts_at(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
         let verifier = self.clients.current.load();
         let verified = |(own, others)| verifier.verify(own, others, at).is_ok();
         chain.split_first().is_some_and(verified)
     }
 }
 
-/// What a client showed on a connection, and whether that is believed.
+/// The certificate chain that a client presented on a connection, with the cached result of its verification.
 #[derive(Debug)]
-pub struct Shown {
+pub struct PeerCertificates {
     trust: Arc<ClientTrust>,
     chain: Vec<CertificateDer<'static>>,
-    /// Of the client's own certificate.
+    /// The validity period of the leaf certificate.
     validity: Option<Validity>,
-    /// The generation of the authorities that has believed it, and when. A refusal is not kept: a certificate may become
-    /// valid.
+    /// The CA generation and the time of the last successful verification. Failures are not cached, because a
+    /// certificate may become valid later.
     known: Mutex<Option<(u64, Instant)>>,
 }
 
-impl Shown {
+impl PeerCertificates {
     pub fn new(trust: Arc<ClientTrust>, chain: Option<&[CertificateDer<'_>]>) -> Self {
         let own = chain.and_then(|chain| x509_parser::parse_x509_certificate(chain.first()?).ok());
         let validity = own.map(|(_, parsed)| parsed.validity().clone());
@@ -190,62 +190,62 @@ impl Shown {
         Self { trust, chain, validity, known: Mutex::default() }
     }
 
-    /// The client's own certificate.
+    /// Returns the leaf certificate.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         self.chain.first()
     }
 
-    /// Until it expires; negative when it has.
+    /// Returns the seconds until the leaf certificate expires, which are negative if it has expired.
     pub fn seconds_left(&self) -> Option<i64> {
         Some(self.validity.as_ref()?.not_after.timestamp() - i64::try_from(UnixTime::now().as_secs()).ok()?)
     }
 
-    /// When it has expired, in seconds since 1970, if nothing else is wrong with it.
+    /// Returns the Unix time at which the certificate expired, if expiry is the only reason to reject it.
     pub fn expired_at(&self) -> Option<u64> {
         let end = u64::try_from(self.validity.as_ref()?.not_after.timestamp()).ok()?;
         let then = UnixTime::since_unix_epoch(Duration::from_secs(end));
-        (then < UnixTime::now() && self.trust.believed(&self.chain, then)).then_some(end)
+        (then < UnixTime::now() && self.trust.trusts_at(&self.chain, then)).then_some(end)
     }
 
-    /// The signatures are verified once for each generation, and again after a while, for an authority that has expired; the
-    /// certificate's own time whenever asked.
-    pub fn is_believed(&self) -> bool {
+    /// Returns whether the chain is trusted. Signatures are verified again after a CA reload, and after
+    /// [`VERIFIED_FOR`] in case a CA has expired. The leaf's validity period is checked on every call.
+    pub fn is_trusted(&self) -> bool {
         let generation = self.trust.generation();
         let mut known = self.known.lock();
         if known.is_none_or(|(by, at)| by != generation || at.elapsed() > VERIFIED_FOR) {
-            *known = self.trust.believes(&self.chain).then(|| (generation, Instant::now()));
+            *known = self.trust.trusts(&self.chain).then(|| (generation, Instant::now()));
         }
         known.is_some() && self.validity.as_ref().is_some_and(Validity::is_valid)
     }
 }
 
-/// Takes any certificate whose key the client has; who is believed is asked later.
+/// Returns a verifier that checks only that the client has the certificate's key. The chain is verified later.
 pub(crate) fn requested(trust: &ClientTrust) -> Arc<dyn ClientCertVerifier> {
-    Arc::new(Clients {
+    Arc::new(ClientVerifier {
         trust: trust.clients.clone(),
         front_proxy: trust.front_proxy.clone(),
         names: CaNames::new(),
         required: false,
-        judged_later: true,
+        verifies_later: true,
     })
 }
 
-/// Those whose servers a client believes.
+/// Returns a verifier for server certificates that `ca` issued.
 pub fn of_servers(ca: &Path) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     let make = |files: &Files| Ok(Arc::new(Servers(authorities(&files.ca)?)));
     Ok(Arc::new(ReloadingServers(Reloading::load(Files::new(ca, None), make)?)))
 }
 
 #[derive(Debug)]
-struct Clients {
+struct ClientVerifier {
     trust: Arc<Reloading<Verifier>>,
     front_proxy: Option<Arc<Reloading<Verifier>>>,
     names: CaNames,
     required: bool,
-    judged_later: bool,
+    verifies_later: bool,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.required
     }
@@ -261,7 +261,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        if self.judged_later {
+        if self.verifies_later {
             return Ok(ClientCertVerified::assertion());
         }
         self.trust.current.load().verify(end_entity, intermediates, now)
@@ -273,7 +273,7 @@ impl ClientCertVerifier for Clients {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        direct::verify_tls12_signature(message, cert, signed)
+        cert_chain::verify_tls12_signature(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -282,11 +282,11 @@ impl ClientCertVerifier for Clients {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        direct::verify_tls13_signature(message, cert, signed)
+        cert_chain::verify_tls13_signature(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        direct::schemes()
+        cert_chain::schemes()
     }
 }
 
@@ -329,5 +329,4 @@ impl ServerCertVerifier for ReloadingServers {
 }
 
 #[cfg(test)]
-#[path = "trust_tests.rs"]
 mod tests;

@@ -1,4 +1,4 @@
-//! Cells of a table. They follow from the object alone, so that they can be kept: ages are filled in when they are shown.
+//! Table cells. They depend only on the object, so they can be cached. Ages are computed when the table is served.
 
 use std::fmt::Write as _;
 
@@ -7,15 +7,15 @@ use serde_json::Value;
 
 use crate::duration;
 
-/// Stands around each time in a [`Line`]. JSON has it only as an escape.
+/// Delimits each timestamp in a [`Line`]. It cannot occur unescaped in JSON.
 const GAP: char = '\0';
 
 #[derive(Clone, Debug)]
 pub enum Cell {
     Fixed(Value),
-    /// How long ago that was: `5m`
+    /// The time since a timestamp: `5m`.
     Age(Timestamp),
-    /// How often, and when last: `3 (5m ago)`
+    /// A count and the time since the last occurrence: `3 (5m ago)`.
     Times(i64, Timestamp),
 }
 
@@ -25,7 +25,7 @@ impl<T: Into<Value>> From<T> for Cell {
     }
 }
 
-/// The cells of one object as a JSON array, with gaps where ages go.
+/// The cells of one object as a JSON array, with placeholders for ages.
 #[derive(Clone, Debug)]
 pub struct Line(Box<str>);
 
@@ -45,12 +45,12 @@ impl Line {
         Self(text.into())
     }
 
-    /// In bytes.
+    /// Returns the size in bytes.
     pub fn size(&self) -> usize {
         self.0.len()
     }
 
-    /// Appends the array as it is at that time.
+    /// Appends the JSON array, with ages as of `now`.
     pub fn write(&self, now: Timestamp, out: &mut String) {
         let mut pieces = self.0.split(GAP);
         while let Some(text) = pieces.next() {
@@ -59,7 +59,7 @@ impl Line {
         }
     }
 
-    /// The same as values.
+    /// Returns the cells as values, with ages as of `now`.
     pub fn at(&self, now: Timestamp) -> Vec<Value> {
         let mut text = String::new();
         self.write(now, &mut text);

@@ -1,4 +1,4 @@
-//! The schema as the model that ownership and merging work on.
+//! Converts a JSON Schema to the [`Node`] tree that server-side apply and type checking use.
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 
-use super::repeats::Repeats;
 use crate::builtin::Schemas;
 use crate::node::{Field, ListType, Merge, Node, Object, Scalar, Shape};
+use crate::schema_cache::SchemaCache;
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-type Known<'a> = Repeats<'a, Node>;
+type Known<'a> = SchemaCache<'a, Node>;
 
 fn plain(shape: Shape) -> Node {
     Node { shape, description: None }
@@ -36,8 +36,8 @@ fn metadata() -> Node {
     plain(Shape::Ref(definition))
 }
 
-/// What every object has; its other fields may be anything.
-pub(super) fn envelope() -> Node {
+/// Returns the schema of `apiVersion`, `kind` and `metadata`, which allows any other fields.
+pub(crate) fn envelope() -> Node {
     object(Vec::new(), true, true)
 }
 
@@ -51,7 +51,7 @@ fn object(mut fields: Vec<Field>, open: bool, is_resource: bool) -> Node {
     plain(Shape::Object(Box::new(Object { fields, atomic: false, open })))
 }
 
-pub(super) fn node(root: &JSONSchemaProps) -> Node {
+pub(crate) fn node(root: &JSONSchemaProps) -> Node {
     let open = root.x_kubernetes_preserve_unknown_fields == Some(true);
     object(fields(root, open, &mut Known::default()), open, true)
 }
@@ -70,7 +70,8 @@ pub(crate) fn below(schema: &JSONSchemaProps) -> Node {
     within(schema, false, &mut Known::default())
 }
 
-/// `open`: something around it preserves unknown fields. An apply may then have them at any depth, to be pruned later.
+/// `open` is set if an ancestor preserves unknown fields. An apply may then contain them at any depth, and they are
+/// pruned later.
 fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) -> Node {
     let open = open || schema.x_kubernetes_preserve_unknown_fields == Some(true);
     let embedded = schema.x_kubernetes_embedded_resource == Some(true);
@@ -92,7 +93,7 @@ fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) ->
                 if open {
                     Node::any()
                 } else {
-                    // It takes any field in an apply, to be pruned later.
+                    // An apply may set any field here. They are pruned later.
                     object(Vec::new(), true, false)
                 }
             }

@@ -1,5 +1,5 @@
-//! Decodes an object without the fields that a daemon never reads. Most of a pod means nothing to a scheduler, and passing over a
-//! field takes a fraction of the time of building and dropping it.
+//! Decodes an object without the fields that a daemon never reads. The scheduler needs little of a pod, and skipping a
+//! field is much faster than decoding and dropping it.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,34 +8,35 @@ use serde::Deserialize;
 use serde::de::value::CowStrDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// The fields to pass over, by the name of a type. They must be optional; types within maps and enums are not asked about.
-pub type Unread = fn(&str) -> &'static [&'static str];
+/// Returns the fields to skip in the struct with the given name. They must be optional. It is not called for structs
+/// inside maps and enums.
+pub type SkippedFields = fn(&str) -> &'static [&'static str];
 
-/// For JSON, or another format that describes itself.
-pub fn decode<'de, T: Deserialize<'de>, D: Deserializer<'de>>(inner: D, unread: Unread) -> Result<T, D::Error> {
+/// Decodes without the `unread` fields. The format must be self-describing, as JSON is.
+pub fn decode<'de, T: Deserialize<'de>, D: Deserializer<'de>>(inner: D, unread: SkippedFields) -> Result<T, D::Error> {
     T::deserialize(Rules { unread, here: &[] }.over(inner))
 }
 
 #[derive(Clone, Copy)]
 struct Rules {
-    unread: Unread,
-    /// Of the struct that is being read.
+    unread: SkippedFields,
+    /// The fields to skip in the current struct.
     here: &'static [&'static str],
 }
 
 impl Rules {
-    fn over<T>(self, inner: T) -> Sparing<T> {
-        Sparing { inner, rules: self }
+    fn over<T>(self, inner: T) -> Skipping<T> {
+        Skipping { inner, rules: self }
     }
 }
 
-/// Stands in for each party of a decoding, to hand the rules down.
-struct Sparing<T> {
+/// Wraps each of serde's deserializers, visitors and accessors, to pass the rules to nested values.
+struct Skipping<T> {
     inner: T,
     rules: Rules,
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Sparing<D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Skipping<D> {
     type Error = D::Error;
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -83,7 +84,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Sparing<D> {
     }
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Sparing<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for Skipping<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,7 +116,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Sparing<V> {
 #[serde(transparent)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Sparing<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Skipping<A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -133,7 +134,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Sparing<A> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Sparing<A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Skipping<A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -141,7 +142,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Sparing<A> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Sparing<S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Skipping<S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<S::Value, D::Error> {
@@ -162,7 +163,7 @@ mod tests {
             "livenessProbe": {"tcpSocket": {"port": 80}}, "tty": true, "command": null, "unknown": [1]});
         let mut pod = json!({"metadata": {"labels": {"env": "a"}, "creationTimestamp": "2026-01-01T00:00:00Z"},
             "spec": {"containers": [container], "ephemeralContainers": [container]}});
-        let unread: Unread = |of| if of == "Container" { &["env"] } else { &[] };
+        let unread: SkippedFields = |of| if of == "Container" { &["env"] } else { &[] };
         let read: Pod = decode(&mut serde_json::Deserializer::from_str(&pod.to_string()), unread).expect("a pod");
         pod["spec"]["containers"][0]["env"].take();
         assert_eq!(read, serde_json::from_value(pod).expect("a pod"));

@@ -1,7 +1,8 @@
-//! Whose certificates an authority vouches for, as Go's programs judge it. webpki finds most chains; what it does not judge
-//! is looked at here: certificates of version 1, which OpenSSL makes where it is told of no extensions; such as say that they
-//! are authorities, which it makes by `req -x509`; those for any purpose; and authorities' own, which sign themselves and are
-//! all that some set-ups have.
+//! Verifies certificate chains with the same results as Go.
+//!
+//! webpki verifies most chains. This module handles those that webpki rejects: X.509 v1 certificates, which OpenSSL
+//! creates when given no extensions; leaf certificates with `CA:TRUE`, which `openssl req -x509` creates; certificates
+//! with `anyExtendedKeyUsage`; and a self-signed CA certificate used as the leaf.
 
 use std::cell::Cell;
 
@@ -15,30 +16,30 @@ use x509_parser::certificate::{BasicExtension, X509Certificate};
 use x509_parser::extensions::{ExtendedKeyUsage, ParsedExtension};
 use x509_parser::x509::{SubjectPublicKeyInfo, X509Version};
 
-use crate::tls::provider;
+use crate::crypto::PROVIDER;
 
-/// A chain has no more intermediates than this, as webpki's.
+/// The same limit as webpki's.
 const MAX_INTERMEDIATES: u32 = 6;
 
-/// How many signatures are verified at most for one certificate: whoever shows it chooses the intermediates.
+/// Limits the work for one chain, because the peer chooses the intermediates.
 const MAX_SIGNATURES: u32 = 100;
 
-/// What somebody shows a certificate for.
+/// The role in which a peer presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Client,
     Server,
 }
 
-/// The certificates that are trusted, as they are in their file. All are believed themselves; others are believed for the
-/// sake of those only that may sign, at the time of asking.
+/// The trusted certificates of a CA file. Each is trusted as a leaf. Only those that may sign certificates and are
+/// currently valid act as trust anchors.
 #[derive(Debug)]
-pub struct Authorities(Vec<CertificateDer<'static>>);
+pub struct CaBundle(Vec<CertificateDer<'static>>);
 
-impl Authorities {
-    pub fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Authorities, Error> {
+impl CaBundle {
+    pub fn new(trusted: Vec<CertificateDer<'static>>) -> Result<CaBundle, Error> {
         trusted.iter().try_for_each(|certificate| parsed(certificate).map(drop))?;
-        Ok(Authorities(trusted))
+        Ok(CaBundle(trusted))
     }
 
     /// Returns the issuer names, in DER, that an acceptable certificate chain can have.
@@ -49,8 +50,8 @@ impl Authorities {
         self.0.iter().filter_map(|der| Certificate::read(der).ok()).map(name).collect()
     }
 
-    /// Whether a certificate is good for its purpose now, and is trusted or leads to an authority by way of the others that
-    /// were shown with it.
+    /// Checks that a certificate is valid for its purpose now, and that it is in the bundle or chains to it through the
+    /// intermediates in `others`.
     pub fn verify(
         &self,
         certificate: &CertificateDer<'_>,
@@ -66,58 +67,62 @@ impl Authorities {
         let able = |c: &Certificate<'_>| c.may_sign() && c.check(purpose, now).is_ok();
         let read = |c| Certificate::read(c).ok().filter(able);
         let anchors = self.0.iter().filter_map(read).collect();
-        // Only authorities in the trusted file may be of version 1.
-        let between = others.iter().filter_map(read).filter(|c| c.says_authority()).collect();
-        let chains = Chains { anchors, between, signatures_left: Cell::new(MAX_SIGNATURES) };
-        if chains.found_by_webpki(certificate, purpose, now) || !own.asks_for_more() && chains.lead_to(&own, 0) {
+        // Only CAs in the trusted file may be X.509 v1 certificates.
+        let intermediates = others.iter().filter_map(read).filter(|c| c.is_ca()).collect();
+        let chains = ChainBuilder { anchors, intermediates, signatures_left: Cell::new(MAX_SIGNATURES) };
+        if chains.found_by_webpki(certificate, purpose, now)
+            || !own.has_unknown_critical_extension() && chains.reaches_anchor(&own, 0)
+        {
             return Ok(());
         }
         Err(CertificateError::UnknownIssuer)
     }
 }
 
-/// What may vouch for a certificate.
-struct Chains<'a> {
+/// Searches for a chain from a certificate to a trust anchor.
+struct ChainBuilder<'a> {
     anchors: Vec<Certificate<'a>>,
-    /// Those that were shown.
-    between: Vec<Certificate<'a>>,
+    /// The intermediates that the peer sent.
+    intermediates: Vec<Certificate<'a>>,
     signatures_left: Cell<u32>,
 }
 
-impl Chains<'_> {
+impl ChainBuilder<'_> {
     fn found_by_webpki(&self, certificate: &CertificateDer<'_>, purpose: Purpose, now: UnixTime) -> bool {
         let Ok(own) = EndEntityCert::try_from(certificate) else { return false };
-        let between: Vec<_> = self.between.iter().map(|c| CertificateDer::from(c.der.as_ref())).collect();
-        let algorithms = provider().signature_verification_algorithms.all;
+        let intermediates: Vec<_> = self.intermediates.iter().map(|c| CertificateDer::from(c.der.as_ref())).collect();
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
         let usage = || match purpose {
             Purpose::Client => KeyUsage::client_auth(),
             Purpose::Server => KeyUsage::server_auth(),
         };
         self.anchors.iter().any(|authority| {
-            // webpki does not ask how many may stand below an authority that is trusted.
+            // webpki does not check the path length constraint of a trust anchor.
             let short_enough = |path: &VerifiedPath<'_>| {
                 let below = u32::try_from(path.intermediate_certificates().count()).unwrap_or(u32::MAX);
-                if authority.may_have_below(below) { Ok(()) } else { Err(webpki::Error::PathLenConstraintViolated) }
+                if authority.allows_path_length(below) { Ok(()) } else { Err(webpki::Error::PathLenConstraintViolated) }
             };
             let Ok(anchor) = anchor_from_trusted_cert(authority.der) else { return false };
             let anchors = std::slice::from_ref(&anchor);
-            own.verify_for_usage(algorithms, anchors, &between, now, usage(), None, Some(&short_enough)).is_ok()
+            own.verify_for_usage(algorithms, anchors, &intermediates, now, usage(), None, Some(&short_enough)).is_ok()
         })
     }
 
-    /// `below` counts the authorities between this certificate and the one that is judged.
-    fn lead_to(&self, signed: &Certificate<'_>, below: u32) -> bool {
+    /// Returns whether `signed` chains to an anchor. `below` is the number of intermediates between it and the leaf.
+    fn reaches_anchor(&self, signed: &Certificate<'_>, below: u32) -> bool {
         let signs = |authority: &&Certificate<'_>| self.has_signed(authority, signed, below);
         self.anchors.iter().any(|anchor| signs(&anchor))
-            || below < MAX_INTERMEDIATES && self.between.iter().filter(signs).any(|c| self.lead_to(c, below + 1))
+            || below < MAX_INTERMEDIATES
+                && self.intermediates.iter().filter(signs).any(|c| self.reaches_anchor(c, below + 1))
     }
 
-    /// Authorities that are for some names only are webpki's to judge.
+    /// Returns whether `authority` issued `signed`. CAs with name constraints are left to webpki.
     fn has_signed(&self, authority: &Certificate<'_>, signed: &Certificate<'_>, below: u32) -> bool {
         let fits = authority.parsed.subject().as_raw() == signed.parsed.issuer().as_raw();
-        let free = authority.parsed.name_constraints().is_ok_and(|names| names.is_none()) && !authority.asks_for_more();
+        let free = authority.parsed.name_constraints().is_ok_and(|names| names.is_none())
+            && !authority.has_unknown_critical_extension();
         let left = self.signatures_left.get();
-        if !fits || !free || !authority.may_have_below(below) || left == 0 {
+        if !fits || !free || !authority.allows_path_length(below) || left == 0 {
             return false;
         }
         self.signatures_left.set(left - 1);
@@ -155,25 +160,25 @@ impl<'a> Certificate<'a> {
         self.parsed.extended_key_usage().is_ok_and(|usage| usage.is_none_or(allowed))
     }
 
-    fn says_authority(&self) -> bool {
+    fn is_ca(&self) -> bool {
         self.parsed.basic_constraints().is_ok_and(|constraints| constraints.is_some_and(|c| c.value.ca))
     }
 
-    /// Only those of version 1 need not say that they are authorities.
+    /// Returns whether this is a usable CA. Only v1 certificates may lack `CA:TRUE`.
     fn may_sign(&self) -> bool {
         let usage = self.parsed.key_usage();
         let allowed = usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-        allowed && (self.parsed.version() == X509Version::V1 || self.says_authority())
+        allowed && (self.parsed.version() == X509Version::V1 || self.is_ca())
     }
 
-    fn may_have_below(&self, authorities: u32) -> bool {
+    fn allows_path_length(&self, authorities: u32) -> bool {
         let limit = |c: BasicExtension<&x509_parser::extensions::BasicConstraints>| c.value.path_len_constraint;
         let most = self.parsed.basic_constraints().map(|constraints| constraints.and_then(limit));
         most.is_ok_and(|most| most.is_none_or(|most| authorities <= most))
     }
 
-    /// Whether something in it must be understood that is not looked at here.
-    fn asks_for_more(&self) -> bool {
+    /// Returns whether there is a critical extension that this module does not check.
+    fn has_unknown_critical_extension(&self) -> bool {
         use ParsedExtension::{
             BasicConstraints, CertificatePolicies, ExtendedKeyUsage, KeyUsage, SubjectAlternativeName,
         };
@@ -190,14 +195,14 @@ impl<'a> Certificate<'a> {
         self.parsed.extensions().iter().any(|extension| extension.critical && !known(extension.parsed_extension()))
     }
 
-    /// `None` for what cannot be read.
+    /// Returns `None` if the certificate or key is malformed.
     fn is_signed_with(&self, authority: &X509Certificate<'_>) -> Option<bool> {
-        // A certificate is what is signed, how, and the signature.
+        // A certificate is a sequence of the TBSCertificate, the signature algorithm and the signature.
         let (_, whole) = Any::from_der(self.der).ok()?;
         let (rest, _) = Any::from_der(whole.data).ok()?;
         let (_, how) = Any::from_der(rest).ok()?;
         let key = Key::of(authority.public_key())?;
-        let algorithms = provider().signature_verification_algorithms.all;
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
         let fits = |a: &&&dyn rustls::pki_types::SignatureVerificationAlgorithm| {
             a.signature_alg_id().as_ref() == how.data && key.is_for(a.public_key_alg_id())
         };
@@ -206,17 +211,17 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// The key in a certificate, as it is encoded there.
+/// Returns the certificate's SubjectPublicKeyInfo in DER.
 pub fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     parsed(certificate).ok().map(|own| own.public_key().raw.to_vec())
 }
 
-/// What handshakes may be signed with.
+/// Returns the signature schemes that are accepted in handshakes.
 pub fn schemes() -> Vec<SignatureScheme> {
-    provider().signature_verification_algorithms.supported_schemes()
+    PROVIDER.signature_verification_algorithms.supported_schemes()
 }
 
-/// Whether the other side has the key of the certificate that it shows, which may be of version 1.
+/// Verifies a handshake signature. Unlike rustls's function, it accepts X.509 v1 certificates.
 pub fn verify_tls13_signature(
     message: &[u8],
     certificate: &CertificateDer<'_>,
@@ -224,7 +229,7 @@ pub fn verify_tls13_signature(
 ) -> Result<HandshakeSignatureValid, Error> {
     let own = parsed(certificate)?;
     let key = SubjectPublicKeyInfoDer::from(own.public_key().raw);
-    verify_tls13_signature_with_raw_key(message, &key, signed, &provider().signature_verification_algorithms)
+    verify_tls13_signature_with_raw_key(message, &key, signed, &PROVIDER.signature_verification_algorithms)
 }
 
 pub fn verify_tls12_signature(
@@ -234,7 +239,7 @@ pub fn verify_tls12_signature(
 ) -> Result<HandshakeSignatureValid, Error> {
     let own = parsed(certificate)?;
     let key = Key::of(own.public_key()).ok_or(CertificateError::BadEncoding)?;
-    let schemes = provider().signature_verification_algorithms.mapping;
+    let schemes = PROVIDER.signature_verification_algorithms.mapping;
     let asked = schemes.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let (_, algorithms) = asked.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
     let mut fitting = algorithms.iter().filter(|algorithm| key.is_for(algorithm.public_key_alg_id()));
@@ -266,5 +271,4 @@ impl<'a> Key<'a> {
 }
 
 #[cfg(test)]
-#[path = "direct_tests.rs"]
 mod tests;

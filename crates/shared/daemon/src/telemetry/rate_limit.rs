@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::telemetry::LogFormat;
+use super::LogFormat;
 
 /// Lines that one statement can log at once.
 const BURST: u32 = 500;

@@ -1,14 +1,14 @@
-//! Parts of an OpenAPI v2 document, said as v3 says them: for a server behind this one that has only the older.
+//! Converts parts of an OpenAPI v2 document to v3, for aggregated API servers that serve only v2.
 
 use serde_json::{Map, Value, json};
 
 use super::Dialect;
 
 const METHODS: [&str; 7] = ["get", "put", "post", "delete", "options", "head", "patch"];
-/// What a parameter has itself in v2, and in its schema in v3.
+/// The fields of a v2 parameter that move into its schema in v3.
 const OF_A_SCHEMA: [&str; 6] = ["type", "format", "items", "enum", "default", "uniqueItems"];
 
-/// References lead elsewhere, and stand alone.
+/// Converts a schema. References get the v3 prefix, and may have no siblings.
 pub fn schema(old: &Value) -> Value {
     let members = match old {
         Value::Object(members) => members,
@@ -37,7 +37,7 @@ pub fn path(old: &Value) -> Value {
     members(old).map(member).collect()
 }
 
-/// A body is no parameter any more, and media types stand where their contents do.
+/// Converts an operation. The body parameter becomes `requestBody`, and media types move into `content`.
 fn operation(old: &Value) -> Value {
     let is_kept = |name: &str| !matches!(name, "consumes" | "produces" | "schemes" | "parameters" | "responses");
     let mut new: Value =

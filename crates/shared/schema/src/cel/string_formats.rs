@@ -1,4 +1,4 @@
-//! The formats of texts that are checked; all others say something to people only.
+//! Validates the OpenAPI string formats that Kubernetes checks. Other formats are only documentation.
 
 use std::net::Ipv6Addr;
 use std::sync::LazyLock;
@@ -14,8 +14,8 @@ pub(crate) fn fits(format: &str, text: &str) -> bool {
     verdict(format, text).unwrap_or(true)
 }
 
-/// Only the formats of strings and numbers are judged.
-pub(super) fn is_known(of_type: &str, format: &str) -> bool {
+/// Returns whether a format is known for a type. Only strings and numbers have checked formats.
+pub(crate) fn is_known(of_type: &str, format: &str) -> bool {
     match of_type {
         "" | "string" => verdict(format, "").is_some(),
         "integer" => matches!(format, "int32" | "int64"),
@@ -44,7 +44,7 @@ fn verdict(format: &str, text: &str) -> Option<bool> {
     })
 }
 
-/// Numbers of books and of cards end in a check digit.
+/// Verifies the check digit of an ISBN or a credit card number.
 fn adds_up(format: &str, text: &str) -> bool {
     let digits = text.chars().rev().filter_map(|sign| if sign == 'X' { Some(10) } else { sign.to_digit(10) });
     let sum =
@@ -65,18 +65,18 @@ fn is_cidr(text: &str) -> bool {
     (is_ipv4(address) && within(32)) || (address.parse::<Ipv6Addr>().is_ok() && within(128))
 }
 
-pub(super) fn bytes(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn bytes(text: &str) -> Option<Vec<u8>> {
     const BASE64: GeneralPurpose =
         GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
     BASE64.decode(text).ok()
 }
 
-/// Its numbers may begin with zeros.
+/// Allows leading zeros.
 fn is_ipv4(text: &str) -> bool {
     text.split('.').count() == 4 && text.split('.').all(|part| !part.starts_with('+') && part.parse::<u8>().is_ok())
 }
 
-/// Of Ethernet, EUI-64 or InfiniBand.
+/// Accepts Ethernet, EUI-64 and InfiniBand addresses.
 fn is_mac(text: &str) -> bool {
     [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(between, digits): (char, usize)| {
         let is_group = |group: &str| group.len() == digits && group.bytes().all(|sign| sign.is_ascii_hexdigit());
@@ -90,7 +90,7 @@ fn is_date_time(text: &str) -> bool {
     text.split_once(['T', 't']).is_some_and(|(date, time)| fits("date", date) && TIME.is_match(time))
 }
 
-/// In any script; the last of several labels is two or more letters.
+/// Allows Unicode letters. If there are several labels, the last must consist of two or more letters.
 fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::revoked::Revoked;
+use crate::tls::crl::Revoked;
 use crate::tls::{ClientAuth, ReloadingCert, certificates, client_config, client_config_under, server_config};
 use crate::tls_policy::Policy;
 
@@ -223,10 +223,10 @@ async fn a_client_may_have_a_certificate_of_version_1() {
         let policy = Policy::new("", newest, []).expect("known");
         let connected = client_config_under(&policy, &dir.path().join("ca.crt"), Some(client.clone())).expect("TLS");
         let connector = TlsConnector::from(Arc::new(connected));
-        let check = |ca: &Path, believed: bool| {
+        let check = |ca: &Path, trusts_at: bool| {
             let served = server_config(server.clone(), ClientAuth::Required(ca), &[]).expect("TLS");
             let (acceptor, connector) = (TlsAcceptor::from(Arc::new(served)), connector.clone());
-            async move { assert_eq!(shake(&acceptor, &connector).await, believed, "{newest}") }
+            async move { assert_eq!(shake(&acceptor, &connector).await, trusts_at, "{newest}") }
         };
         check(&ca, true).await;
         check(&dir.path().join("ca.crt"), false).await;
@@ -260,7 +260,7 @@ async fn a_client_may_be_said_to_be_an_authority() {
     let dir = tempfile::tempdir().expect("a directory");
     let issuer = authority("servers");
     let server = party(dir.path(), &issuer, &issuer.pem());
-    let check = async |issuer_is: IsCa, believed: bool| {
+    let check = async |issuer_is: IsCa, trusts_at: bool| {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "clients");
         params.is_ca = issuer_is;
@@ -279,7 +279,7 @@ async fn a_client_may_be_said_to_be_an_authority() {
         let served = server_config(server.clone(), ClientAuth::Required(&path("clients.crt")), &[]).expect("TLS");
         let connected = client_config(&path("ca.crt"), Some(client)).expect("TLS");
         let (acceptor, connector) = (TlsAcceptor::from(Arc::new(served)), TlsConnector::from(Arc::new(connected)));
-        assert_eq!(shake(&acceptor, &connector).await, believed);
+        assert_eq!(shake(&acceptor, &connector).await, trusts_at);
     };
     check(IsCa::Ca(BasicConstraints::Unconstrained), true).await;
     // Being trusted is not being trusted to sign others.
@@ -301,7 +301,7 @@ async fn handshakes_name_the_current_client_and_front_proxy_cas() {
         Vec::from_iter(verifier.root_hint_subjects().iter().map(text))
     };
     assert_eq!(names(), ["CN=proxy", "CN=clients"]);
-    assert!(!trust.believes(&certificates(&proxy).expect("a CA")));
+    assert!(!trust.trusts(&certificates(&proxy).expect("a CA")));
     fs::write(&clients, authority("renewed").pem()).expect("writable");
     trust.clients.reload();
     assert_eq!(names(), ["CN=proxy", "CN=renewed"]);

@@ -1,4 +1,4 @@
-//! A schema made ready: patterns compiled, numbers and names where they are needed.
+//! The compiled form of a CRD's schema, with its patterns, limits and CEL rules ready for use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,25 +12,25 @@ use serde_json::Value;
 use super::BadSchema;
 use super::checks::join;
 use super::defaults::DefaultValue;
-use super::repeats::Repeats;
 use super::rules::Rule;
 use crate::cel::shapes::ListKeys;
 use crate::re2::Pattern;
+use crate::schema_cache::SchemaCache;
 
-/// What stands at one place of an object.
+/// The compiled schema of one field, list item or map value.
 #[derive(Debug, Default)]
-pub(super) struct Place {
-    /// Empty: anything.
+pub(super) struct Subschema {
+    /// The allowed types. Empty allows any.
     pub types: Arc<[String]>,
     pub nullable: bool,
-    /// Fields that are not named are kept.
+    /// `x-kubernetes-preserve-unknown-fields`
     pub preserves: bool,
-    /// An object of its own, with kind, version and metadata.
+    /// `x-kubernetes-embedded-resource`, which is also set at the root.
     pub embedded: bool,
     pub default: Option<Box<DefaultValue>>,
     pub properties: Properties,
-    pub others: Others,
-    pub items: Option<Box<Place>>,
+    pub others: AdditionalProperties,
+    pub items: Option<Box<Subschema>>,
     pub list: List,
     pub checks: Arc<Checks>,
     pub rules: Box<[Rule]>,
@@ -38,7 +38,7 @@ pub(super) struct Place {
 
 /// The named members of an object, sorted by name. A `BTreeMap` would allocate room for eleven.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Properties(Arc<[(String, Place)]>);
+pub(super) struct Properties(Arc<[(String, Subschema)]>);
 
 impl Properties {
     fn new<'a>(schema: &'a JSONSchemaProps, path: &str, compiler: &mut Compiler<'a, '_>) -> Result<Self, BadSchema> {
@@ -46,16 +46,16 @@ impl Properties {
         if let Some(known) = compiler.repeats.get(members) {
             return Ok(known);
         }
-        let mut places = Vec::with_capacity(members.len());
+        let mut subschemas = Vec::with_capacity(members.len());
         for (name, schema) in members {
-            places.push((name.clone(), Place::new(schema, &join(path, name), compiler)?));
+            subschemas.push((name.clone(), Subschema::new(schema, &join(path, name), compiler)?));
         }
-        let properties = Self(places.into());
+        let properties = Self(subschemas.into());
         compiler.repeats.insert(members, &properties);
         Ok(properties)
     }
 
-    pub fn get(&self, name: &str) -> Option<&Place> {
+    pub fn get(&self, name: &str) -> Option<&Subschema> {
         self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok().map(|at| &self.0[at].1)
     }
 
@@ -67,16 +67,16 @@ impl Properties {
         self.0.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &(String, Place)> {
+    pub fn iter(&self) -> impl Iterator<Item = &(String, Subschema)> {
         self.0.iter()
     }
 
-    pub fn values(&self) -> impl Iterator<Item = &Place> {
-        self.0.iter().map(|(_, place)| place)
+    pub fn values(&self) -> impl Iterator<Item = &Subschema> {
+        self.0.iter().map(|(_, subschema)| subschema)
     }
 }
 
-/// The values that the places of one schema share.
+/// The values that the subschemas of one schema share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shared {
     types: BTreeMap<Vec<String>, Arc<[String]>>,
@@ -106,21 +106,21 @@ impl Shared {
 /// The state of compiling one schema.
 struct Compiler<'a, 's> {
     shared: &'s mut Shared,
-    repeats: Repeats<'a, Properties>,
+    repeats: SchemaCache<'a, Properties>,
 }
 
 /// `additionalProperties`
 #[derive(Debug, Default)]
-pub(super) enum Others {
+pub(super) enum AdditionalProperties {
     #[default]
     Unspecified,
     Any,
-    /// Not pruned, but refused.
+    /// Other fields are rejected instead of pruned.
     Forbidden,
-    Of(Box<Place>),
+    Of(Box<Subschema>),
 }
 
-/// Which items of a list are the same.
+/// `x-kubernetes-list-type`, with the keys of a map.
 #[derive(Debug, Default)]
 pub(super) enum List {
     #[default]
@@ -141,10 +141,10 @@ pub(super) struct Checks {
     pub multiple_of: Option<f64>,
     pub allowed: Vec<Value>,
     pub required: Vec<String>,
-    pub all_of: Vec<Place>,
-    pub any_of: Vec<Place>,
-    pub one_of: Vec<Place>,
-    pub not: Option<Box<Place>>,
+    pub all_of: Vec<Subschema>,
+    pub any_of: Vec<Subschema>,
+    pub one_of: Vec<Subschema>,
+    pub not: Option<Box<Subschema>>,
 }
 
 #[derive(Debug, Default)]
@@ -159,24 +159,24 @@ pub(super) struct Limit {
     pub exclusive: bool,
 }
 
-impl Place {
+impl Subschema {
     pub fn root(schema: &JSONSchemaProps) -> Result<Self, BadSchema> {
         Self::root_with(schema, &mut Shared::default())
     }
 
     /// Like [`Self::root`]. It compiles only the patterns that `shared` lacks, and adds them.
     pub fn root_with(schema: &JSONSchemaProps, shared: &mut Shared) -> Result<Self, BadSchema> {
-        Ok(Self { embedded: true, ..Self::new(schema, "", &mut Compiler { shared, repeats: Repeats::default() })? })
+        Ok(Self { embedded: true, ..Self::new(schema, "", &mut Compiler { shared, repeats: SchemaCache::default() })? })
     }
 
     fn new<'a>(schema: &'a JSONSchemaProps, path: &str, compiler: &mut Compiler<'a, '_>) -> Result<Self, BadSchema> {
         let others = match &schema.additional_properties {
             Some(JSONSchemaPropsOrBool::Schema(schema)) => {
-                Others::Of(Box::new(Self::new(schema, &join(path, "*"), compiler)?))
+                AdditionalProperties::Of(Box::new(Self::new(schema, &join(path, "*"), compiler)?))
             }
-            Some(JSONSchemaPropsOrBool::Bool(true)) => Others::Any,
-            Some(JSONSchemaPropsOrBool::Bool(false)) => Others::Forbidden,
-            None => Others::Unspecified,
+            Some(JSONSchemaPropsOrBool::Bool(true)) => AdditionalProperties::Any,
+            Some(JSONSchemaPropsOrBool::Bool(false)) => AdditionalProperties::Forbidden,
+            None => AdditionalProperties::Unspecified,
         };
         let items = match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(schema)) => {
@@ -206,34 +206,34 @@ impl Place {
         })
     }
 
-    /// What the schema says of a member of an object.
+    /// Returns the schema of a member of an object.
     pub fn member(&self, name: &str) -> Option<&Self> {
         self.properties.get(name).or(match &self.others {
-            Others::Of(others) => Some(others),
-            Others::Unspecified | Others::Any | Others::Forbidden => None,
+            AdditionalProperties::Of(others) => Some(others),
+            AdditionalProperties::Unspecified | AdditionalProperties::Any | AdditionalProperties::Forbidden => None,
         })
     }
 
-    /// Of a member: fields follow a dot, keys stand in brackets.
+    /// Returns the path of a member: `.name` for a field, and `[name]` for a map key.
     pub fn path_of(&self, name: &str, path: &Path) -> Path {
-        if matches!(self.others, Others::Of(_)) { path.key(name) } else { path.child(name) }
+        if matches!(self.others, AdditionalProperties::Of(_)) { path.key(name) } else { path.child(name) }
     }
 
-    /// Here or below.
+    /// Returns whether this schema or a descendant has CEL rules.
     pub fn has_rules(&self) -> bool {
         !self.rules.is_empty()
             || self.properties.values().chain(self.items.as_deref()).any(Self::has_rules)
-            || matches!(&self.others, Others::Of(others) if others.has_rules())
+            || matches!(&self.others, AdditionalProperties::Of(others) if others.has_rules())
     }
 
-    /// Returns whether there is an embedded resource below this place.
+    /// Returns whether a descendant is an embedded resource.
     pub fn has_embedded(&self) -> bool {
-        let has = |place: &Self| place.embedded || place.has_embedded();
+        let has = |subschema: &Self| subschema.embedded || subschema.has_embedded();
         self.properties.values().chain(self.items.as_deref()).any(has)
-            || matches!(&self.others, Others::Of(others) if has(others))
+            || matches!(&self.others, AdditionalProperties::Of(others) if has(others))
     }
 
-    /// Whether a member is one of those that every object has.
+    /// Returns whether a member is the `apiVersion`, `kind` or `metadata` of a resource.
     pub fn is_meta(&self, name: &str) -> bool {
         self.embedded && matches!(name, "apiVersion" | "kind" | "metadata")
     }
@@ -273,7 +273,7 @@ impl Checks {
             && multiple_of.is_none()
             && allowed.is_empty()
             && required.is_empty()
-            && [all_of, any_of, one_of].iter().all(|places| places.is_empty())
+            && [all_of, any_of, one_of].iter().all(|subschemas| subschemas.is_empty())
             && not.is_none()
     }
 
@@ -283,7 +283,7 @@ impl Checks {
             BadSchema { path: path.to_owned(), why: format!("must be a valid regular expression, but isn't: {error}") }
         })?;
         let mut list = |schemas: &'a Option<Vec<JSONSchemaProps>>| {
-            schemas.iter().flatten().map(|schema| Place::new(schema, path, compiler)).collect::<Result<Vec<_>, _>>()
+            schemas.iter().flatten().map(|schema| Subschema::new(schema, path, compiler)).collect::<Result<Vec<_>, _>>()
         };
         let limit = |value: Option<f64>, exclusive: Option<bool>| {
             Some(Limit { value: value?, exclusive: exclusive == Some(true) })
@@ -302,7 +302,7 @@ impl Checks {
             all_of: list(&schema.all_of)?,
             any_of: list(&schema.any_of)?,
             one_of: list(&schema.one_of)?,
-            not: schema.not.as_ref().map(|schema| Place::new(schema, path, compiler).map(Box::new)).transpose()?,
+            not: schema.not.as_ref().map(|schema| Subschema::new(schema, path, compiler).map(Box::new)).transpose()?,
         })
     }
 }

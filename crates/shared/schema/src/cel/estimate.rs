@@ -1,9 +1,8 @@
-//! What can be said of a rule before it runs: whether the fields that it names are there, and how much it may cost at
-//! worst. Costs follow cel-go's model: a step costs one, a text is read at a tenth of its length, a list is gone through
-//! item by item.
+//! Checks that the fields in a rule exist, and estimates its worst-case cost. Costs follow cel-go's model: a step costs
+//! one, reading a string costs a tenth of its length, and a list costs each of its items.
 //!
-//! The estimate is never above upstream's, or definitions that work there would be refused here: where a size is not known
-//! it is nothing. What keeps the server safe is the budget of the evaluation.
+//! The estimate never exceeds upstream's, so that no CRD that works there is rejected here. An unknown size therefore
+//! counts as zero. The runtime budget is what protects the server.
 
 use std::collections::BTreeMap;
 
@@ -14,37 +13,39 @@ use super::bounds;
 use crate::cel::standard::KEYS;
 use crate::cel::{is_declared, macros, unescaped};
 
-/// Of reading a text once with the longest pattern that a named format may have.
+/// The limit of one expression's estimated cost.
+pub(crate) const LIMIT: u64 = 10_000_000;
+/// The cost of matching a string once against the longest pattern that a named format can have.
 const FORMAT_PRICE: u64 = 32;
 
 /// What is known of a value.
 #[derive(Clone, Copy)]
 enum Type<'a> {
     Of(&'a JSONSchemaProps),
-    /// The object that every resource has: only its names can be read.
+    /// A resource's metadata, of which only `name` and `generateName` can be read.
     Metadata,
-    /// A text that the rule makes, of at most this size.
+    /// A computed string of at most this size.
     Text(u64),
-    /// Likewise a list.
+    /// A computed list of at most this size.
     List(u64),
     Unknown,
 }
 
-pub(super) struct Found {
+pub(crate) struct Estimate {
     pub cost: u64,
-    /// The first thing that cannot be.
+    /// The first error.
     pub error: Option<String>,
 }
 
-/// Looks through an expression over `schema`; `root`: it is that of a whole resource.
-pub(super) fn look(expression: &IdedExpr, schema: &JSONSchemaProps, root: bool) -> Found {
+/// Estimates a rule whose `self` has this schema. `root` is set if that is the schema of a whole resource.
+pub(crate) fn estimate_rule(expression: &IdedExpr, schema: &JSONSchemaProps, root: bool) -> Estimate {
     let names = [("self", Type::Of(schema)), ("oldSelf", Type::Of(schema))];
     let mut walk = Walk { names: names.map(|(name, of)| (name.to_owned(), of)).into(), root, error: None };
     let (_, cost) = walk.visit(expression);
-    Found { cost, error: walk.error }
+    Estimate { cost, error: walk.error }
 }
 
-/// The cost alone, of an expression that has another name for what the schema describes.
+/// Estimates the cost of an expression in which the variable `name` has this schema.
 pub(crate) fn cost(expression: &IdedExpr, name: &str, schema: &JSONSchemaProps) -> u64 {
     Walk { names: [(name.to_owned(), Type::Of(schema))].into(), root: false, error: None }.visit(expression).1
 }
@@ -62,7 +63,7 @@ impl<'a> Walk<'a> {
     }
 
     fn visit(&mut self, node: &IdedExpr) -> (Type<'a>, u64) {
-        // The parser numbers its nodes. Those without a number are of our macros, which upstream expands otherwise.
+        // Nodes with ID 0 come from our macros, which upstream expands differently.
         let own = |cost: u64| if node.id == 0 { 0 } else { cost };
         match &node.expr {
             Expr::Ident(name) => (self.ident(name), own(1)),
@@ -83,7 +84,7 @@ impl<'a> Walk<'a> {
     }
 
     fn ident(&self, name: &str) -> Type<'a> {
-        // Others are names of types, or what an operator of CEL makes for itself.
+        // Other names are types or CEL's internal variables.
         self.names.get(name).copied().unwrap_or(Type::Unknown)
     }
 
@@ -128,14 +129,14 @@ impl<'a> Walk<'a> {
         if let ("_?_:_", &[condition, a, b]) = (name, &costs[..]) {
             return (Type::Unknown, condition.saturating_add(a.max(b)));
         }
-        // Upstream knows the price of the method only.
+        // Upstream has a cost estimate only for the method form.
         let name = if name == "matches" && call.target.is_none() { "" } else { name };
         (made(name, &of), costs.into_iter().fold(price(name, &of, step), u64::saturating_add))
     }
 
     fn comprehension(&mut self, comprehension: &ComprehensionExpr) -> (Type<'a>, u64) {
         let (range, cost) = self.visit(&comprehension.iter_range);
-        // A map is gone through by its keys.
+        // Iterating over a map yields its keys.
         let item = if is_a(range, "array") { items(range) } else { Type::Unknown };
         let (first, first_cost) = self.visit(&comprehension.accu_init);
         let outer = self.names.clone();
@@ -153,7 +154,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The type of a field. Names that CEL keeps for itself are written between underscores.
+/// Returns the type of a field. Reserved words are escaped with underscores.
 fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option<Type<'a>> {
     if resource && matches!(name, "apiVersion" | "kind") {
         return Some(Type::Unknown);
@@ -168,12 +169,13 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
     match &schema.additional_properties {
         Some(JSONSchemaPropsOrBool::Schema(values)) => Some(Type::Of(values)),
         Some(JSONSchemaPropsOrBool::Bool(true)) => Some(Type::Unknown),
-        // Where fields are kept that nobody described, they can be asked for only by the object as a whole.
+        // Preserved unknown fields cannot be selected individually.
         _ => schema.type_.is_none().then_some(Type::Unknown),
     }
 }
 
-/// Rules see the metadata of a resource as it is declared, if all is declared that they would see anyway.
+/// Returns whether the schema declares all standard fields that rules can see. Rules then use its own `metadata`
+/// schema.
 fn declares_meta(resource: &JSONSchemaProps) -> bool {
     let has = |of: &JSONSchemaProps, names: [&str; 2]| {
         of.properties.as_ref().is_some_and(|fields| names.iter().all(|name| fields.contains_key(*name)))
@@ -182,13 +184,13 @@ fn declares_meta(resource: &JSONSchemaProps) -> bool {
     has(resource, ["apiVersion", "kind"]) && metadata.is_some_and(|of| has(of, ["name", "generateName"]))
 }
 
-/// `sets.contains`: what stands before the dot is a part of the name, and no operand.
+/// Returns the full name of a namespaced function such as `sets.contains`, whose prefix is not an operand.
 fn qualified(call: &CallExpr) -> Option<String> {
     let Expr::Ident(family) = &call.target.as_ref()?.expr else { return None };
     Some(format!("{family}.{}", call.func_name)).filter(|name| is_declared(name))
 }
 
-/// Of a call, without its operands.
+/// Returns the cost of a call, without its operands.
 fn price(name: &str, of: &[Type<'_>], step: u64) -> u64 {
     match (name, of) {
         ("_&&_" | "_||_", _) => 0,
@@ -209,7 +211,8 @@ fn price(name: &str, of: &[Type<'_>], step: u64) -> u64 {
     }
 }
 
-/// Of the functions that pay for reading a text. `isURL`, `charAt` and conversions to numbers do not, upstream.
+/// Returns the cost of a function that scans a string. Upstream does not charge this for `isURL`, `charAt` and number
+/// conversions.
 fn reading_price(name: &str, of: &[Type<'_>]) -> Option<u64> {
     Some(match (name, of) {
         ("startsWith" | "endsWith", &[_, part]) => read(part),
@@ -224,7 +227,7 @@ fn reading_price(name: &str, of: &[Type<'_>]) -> Option<u64> {
         ("bytes", &[text]) if !is_bytes(text) => read(text),
         ("string", &[bytes]) if is_bytes(bytes) => read(bytes),
         ("replace" | "split" | "ip.isCanonical", &[text, ..]) => size(text).div_ceil(5),
-        // Two addresses are compared; a range is masked before.
+        // Both compare two addresses, and `containsCIDR` applies a mask first.
         ("containsIP", &[_, text]) => read(text) + 4,
         ("containsCIDR", &[_, text]) => read(text) + 7,
         ("validate", &[_, text]) => read(text).saturating_mul(FORMAT_PRICE),
@@ -298,9 +301,9 @@ mod tests {
         }}}});
         let schema = serde_json::from_value(schema).expect("a schema");
         let program = Program::compile(rule).expect("parses");
-        let found = look(program.expression(), &schema, true);
+        let found = estimate_rule(program.expression(), &schema, true);
         assert_eq!(found.error.as_deref(), error, "{rule}");
-        assert_eq!(found.cost <= super::super::costs::LIMIT, affordable, "{rule} costs {}", found.cost);
+        assert_eq!(found.cost <= LIMIT, affordable, "{rule} costs {}", found.cost);
     }
 
     /// As upstream 1.34 estimates them.

@@ -47,7 +47,7 @@ fn signed(issuer: &Issuer, change: impl FnOnce(&mut CertificateParams)) -> Certi
 }
 
 fn judge(trusted: &Issuer, own: &CertificateDer<'_>, others: &[&Issuer]) -> Result<(), CertificateError> {
-    let authorities = Authorities::new(vec![trusted.der().clone()]).expect("readable");
+    let authorities = CaBundle::new(vec![trusted.der().clone()]).expect("readable");
     let others: Vec<_> = others.iter().map(|issuer| issuer.der().clone()).collect();
     authorities.verify(own, &others, Purpose::Client, now())
 }
@@ -114,7 +114,7 @@ fn intermediates_without_end_are_given_up() {
         .collect();
     let looped = CertifiedIssuer::signed_by(params("authority", ANY), key, &other).expect("a certificate");
     let own = signed(&looped, |params| params.is_ca = ANY);
-    let authorities = Authorities::new(vec![trusted.der().clone()]).expect("readable");
+    let authorities = CaBundle::new(vec![trusted.der().clone()]).expect("readable");
     assert_eq!(authorities.verify(&own, &others, Purpose::Client, now()), UNKNOWN);
 }
 
@@ -159,7 +159,7 @@ fn one_of_version_1_may_come_from_an_intermediate() {
     let chain: Vec<_> = CertificateDer::pem_file_iter(file).expect("a file").map(|c| c.expect("PEM")).collect();
     let [own, between, root] = &chain[..] else { panic!("three certificates") };
     let verify = |trusted: &CertificateDer<'static>, others: &[CertificateDer<'_>], now| {
-        Authorities::new(vec![trusted.clone()]).expect("readable").verify(own, others, Purpose::Client, now)
+        CaBundle::new(vec![trusted.clone()]).expect("readable").verify(own, others, Purpose::Client, now)
     };
     assert_eq!(verify(root, std::slice::from_ref(between), now()), Ok(()));
     assert_eq!(verify(between, &[], now()), Ok(()));

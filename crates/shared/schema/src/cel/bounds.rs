@@ -1,4 +1,5 @@
-//! How large values can be, and how many. What the schema does not bound is as large as a request can make it.
+//! Upper bounds on the size and number of values, for cost estimates. Where the schema sets none, the request size is
+//! the bound.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +10,8 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 /// The largest request.
 const MAX_BYTES: u64 = 3 << 20;
 
-/// Of a list's items, or a map's values.
-pub(super) fn items(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
+/// Returns the schema of a list's items or a map's values.
+pub(crate) fn items(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
     match (&schema.items, &schema.additional_properties) {
         (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => Some(of),
         _ => None,
@@ -18,13 +19,13 @@ pub(super) fn items(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
 }
 
 /// How many items or members the schema allows.
-pub(super) fn declared(schema: &JSONSchemaProps) -> Option<u64> {
+pub(crate) fn declared(schema: &JSONSchemaProps) -> Option<u64> {
     let bound = if schema.items.is_some() { schema.max_items } else { schema.max_properties };
     bound.map(|bound| u64::try_from(bound).unwrap_or(0))
 }
 
-/// How many items, members or bytes there can be.
-pub(super) fn size(schema: &JSONSchemaProps) -> u64 {
+/// Returns the maximum number of items, members or bytes.
+pub(crate) fn size(schema: &JSONSchemaProps) -> u64 {
     let within = MAX_BYTES - 2;
     let length = schema.max_length.map(|length| u64::try_from(length).unwrap_or(0));
     let longest = schema.enum_.iter().flatten().filter_map(|value| Some(value.0.as_str()?.len() as u64)).max();
@@ -33,14 +34,14 @@ pub(super) fn size(schema: &JSONSchemaProps) -> u64 {
         (Some("object"), _, Some(of)) => declared(schema).unwrap_or_else(|| within / (least_bytes(of) + 6)),
         (_, Some("date" | "date-time" | "duration"), _) => 0,
         (Some("string"), Some("byte"), _) => length.unwrap_or(within),
-        // A letter may take four bytes.
+        // A character can take four bytes.
         (Some("string"), ..) => length.map(|length| length.saturating_mul(4)).or(longest).unwrap_or(within),
         _ => 0,
     }
 }
 
 /// How many such values fit in a request.
-pub(super) fn most(schema: &JSONSchemaProps) -> u64 {
+pub(crate) fn most(schema: &JSONSchemaProps) -> u64 {
     MAX_BYTES / (least_bytes(schema) + 1)
 }
 

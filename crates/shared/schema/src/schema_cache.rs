@@ -12,15 +12,15 @@ type Members = BTreeMap<String, JSONSchemaProps>;
 const MAX_VARIANTS: usize = 8;
 
 /// The compiled form of each set of properties, by their names.
-pub(super) struct Repeats<'a, T>(BTreeMap<Vec<&'a str>, Vec<(&'a Members, T)>>);
+pub(crate) struct SchemaCache<'a, T>(BTreeMap<Vec<&'a str>, Vec<(&'a Members, T)>>);
 
-impl<T> Default for Repeats<'_, T> {
+impl<T> Default for SchemaCache<'_, T> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<'a, T: Clone> Repeats<'a, T> {
+impl<'a, T: Clone> SchemaCache<'a, T> {
     /// Returns the compiled form of equal properties.
     pub fn get(&self, members: &'a Members) -> Option<T> {
         let variants = self.0.get(&names(members))?;

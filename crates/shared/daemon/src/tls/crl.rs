@@ -1,6 +1,8 @@
-//! What authorities have revoked, from a file of lists. A certificate is looked up by its issuer and serial number, in
-//! lists of version 1 as of version 2, expired ones too. Who signed a list is not asked: the file is the operator's, as
-//! the authorities' own is, and a list by an authority's earlier key must not turn away whom its later one has signed.
+//! Certificate revocation lists (CRLs). A certificate is looked up by issuer and serial number in v1 and v2 lists,
+//! including expired ones.
+//!
+//! CRL signatures are not verified. The operator controls this file just like the CA file, and a list signed by a CA's
+//! previous key must not cause certificates from its new key to be rejected.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -11,17 +13,17 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use crate::tls::Error;
 
-/// In an entry that another authority than the list's has issued, whom this names.
+/// The `certificateIssuer` entry extension, which marks an indirect CRL.
 const CERTIFICATE_ISSUER: &str = "2.5.29.29";
-/// A list of what has changed since another one.
+/// The `deltaCRLIndicator` extension.
 const DELTA: &str = "2.5.29.27";
 
-/// Issuers, as they are encoded, with the serial numbers that they have revoked.
+/// The revoked certificates, as pairs of DER-encoded issuer and serial number.
 #[derive(Debug, Default)]
 pub struct Revoked(HashSet<(Vec<u8>, Vec<u8>)>);
 
 impl Revoked {
-    /// The lists in a file, of PEM or one in DER.
+    /// Reads a file with any number of CRLs in PEM, or one in DER.
     pub fn read(path: &Path) -> Result<Revoked, Error> {
         let failed =
             |source| Error::Read { what: "the certificate revocation list (CRL)", path: path.to_owned(), source };
@@ -56,8 +58,8 @@ impl Revoked {
         Ok(())
     }
 
-    /// One that cannot be read is held for revoked.
-    pub fn holds(&self, certificate: &CertificateDer<'_>) -> bool {
+    /// Returns whether a certificate is revoked. A malformed one counts as revoked.
+    pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         if self.0.is_empty() {
             return false;
         }

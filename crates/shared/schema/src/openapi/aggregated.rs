@@ -1,17 +1,17 @@
-//! The part of another API server's v2 document that is about one group version.
+//! Extracts one group version from the OpenAPI v2 document of an aggregated API server.
 
 use serde_json::{Map, Value, json};
 
-use super::{DEFAULT_RELEASE, bytes, document_path, upgrade};
+use super::{bytes, document_path, v2_to_v3};
 
 #[derive(Debug, Default)]
-pub struct Foreign {
+pub struct AggregatedSpec {
     pub(super) paths: Map<String, Value>,
     pub(super) definitions: Map<String, Value>,
 }
 
-impl Foreign {
-    /// `None` if it refers to something that it has not: clients would refuse the whole document.
+impl AggregatedSpec {
+    /// Returns `None` if a reference is dangling, because clients would then reject the whole document.
     pub fn of(document: &Value, group: &str, version: &str) -> Option<Self> {
         let prefix = format!("/{}/", document_path(group, version));
         let (mut part, mut wanted) = (Self::default(), Vec::new());
@@ -27,17 +27,17 @@ impl Foreign {
         Some(part)
     }
 
-    /// As a document of v3 by itself; none if there is nothing in it.
+    /// Converts it to a v3 document. Returns `None` if it is empty.
     pub fn v3(&self) -> Option<Vec<u8>> {
-        let paths: Map<_, _> = self.paths.iter().map(|(path, item)| (path.clone(), upgrade::path(item))).collect();
+        let paths: Map<_, _> = self.paths.iter().map(|(path, item)| (path.clone(), v2_to_v3::path(item))).collect();
         let schemas: Map<_, _> =
-            self.definitions.iter().map(|(name, of)| (name.clone(), upgrade::schema(of))).collect();
-        let info = json!({"title": "Kubernetes", "version": DEFAULT_RELEASE.0});
+            self.definitions.iter().map(|(name, of)| (name.clone(), v2_to_v3::schema(of))).collect();
+        let info = json!({"title": "Kubernetes", "version": "v1.36.0"});
         let document = json!({"openapi": "3.0.0", "info": info, "paths": paths, "components": {"schemas": schemas}});
         (!self.paths.is_empty()).then(|| bytes(&document))
     }
 
-    /// What the document has of the same name stays.
+    /// Adds the paths and definitions to a document. Existing ones with the same name are kept.
     pub(super) fn add_to(&self, document: &mut Value) {
         for (section, members) in [("paths", &self.paths), ("definitions", &self.definitions)] {
             let own = document[section].as_object_mut().expect("our document has both");
@@ -48,7 +48,7 @@ impl Foreign {
     }
 }
 
-/// With shared parameters in their places; the definitions that it names go to `wanted`.
+/// Copies a value with shared parameters inlined, and adds the definitions that it refers to to `wanted`.
 fn copied<'a>(value: &'a Value, parameters: &'a Value, wanted: &mut Vec<&'a str>) -> Option<Value> {
     if let Some(reference) = value["$ref"].as_str() {
         match reference.strip_prefix("#/parameters/") {
@@ -78,9 +78,9 @@ mod tests {
             "definitions": {"X": [to("definitions/X"), to("definitions/Meta")], "Meta": "theirs", "Unused": {}},
         });
         let mut ours = json!({"paths": {}, "definitions": {"Meta": "ours"}});
-        Foreign::of(&theirs, "a", "v1").expect("it is whole").add_to(&mut ours);
+        AggregatedSpec::of(&theirs, "a", "v1").expect("it is whole").add_to(&mut ours);
         assert_eq!(ours["paths"], json!({"/apis/a/v1/x": [theirs["parameters"]["p"]]}));
         assert_eq!(ours["definitions"], json!({"X": theirs["definitions"]["X"], "Meta": "ours"}));
-        assert!(Foreign::of(&theirs, "b", "v1").is_none());
+        assert!(AggregatedSpec::of(&theirs, "b", "v1").is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! Fields that a text of JSON has twice, wherever they are: a patch has no model that would lead through it.
+//! Finds duplicate fields anywhere in JSON text. It is used for patches, which have no schema.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -7,12 +7,12 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::walk::report;
 
-/// `duplicate field "spec.replicas"`, for each; nothing for what is no JSON.
-pub fn repeats(text: &[u8]) -> Vec<String> {
+/// Returns a warning such as `duplicate field "spec.replicas"` for each duplicate.
+pub fn duplicate_fields(text: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let walk = Walk { path: &mut String::new(), found: &mut found };
-    // A syntax error is somebody else's to report.
+    // The caller's decoder reports syntax errors.
     let _ = walk.deserialize(&mut deserializer);
     found
 }
@@ -91,11 +91,11 @@ impl<'de> Visitor<'de> for Walk<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::repeats;
+    use super::duplicate_fields;
 
     #[test]
     fn repeated_fields_are_named_with_their_path() {
-        let check = |text: &str, expected: &[&str]| assert_eq!(repeats(text.as_bytes()), expected, "{text}");
+        let check = |text: &str, expected: &[&str]| assert_eq!(duplicate_fields(text.as_bytes()), expected, "{text}");
         check(r#"{"a": 1, "b": {"a": 2}}"#, &[]);
         check(r#"{"a": 1, "a": 2}"#, &[r#"duplicate field "a""#]);
         check(r#"{"s": {"l": [{"x": 1, "x": null}]}}"#, &[r#"duplicate field "s.l[0].x""#]);
@@ -106,6 +106,6 @@ mod tests {
     fn what_is_said_is_less_than_what_was_sent() {
         let pairs: Vec<String> = (0..3000).map(|n| format!(r#""{n}":1,"{n}":1"#)).collect();
         let text = format!(r#"{{"{}":{{{}}}}}"#, "k".repeat(100_000), pairs.join(","));
-        assert!((1..text.len()).contains(&repeats(text.as_bytes()).concat().len()));
+        assert!((1..text.len()).contains(&duplicate_fields(text.as_bytes()).concat().len()));
     }
 }
