@@ -96,7 +96,11 @@ impl Cluster {
         let url = format!("http://{}", coxswain::cluster::REGISTRY);
         for node in std::fs::read_dir(self.dir().join("nodes"))? {
             let path = node?.path().join("certs.d/_default/hosts.toml");
-            kubeadm::files::ensure(&path, &format!("server = {url:?}\n[host.{url:?}]\n"), kubeadm::files::PUBLIC)?;
+            host_setup::files::ensure(
+                &path,
+                &format!("server = {url:?}\n[host.{url:?}]\n"),
+                host_setup::files::PUBLIC,
+            )?;
         }
         Ok(())
     }

@@ -253,7 +253,7 @@ impl Cli {
         host::set_umask();
         match command {
             Command::Up(args) => {
-                let cluster = up::run_with_args(&selector, &args, None)?;
+                let cluster = up::run(&selector, &args, None)?;
                 output.print(&json!(Status::of(&cluster)), &next_steps(&cluster))?;
             }
             Command::Down { wipe, grace } => {

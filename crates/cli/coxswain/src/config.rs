@@ -1,6 +1,5 @@
 //! The settings of `coxswain up`: the configuration file, and its validation.
 
-mod compat;
 mod disable;
 mod file;
 mod flags;
@@ -17,8 +16,6 @@ use anyhow::{Context as _, bail, ensure};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-#[allow(deprecated)]
-pub use compat::{Flags, UpFlags};
 pub use disable::Disable;
 pub(crate) use file::File;
 pub use flags::UpArgs;
@@ -118,22 +115,12 @@ fn is_unicast(net: Ipv4Net) -> bool {
     matches!(net.addr().octets()[0], 1..=126 | 128..=223) && !net.addr().is_link_local()
 }
 
-/// Reads a small text file in UTF-8 or, if it has a byte order mark, UTF-16.
 fn read_text(path: &Path) -> anyhow::Result<String> {
     let (mut bytes, shown) = (Vec::new(), path.display());
     let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     let length = read.with_context(|| format!("failed to read {shown}"))?;
     ensure!(length as u64 <= MAX_FILE_BYTES, "{shown} is larger than the limit of 1 MiB");
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit))).ok()
-    };
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.with_context(|| format!("{shown} is not valid UTF-8; save it in that encoding"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    daemon::text::decode(&bytes).with_context(|| format!("failed to read {shown}"))
 }
 
 #[cfg(test)]

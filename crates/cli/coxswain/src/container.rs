@@ -45,7 +45,7 @@ pub fn run(selector: &Selector, mut args: UpArgs, grace: down::Grace) -> anyhow:
             prepare_for_nodes()?;
         }
         let listeners = publish::listen()?;
-        let cluster = up::run_with_args(selector, &args, None)?;
+        let cluster = up::run(selector, &args, None)?;
         let lock = lock.map_or_else(|| lock_directory(&cluster), Ok)?;
         let served = publish::start(&cluster, listeners).map(|()| {
             eprintln!("To get its kubeconfig, run:\n  docker exec CONTAINER {}", cluster.command("kubeconfig"));

@@ -1,14 +1,10 @@
 //! `coxswain up`: decides what the cluster should be, records that, starts it, and undoes the change if it fails.
 
-mod compat;
-
 use std::path::Path;
 
 use anyhow::{anyhow, bail, ensure};
 use features::Version;
 
-#[allow(deprecated)]
-pub use self::compat::{run, run_with};
 use crate::catalog::{Catalog, Selector};
 use crate::cluster::{Cluster, Store, format};
 use crate::config::{BuiltIn, Config, File, Mount, NodeSettings, Proxy, UpArgs};
@@ -40,20 +36,8 @@ impl Extras {
 /// Creates or resumes the selected cluster, and returns when it is ready.
 ///
 /// If this fails, a new cluster is deleted, and a cluster that was stopped is stopped again with its old settings.
-pub fn run_with_args(
-    selector: &Selector,
-    args: &UpArgs,
-    development: Option<&Development<'_>>,
-) -> anyhow::Result<Cluster> {
-    create_or_resume(selector, args, &args.switches(), development)
-}
-
-fn create_or_resume(
-    selector: &Selector,
-    flags: &UpArgs,
-    requested: &Requested,
-    development: Option<&Development<'_>>,
-) -> anyhow::Result<Cluster> {
+pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&Development<'_>>) -> anyhow::Result<Cluster> {
+    let requested = &flags.switches();
     let mut file = flags.config.as_deref().map(File::read).transpose()?;
     let selector = &select(selector, file.as_ref())?;
     let dir = selector.directory()?;

@@ -10,7 +10,6 @@ mod belongings;
 mod cert_dir;
 mod cleanup;
 pub mod cli;
-mod compat;
 mod component_configs;
 mod config;
 mod daemons;
@@ -44,5 +43,4 @@ mod token;
 mod version_host;
 mod virtual_ip;
 
-pub use compat::*;
 pub use lease_move::MoveLeases;

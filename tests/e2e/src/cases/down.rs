@@ -67,7 +67,7 @@ pub fn a_stopped_cluster_keeps_its_addresses(c: &Cluster) -> anyhow::Result<()> 
         ensure!(left.is_empty(), "left behind: {left:#?}");
         Ok(())
     })?;
-    ensure!(kubeadm::files::is_empty(other.path()), "--wipe left the data");
+    ensure!(host_setup::files::is_empty(other.path()), "--wipe left the data");
     c.xtask_up(&[]).map(drop)
 }
 

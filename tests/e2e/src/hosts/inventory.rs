@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
-use kubeadm::rest::each;
+use host_setup::rest::each;
 use serde_json::{Value, json};
 
 use super::Hosts;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use kubeadm::rest::{Api, TIMEOUT};
+use host_setup::rest::{Api, TIMEOUT};
 use serde_json::json;
 
 use super::Hosts;

@@ -9,24 +9,12 @@ use super::BuiltIn;
 /// A value of `--disable`, or of `disable` in the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Disable {
     Dns,
     Metrics,
     Podnet,
     LoadBalancer,
     Proxy,
-}
-
-impl From<BuiltIn> for Disable {
-    fn from(built_in: BuiltIn) -> Self {
-        match built_in {
-            BuiltIn::Dns => Self::Dns,
-            BuiltIn::Metrics => Self::Metrics,
-            BuiltIn::Podnet => Self::Podnet,
-            BuiltIn::LoadBalancer => Self::LoadBalancer,
-        }
-    }
 }
 
 impl Disable {
