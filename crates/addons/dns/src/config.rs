@@ -123,7 +123,7 @@ fn read(path: &str) -> String {
             "failed to read --resolv-conf; DNS queries for external names will be refused"
         )
     };
-    std::fs::read_to_string(path).inspect_err(warn).unwrap_or_default()
+    daemon::text::read_lossy(path).inspect_err(warn).unwrap_or_default()
 }
 
 /// Our own addresses are left out: a question must not come back to us forever.

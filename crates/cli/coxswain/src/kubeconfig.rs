@@ -70,7 +70,7 @@ impl Access {
 }
 
 fn parse(text: &str) -> anyhow::Result<Value> {
-    let documents = host_setup::yaml::documents(text.trim_start_matches('\u{feff}'));
+    let documents = host_setup::yaml::documents(text);
     ensure!(documents.len() <= 1, "it has several YAML documents");
     let Some(document) = documents.first() else { return Ok(Value::Null) };
     daemon::config::yaml(document).map_err(|error| anyhow!(daemon::config::yaml_fault(&error)))

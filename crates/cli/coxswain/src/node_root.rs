@@ -165,7 +165,7 @@ fn cgroup_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
 }
 
 fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    let read = |path: &Path| daemon::text::read_lossy(path).unwrap_or_default();
     let machine_id = hex::encode(&Sha256::digest(read(&cluster.pki().join("sa.pub")) + &node.name)[..16]);
     let hosts = format!("127.0.0.1 localhost\n{} {}\n{}", node.address, node.name, read("/etc/hosts".as_ref()));
     let resolv_conf = node_config::resolv_conf(&read("/etc/resolv.conf".as_ref()), cluster.address());

@@ -71,7 +71,7 @@ pub fn suffixed(path: &Path, extension: &str) -> PathBuf {
 
 /// Of a file that must be there.
 pub fn text(path: impl AsRef<Path>) -> anyhow::Result<String> {
-    fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.as_ref().display()))
+    daemon::text::read(&path).with_context(|| format!("cannot read {}", path.as_ref().display()))
 }
 
 /// Removes a file, a link or a directory tree, if it exists. Refuses a directory that has a mount below it.
@@ -97,7 +97,7 @@ pub fn is_empty(path: impl AsRef<Path>) -> bool {
 
 /// `None` when there is no such file.
 pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
-    match fs::read_to_string(path) {
+    match daemon::text::read(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
@@ -106,7 +106,7 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
 
 /// The same of a file that is replaced if it is damaged.
 pub fn salvage(path: &Path) -> anyhow::Result<Option<String>> {
-    read(path).or_else(|error| fs::read(path).map(|bytes| Some(String::from_utf8_lossy(&bytes).into())).or(Err(error)))
+    read(path).or_else(|error| daemon::text::read_lossy(path).map(Some).or(Err(error)))
 }
 
 #[cfg(test)]

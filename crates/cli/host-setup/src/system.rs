@@ -1,7 +1,6 @@
 //! What is asked of the host itself: programs, its name and address, time, mounts, and the runtime's pods.
 
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStringExt as _;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
@@ -160,22 +159,8 @@ pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
 
 /// Lists the mount points below a canonical path, in the order in which they were mounted.
 pub fn mounts_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let table = std::fs::read("/proc/self/mountinfo").context("failed to read the mount table")?;
-    let points = table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    Ok(points.map(unescaped).filter(|point| point.starts_with(directory) && point != directory).collect())
-}
-
-/// The mount table writes blanks as `\040` and the like.
-fn unescaped(point: &[u8]) -> PathBuf {
-    let mut parts = point.split(|byte| *byte == b'\\');
-    let mut path = parts.next().unwrap_or_default().to_vec();
-    for part in parts {
-        match part.get(..3).and_then(|code| u8::from_str_radix(std::str::from_utf8(code).ok()?, 8).ok()) {
-            Some(byte) => path.extend([&[byte], &part[3..]].concat()),
-            None => path.extend([b"\\", part].concat()),
-        }
-    }
-    OsString::from_vec(path).into()
+    let mounts = daemon::mount_table::read().context("failed to read the mount table")?.into_iter();
+    Ok(mounts.map(|mount| mount.point).filter(|point| point.starts_with(directory) && point != directory).collect())
 }
 
 #[cfg(test)]
@@ -188,11 +173,6 @@ mod tests {
         assert_eq!(of("/opt/x/1-ab/kubelet").as_deref(), Some("1-ab"));
         assert_eq!(of("/opt/x/1-ab/kubelet (deleted)").as_deref(), Some("1-ab"));
         assert_eq!(["/usr/bin/kubelet", "/opt/x/kubelet", "/opt/x/a/b/kubelet"].map(of), [None, None, None]);
-    }
-
-    #[test]
-    fn escapes_of_the_mount_table() {
-        assert_eq!(unescaped(br"/a\040b\134c\x"), Path::new(r"/a b\c\x"));
     }
 
     #[test]

@@ -9,15 +9,5 @@ pub fn render(value: &Value) -> String {
 
 /// Splits a YAML file into its documents. Each keeps its line numbers, so that errors name the right line.
 pub fn documents(text: &str) -> Vec<String> {
-    let mut all = vec![String::new()];
-    for (above, line) in daemon::config::lines(text).enumerate() {
-        match all.last_mut() {
-            Some(document) if line.split(" #").next().map(str::trim_end) != Some("---") => {
-                document.extend([line, "\n"])
-            }
-            _ => all.push("\n".repeat(above + 1)),
-        }
-    }
-    all.retain(|document| document.lines().any(|line| !line.trim().is_empty() && !line.starts_with('#')));
-    all
+    Vec::from_iter(daemon::config::documents(text).into_iter().map(|(above, document)| "\n".repeat(above) + &document))
 }

@@ -194,7 +194,7 @@ pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
 }
 
 fn digest(backup: &Path) -> anyhow::Result<String> {
-    Ok(sealed::hex(sha256(File::open(backup)?)?.as_ref()))
+    Ok(hex::encode(sha256(File::open(backup)?)?.as_ref()))
 }
 
 /// Before anything is written. A snapshot ends with the SHA-256 of the rest.

@@ -45,7 +45,7 @@ fn encryption(host: &Host) -> anyhow::Result<()> {
             );
         }
     }
-    let digest = sealed::hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
+    let digest = hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
     let metrics = host.api_at(host.address()).and_then(|api| api.get("/metrics")).unwrap_or_default();
     let in_force = metrics.as_str().unwrap_or_default().lines().find(|line| line.starts_with(IN_FORCE));
     ensure!(

@@ -42,7 +42,7 @@ impl Release {
     pub fn new(host: &Host, from: PathBuf, version: &str) -> anyhow::Result<Self> {
         let files = daemons::files(host)?;
         let digest = ring::digest::digest(&ring::digest::SHA256, format!("{files:?}").as_bytes());
-        let name = format!("{version}-{}", sealed::hex(&digest.as_ref()[..4]));
+        let name = format!("{version}-{}", hex::encode(&digest.as_ref()[..4]));
         Ok(Self { name, from, programs: daemons::of(host).map(daemons::Daemon::program).collect(), files })
     }
 

@@ -15,12 +15,8 @@ use crate::paths;
 /// Texts by their paths below `/etc/kubernetes`.
 pub type Files = BTreeMap<String, String>;
 
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 pub fn new_key() -> String {
-    hex(&rand::random::<[u8; 32]>())
+    hex::encode(rand::random::<[u8; 32]>())
 }
 
 /// `text` is a key that nobody can guess, not a password.

@@ -76,8 +76,7 @@ pub fn check(kubeconfig: &Path, manifests: &Path, programs: &Path) -> anyhow::Re
 fn static_pod(name: &'static str, manifests: &Path) -> anyhow::Result<Option<Component>> {
     let path = manifests.join(format!("{name}.yaml"));
     let Some(text) = files::read(&path)? else { return Ok(None) };
-    let document =
-        host_setup::yaml::documents(text.trim_start_matches('\u{feff}')).into_iter().next().unwrap_or_default();
+    let document = host_setup::yaml::documents(&text).into_iter().next().unwrap_or_default();
     let pod = daemon::config::yaml::<Value>(&document).map_err(|error| anyhow!(daemon::config::yaml_fault(&error)));
     let component = pod.and_then(|pod| Component::read(name, &pod["spec"], manifests));
     component.map(Some).with_context(|| format!("invalid manifest {}", path.display()))

@@ -37,12 +37,10 @@ pub(crate) struct Source {
 impl Source {
     pub fn new(path: impl Into<PathBuf>, bytes: &[u8]) -> Result<Self> {
         let path = path.into();
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Ok(Self { path, text: text.trim_start_matches('\u{feff}').replace("\r\n", "\n") }),
-            Err(error) => {
-                let line = bytes[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
-                Err(Error::Invalid { path, line, message: "invalid UTF-8".into() })
-            }
+        let (text, _, is_invalid) = encoding_rs::UTF_8.decode(bytes);
+        match text.split('\n').position(|line| is_invalid && line.contains(char::REPLACEMENT_CHARACTER)) {
+            None => Ok(Self { path, text: text.replace("\r\n", "\n") }),
+            Some(index) => Err(Error::Invalid { path, line: index + 1, message: "invalid UTF-8".into() }),
         }
     }
 

@@ -87,8 +87,8 @@ fn redirect_url(origin: &str) -> anyhow::Result<RedirectUrl> {
 
 fn read_secret(file: &Path) -> anyhow::Result<ClientSecret> {
     let flag = || format!("--oidc-client-secret-file {}", file.display());
-    let text = std::fs::read_to_string(file).with_context(flag)?;
-    let secret = text.trim_start_matches('\u{feff}').trim();
+    let text = daemon::text::read(file).with_context(flag)?;
+    let secret = text.trim();
     ensure!(!secret.is_empty(), "{} is empty", flag());
     Ok(ClientSecret::new(secret.to_owned()))
 }

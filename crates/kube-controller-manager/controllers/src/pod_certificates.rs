@@ -1,6 +1,5 @@
 //! Publishes the API server's CA as a ClusterTrustBundle, and deletes old PodCertificateRequests.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use api::promoted::{ClusterTrustBundle, PodCertificateRequest};
@@ -19,10 +18,8 @@ const REQUEST_SECONDS: i64 = 15 * 60;
 
 /// Makes `pem` the only bundle of [`SERVING_SIGNER`]. Other bundles are deleted only after it has been written.
 pub fn publish(pem: &str, bundles: &[Arc<ClusterTrustBundle>]) -> Plan {
-    let mut name = SERVING_SIGNER.replace('/', ":") + ":";
-    for byte in &digest(&SHA256, pem.as_bytes()).as_ref()[..HASH_BYTES] {
-        let _ = write!(name, "{byte:02x}");
-    }
+    let hash = hex::encode(&digest(&SHA256, pem.as_bytes()).as_ref()[..HASH_BYTES]);
+    let name = format!("{}:{hash}", SERVING_SIGNER.replace('/', ":"));
     let of_signer = || bundles.iter().filter(|bundle| bundle.spec.signer_name.as_deref() == Some(SERVING_SIGNER));
     let current = of_signer().find(|bundle| bundle.name() == name);
     let mut plan = Plan::default();

@@ -103,8 +103,7 @@ fn drop_ins(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 impl Layers {
     fn add_file(&mut self, path: &Path) -> anyhow::Result<()> {
-        let (mut file, text): (Value, _) =
-            (daemon::config::load(path, API_VERSION, KIND)?, std::fs::read_to_string(path)?);
+        let (mut file, text): (Value, _) = (daemon::config::load(path, API_VERSION, KIND)?, daemon::text::read(path)?);
         for pointer in PATHS {
             if let Some(Value::String(named)) = file.pointer_mut(pointer).filter(|named| *named != "") {
                 *named = std::path::absolute(path)?.with_file_name(&*named).display().to_string();

@@ -126,7 +126,7 @@ fn kubelet_version(emulated: features::Version) -> String {
 }
 
 pub fn system_info(runtime_version: String) -> NodeSystemInfo {
-    let os = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let os = daemon::text::read_lossy("/etc/os-release").unwrap_or_default();
     let pretty = os.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
     let uuid = first_line("/sys/class/dmi/id/product_uuid");
     let machine_id = first_line("/etc/machine-id");

@@ -1,4 +1,4 @@
-//! Static pods: manifests in a directory, followed by inotify.
+//! Reads static pod manifests from a directory, and watches it with inotify.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,12 +15,13 @@ use crate::manager::Pods;
 use crate::references::references;
 use crate::worker::WorkerDeps;
 
-/// While the directory cannot be watched.
+/// The polling interval while the directory cannot be watched.
 const RETRY: Duration = Duration::from_secs(5);
-/// Nothing tells when the file changes that a link leads to.
+/// The polling interval for symlinked manifests, whose changes inotify does not report.
 const FOLLOW_LINKS: Duration = Duration::from_secs(20);
 
-/// Has read the directory once when it returns: a pod that is not known by then is an orphan. The future follows it.
+/// Reads the directory once, and returns a future that watches it. Static pods that are unknown after this call are
+/// orphans.
 pub fn start(deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>, dir: PathBuf) -> impl Future<Output = ()> {
     pods.resume_removals(&deps);
     let (mut known, from) = (BTreeMap::new(), dir.clone());
@@ -53,7 +54,7 @@ async fn follow(dir: PathBuf, mut apply: impl FnMut()) {
     }
 }
 
-/// `dir` may be a single one.
+/// Lists the manifest files. `dir` can also be a single file.
 fn manifests(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
     paths.push(dir.to_owned());
@@ -62,12 +63,12 @@ fn manifests(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// A file that cannot be read as a pod stands for the one that it was last `known` to be: a slip of the editor ends nothing.
+/// Reads all manifests. For a file that fails to parse, its last `known` pod is kept, so that a typo stops no pod.
 fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> {
-    // Not by the listing, which is empty too when no descriptor is to be had.
+    // This does not use the directory listing, which is also empty when the kubelet is out of file descriptors.
     known.retain(|path, _| path.is_file());
     for path in manifests(dir) {
-        let text = std::fs::read_to_string(&path);
+        let text = daemon::text::read(&path);
         let is_blank = text.as_ref().is_ok_and(|text| {
             daemon::config::lines(text).map(str::trim).all(|line| line.is_empty() || line.starts_with('#'))
         });
@@ -97,8 +98,8 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
     first.map(|(_, pod)| pod.clone()).collect()
 }
 
-/// As upstream completes one: named after the node, an identity made of its contents, and
-/// tolerant of whatever befalls the node.
+/// Parses a manifest and completes it as upstream does: appends the node's name, derives a UID from the contents, and
+/// adds a toleration for node taints.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod = pod_manifest::decode(text).context("failed to parse the manifest")?;
     let meaning = meaning(&pod)?;
@@ -130,7 +131,7 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
         "invalid namespace {namespace:?}: must be a lowercase RFC 1123 label"
     );
     meta.namespace = Some(namespace);
-    let hash = hex(&Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
+    let hash = hex::encode(Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
     let uid = meta.uid.clone().filter(|uid| !uid.is_empty()).unwrap_or_else(|| hash[..32].to_owned());
     ensure!(
         uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
@@ -152,7 +153,7 @@ fn meaning(pod: &Pod) -> serde_json::Result<String> {
     if had_stash { Ok(restored.to_string()) } else { serde_json::to_string(pod) }
 }
 
-/// The kubelet tells containers and volumes apart by their names, and makes paths of them.
+/// Validates container and volume names, because the kubelet uses them as keys and in paths.
 fn check_names(spec: &PodSpec) -> anyhow::Result<()> {
     let containers =
         spec.containers.iter().chain(spec.init_containers.iter().flatten()).map(|one| ("container", &one.name));
@@ -168,7 +169,8 @@ fn check_names(spec: &PodSpec) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Beside Secrets and ConfigMaps. The mirror of such a pod is refused, so it would run unseen.
+/// Returns a kind of API object that the pod references, other than Secrets and ConfigMaps. The API server would reject
+/// its mirror pod, so it would run without being visible.
 fn needed_objects(spec: &PodSpec) -> Option<&'static str> {
     let volumes = || spec.volumes.iter().flatten();
     let sources = || volumes().filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
@@ -184,7 +186,7 @@ fn needed_objects(spec: &PodSpec) -> Option<&'static str> {
     kinds.into_iter().find_map(|(kind, is_needed)| is_needed.then_some(kind))
 }
 
-/// Those of the API server's defaults that the kubelet does not assume anyway.
+/// Applies the API server's defaults that the kubelet does not assume by itself.
 fn default(spec: &mut PodSpec) {
     for volume in spec.volumes.iter_mut().flatten() {
         if *volume == (Volume { name: volume.name.clone(), ..Volume::default() }) {
@@ -200,10 +202,6 @@ fn default(spec: &mut PodSpec) {
             resources.requests.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

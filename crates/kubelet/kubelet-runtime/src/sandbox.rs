@@ -98,7 +98,7 @@ pub fn check_hostname(settings: &Settings, pod: &Pod) -> Result<(), String> {
 /// As [`dns::config`].
 pub fn resolver(settings: &Settings, pod: &Pod) -> (cri::v1::DnsConfig, Vec<String>) {
     let settings = &settings.config;
-    dns::config(pod, settings, &std::fs::read_to_string(&settings.resolv_conf).unwrap_or_default())
+    dns::config(pod, settings, &daemon::text::read_lossy(&settings.resolv_conf).unwrap_or_default())
 }
 
 pub fn config(deps: &dyn SandboxDeps, pod: &Pod, attempt: u32) -> PodSandboxConfig {

@@ -15,10 +15,10 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use daemon::mount_table::{self, Mount};
 use kubelet_common::fs::open_at_once;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::mount_table::{self, Mount};
 use crate::mounts::mounts_below;
 
 const DATA: &str = "..data";

@@ -11,7 +11,8 @@ mod fs_group;
 pub mod image;
 mod layout;
 mod local_device;
-mod mount_table;
+#[cfg(test)]
+mod scratch;
 pub mod mounts;
 mod nfs;
 pub mod projection;

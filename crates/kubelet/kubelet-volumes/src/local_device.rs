@@ -144,7 +144,7 @@ mod tests {
     use sha2::{Digest as _, Sha256};
 
     use super::*;
-    use crate::mount_table::Scratch;
+    use crate::scratch::Scratch;
 
     /// A blank loop device, which the kernel detaches when it is closed.
     struct Disk {

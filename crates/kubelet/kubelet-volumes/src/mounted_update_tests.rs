@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::atomic_writer::tests::{files, names};
 use crate::atomic_writer::{Files, write};
-use crate::mount_table::Scratch;
+use crate::scratch::Scratch;
 
 fn text(path: PathBuf) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| error.kind().to_string())

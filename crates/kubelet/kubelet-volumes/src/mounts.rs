@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use daemon::mount_table;
+
 use crate::volume::Result;
 
 /// Unmounts and removes a pod's directory. What is mounted below is unmounted first, and if that
@@ -58,7 +60,8 @@ fn resolved(path: &Path) -> PathBuf {
 
 /// Innermost first. Who cannot read the table must not take that for nothing being mounted.
 pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
-    Ok(listed_below(&std::fs::read("/proc/self/mountinfo")?, &resolved(dir)))
+    let (dir, points) = (resolved(dir), mount_table::read()?.into_iter().map(|mount| mount.point));
+    Ok(points.filter(|point| point.starts_with(&dir)).rev().collect())
 }
 
 /// Whether something else than memory is mounted on a directory. That is not the kubelet's, and may hang.
@@ -68,29 +71,9 @@ pub fn is_covered(dir: &Path) -> bool {
 
 /// Returns the type and the superblock options of the topmost mount at `dir`.
 pub(crate) fn file_system(dir: &Path) -> Option<(String, String)> {
-    let (table, dir) = (std::fs::read("/proc/self/mountinfo").ok()?, resolved(dir));
-    let mut lines = table.rsplit(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' '));
-    let topmost = lines.find(|fields| fields.clone().nth(4).is_some_and(|point| unescape(point) == dir))?;
-    let mut fields = topmost.skip_while(|field| *field != b"-").map(String::from_utf8_lossy);
-    Some((fields.nth(1)?.into_owned(), fields.nth(1)?.into_owned()))
-}
-
-/// The table is no text: a pod chooses the names of its subPaths' directories.
-pub(crate) fn listed_below(table: &[u8], dir: &Path) -> Vec<PathBuf> {
-    let points = table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    points.map(unescape).filter(|point| point.starts_with(dir)).rev().collect()
-}
-
-/// mountinfo writes blanks and backslashes as `\040`.
-pub(crate) fn unescape(mut bytes: &[u8]) -> PathBuf {
-    let mut out = Vec::with_capacity(bytes.len());
-    while let [first, rest @ ..] = bytes {
-        let digits = rest.get(..3).filter(|_| *first == b'\\').and_then(|digits| str::from_utf8(digits).ok());
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        out.push(escaped.unwrap_or(*first));
-        bytes = if escaped.is_some() { &rest[3..] } else { rest };
-    }
-    <std::ffi::OsString as std::os::unix::ffi::OsStringExt>::from_vec(out).into()
+    let dir = resolved(dir);
+    let topmost = mount_table::read().ok()?.into_iter().rfind(|mount| mount.point == dir)?;
+    Some((topmost.file_system, topmost.options))
 }
 
 pub fn is_mount(path: &Path) -> Result<bool> {
@@ -107,9 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_and_no_link_hides_a_mount() {
-        let table = b"1 0 8:1 /\xff /pods/a/x rw\n2 0 8:1 / /pods/a/x/a\\040b rw\n3 0 8:1 / /pods/ab rw\n";
-        assert_eq!(listed_below(table, Path::new("/pods/a")), ["/pods/a/x/a b", "/pods/a/x"].map(PathBuf::from));
+    fn no_link_hides_a_mount() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::os::unix::fs::symlink("/", dir.path().join("root")).expect("a link");
         assert_eq!(is_mount(&dir.path().join("root/proc")), Ok(true));

@@ -116,7 +116,7 @@ mod tests {
 
     #[tokio::test]
     async fn as_root_a_read_only_mount_is_recognized_in_both_layouts_and_removal_spares_its_files() {
-        let scratch = crate::mount_table::Scratch::new();
+        let scratch = crate::scratch::Scratch::new();
         let [share, new, old] = ["share", "new", "old"].map(|name| scratch.dir(name));
         let volume = Volume { name: "v".into(), ..Volume::default() };
         std::fs::write(share.join("data"), "").expect("writable");

@@ -4,19 +4,17 @@
 use std::io;
 use std::path::Path;
 
+use daemon::mount_table::{self, Mount};
 use nix::mount::{MsFlags, mount};
-
-use crate::mounts::{listed_below, unescape};
 
 /// Makes the kubelet's directory a shared mount, unless it is on one, as it is under systemd.
 pub fn share(root: &Path) -> io::Result<()> {
-    let (root, table) = (root.canonicalize()?, std::fs::read("/proc/self/mountinfo")?);
+    let (root, table) = (root.canonicalize()?, mount_table::read()?);
     if is_shared(&table, &root) {
         return Ok(());
     }
-    let below = listed_below(&table, &root);
-    if !below.contains(&root) {
-        if !below.is_empty() {
+    if !table.iter().any(|mount| mount.point == root) {
+        if table.iter().any(|mount| mount.point.starts_with(&root)) {
             return Err(io::Error::other(
                 "a bind mount on --root-dir would hide mounted pod volumes; drain the node and restart the kubelet",
             ));
@@ -27,13 +25,9 @@ pub fn share(root: &Path) -> io::Result<()> {
 }
 
 /// The innermost mount that has the path counts, and of several at one place the last.
-fn is_shared(table: &[u8], path: &Path) -> bool {
-    let mounts = table.split(|byte| *byte == b'\n').filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let point = Some(unescape(fields.nth(4)?)).filter(|point| path.starts_with(point))?;
-        Some((point, fields.take_while(|field| *field != b"-").any(|field| field.starts_with(b"shared:"))))
-    });
-    mounts.max_by_key(|(point, _)| point.as_os_str().len()).is_some_and(|(_, is_shared)| is_shared)
+fn is_shared(table: &[Mount], path: &Path) -> bool {
+    let above = table.iter().filter(|mount| path.starts_with(&mount.point));
+    above.max_by_key(|mount| mount.point.as_os_str().len()).is_some_and(|mount| mount.is_shared)
 }
 
 #[cfg(test)]
@@ -42,7 +36,8 @@ mod tests {
     fn the_innermost_and_last_mount_counts() {
         let table = b"1 0 8:1 / / rw shared:1 - ext4 a rw\n2 1 8:2 / /var rw master:1 - ext4 shared:1 rw\n\
                       3 2 8:2 / /var/a rw - ext4 a rw\n4 3 8:2 / /var/a rw shared:2 - ext4 a rw\n";
-        let shared = ["/opt/k", "/var/k", "/var/a", "/var/ab"].map(|path| super::is_shared(table, path.as_ref()));
+        let shared = ["/opt/k", "/var/k", "/var/a", "/var/ab"]
+            .map(|path| super::is_shared(&super::mount_table::parse(table), path.as_ref()));
         assert_eq!(shared, [true, false, true, false]);
     }
 }

@@ -57,9 +57,9 @@ fn load_one((plural, checksum): Pin, dir: &Path, source: Option<&str>) -> anyhow
     Ok(daemon::config::yaml(&text)?)
 }
 
-/// Returns the text without a BOM and CRLF line endings, if it then has the checksum.
+/// Returns the text with LF line endings, if it then has the checksum.
 fn verified(text: &str, checksum: &str) -> anyhow::Result<String> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let text = text.replace("\r\n", "\n");
     let found = hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()));
     ensure!(found == checksum, "the file does not match its pinned checksum");
     Ok(text)
@@ -74,7 +74,7 @@ fn download(url: &str) -> anyhow::Result<String> {
         .timeout_resolve(Some(CONNECT_TIMEOUT))
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .timeout_global(Some(TIMEOUT));
-    Ok(config.build().new_agent().get(url).call()?.body_mut().read_to_string()?)
+    Ok(daemon::text::decode(&config.build().new_agent().get(url).call()?.body_mut().read_to_vec()?)?)
 }
 
 /// Creates the CRDs, and waits until they are served.

@@ -74,7 +74,7 @@ impl Settings {
         })?;
         let pem = |path: Option<PathBuf>| {
             let text = path.map(|path| read(&path)).transpose()?;
-            anyhow::Ok(text.map(|text| format!("{}\n", text.trim_start_matches('\u{feff}').trim_end())))
+            anyhow::Ok(text.map(|text| format!("{}\n", text.trim_end())))
         };
         let mut entries = BTreeMap::new();
         for (name, given) in

@@ -187,7 +187,7 @@ fn non_empty(path: Option<PathBuf>) -> Option<PathBuf> {
 }
 
 fn read_yaml(path: &Path) -> anyhow::Result<Value> {
-    Ok(daemon::config::yaml(&std::fs::read_to_string(path).with_context(|| path.display().to_string())?)?)
+    Ok(daemon::config::yaml(&daemon::text::read(path).with_context(|| path.display().to_string())?)?)
 }
 
 /// Reads the older format, in which the file has the settings of [`UNVERSIONED`] plugins instead of a plugin list.

@@ -113,8 +113,7 @@ impl Flags {
 
     fn oidc(&self) -> anyhow::Result<Option<Value>> {
         let Some(url) = &self.oidc_issuer_url else { return Ok(None) };
-        let read =
-            |file: &PathBuf| std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
+        let read = |file: &PathBuf| daemon::text::read(file).with_context(|| format!("cannot read {}", file.display()));
         let ca = self.oidc_ca_file.as_ref().map(read).transpose()?.unwrap_or_default();
         let prefix = match self.oidc_username_prefix.as_deref() {
             None | Some("") if self.oidc_username_claim != "email" => format!("{url}#"),

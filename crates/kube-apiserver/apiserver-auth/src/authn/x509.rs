@@ -17,7 +17,7 @@ pub fn user(certificate: &CertificateDer<'_>) -> Option<User> {
         return None;
     }
     let groups = subject.iter_organization().filter_map(|o| o.as_str().ok()).map(str::to_owned).collect();
-    let digest: String = Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hex::encode(Sha256::digest(certificate));
     let extra =
         [("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={digest}")])].into();
     let uids = Vec::from_iter(subject.iter_attributes().filter(|one| one.attr_type().as_bytes() == UID));

@@ -29,17 +29,13 @@ struct Policy {
 
 impl Policies {
     pub fn load(path: &Path) -> anyhow::Result<Self> {
-        let parsed = Self::parse(&String::from_utf8_lossy(&config_file::read(path)?));
+        let parsed =
+            daemon::text::decode(&config_file::read(path)?).map_err(Into::into).and_then(|text| Self::parse(&text));
         parsed.with_context(|| format!("invalid --authorization-policy-file {}", path.display()))
     }
 
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let lines = text
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .map(str::trim)
-            .zip(1..)
-            .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
+        let lines = text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
         let policies = lines.map(|(line, number)| Policy::parse(line).with_context(|| format!("line {number}")));
         policies.collect::<anyhow::Result<_>>().map(Self)
     }

@@ -444,8 +444,7 @@ fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
 /// Returns the VolumeAttachment name, which kubelets and attachers compute in the same way.
 fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, format!("{handle}{driver}{node}").as_bytes());
-    let hex: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("csi-{hex}")
+    format!("csi-{}", hex::encode(hash))
 }
 
 fn attachment(volume: &PersistentVolume, csi: &CSIPersistentVolumeSource, node: &str) -> VolumeAttachment {

@@ -1,5 +1,5 @@
-//! The configuration file, read as etcd reads its own: what is empty is not set, and durations are numbers of nanoseconds. Go's
-//! form of a duration is taken as well.
+//! Reads the configuration file as etcd does: an empty value is unset, and durations are numbers of nanoseconds. Go's
+//! duration syntax is accepted too.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,15 +14,15 @@ use super::{Flags, Settings, foreign};
 
 const CLIENTS: &str = "client-transport-security";
 const PEERS: &str = "peer-transport-security";
-/// What has a default other than nothing, and has it, too, when it is said to be nothing.
+/// Keys with a non-empty default that also applies when the value is an empty string.
 const DEFAULT_IF_EMPTY: &[&str] = &["auth-token", "initial-cluster-state", "metrics"];
 
 pub fn read(path: &Path) -> Result<Settings> {
-    let text = std::fs::read_to_string(path)?;
+    let text = daemon::text::read(path)?;
     let mut settings: Settings = daemon::config::yaml(&without_nothing(&text))?;
     if let Some(tls) = settings.client_transport_security.take() {
         let tls = tls.check(CLIENTS)?;
-        // Who believes that it narrows down who may connect must not be left in that belief.
+        // Ignoring it would leave the operator believing that it restricts clients.
         ensure!(tls.allowed_cn.is_none(), "{CLIENTS}: allowed-cn is only supported in peer-transport-security");
         settings.cert_file = tls.cert_file;
         settings.key_file = tls.key_file;
@@ -41,10 +41,10 @@ pub fn read(path: &Path) -> Result<Settings> {
     Ok(settings)
 }
 
-/// The text without the keys that are not set, which keep their defaults, and those that ask for nothing. In YAML their lines
-/// stay, empty: what is wrong with others is found where they are.
+/// Removes the keys that are unset, so that they keep their defaults, and unsupported etcd keys with harmless values.
+/// In YAML, their lines are blanked, so that errors in other keys keep their line numbers.
 fn without_nothing(text: &str) -> String {
-    // What is wrong with a file that cannot be read so is said by who reads it for good.
+    // The caller parses the text again and reports the syntax error.
     let Ok(mut keys) = daemon::config::yaml::<BTreeMap<String, Value>>(text) else { return text.to_owned() };
     let command = Flags::command();
     let asks = |key: &String, value: &mut Value| !asks_for_nothing(command.get_arguments(), key, value);
@@ -60,7 +60,7 @@ fn without_nothing(text: &str) -> String {
         _ => line,
     });
     let lines = lines.collect::<Vec<_>>().join("\n");
-    // A value on lines of its own would go to the key before it.
+    // Blanking a key whose value is on the following lines would attach that value to the previous key.
     match daemon::config::yaml::<BTreeMap<String, Value>>(&lines) {
         Ok(read) if read == kept => lines,
         _ => serde_json::to_string(&kept).unwrap_or(lines),
@@ -82,7 +82,7 @@ fn asks_for_nothing<'a>(mut arguments: impl Iterator<Item = &'a Arg>, key: &str,
     }
 }
 
-/// A list, or its elements separated by commas.
+/// Deserializes a list, or a comma-separated string.
 pub fn list<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -125,7 +125,7 @@ mod tests {
         flags.validate().map_err(|error| format!("{error:#}"))
     }
 
-    /// As etcd's own example has it, but for what is asked for there.
+    /// Based on etcd's sample configuration, without the settings that kube-store does not support.
     #[test]
     fn keys_without_a_value_and_keys_that_ask_for_nothing() {
         let keys = "name: one\ndata-dir: d\nwal-dir:\ncors:\ndiscovery:\ndiscovery-fallback: 'proxy'\n\

@@ -83,8 +83,7 @@ struct Current {
 impl Current {
     fn read(path: &Path) -> anyhow::Result<Self> {
         client::kubeconfig::read(path)?;
-        let (file, path): (Value, _) =
-            (daemon::config::yaml(&std::fs::read_to_string(path)?)?, std::path::absolute(path)?);
+        let (file, path): (Value, _) = (daemon::config::yaml(&daemon::text::read(path)?)?, std::path::absolute(path)?);
         let find = |what: &str, name: &Value| {
             let mut all = file[format!("{what}s")].as_array().into_iter().flatten();
             all.find(|one| one["name"] == *name).map(|one| one[what].clone()).unwrap_or_default()
@@ -103,7 +102,7 @@ impl Current {
         }
         let part = |field: &str| match (non_empty(&user[format!("{field}-data")]), non_empty(&user[field])) {
             (Some(data), _) => Ok(String::from_utf8(base64::prelude::BASE64_STANDARD.decode(data)?)?),
-            (None, Some(named)) => std::fs::read_to_string(named).context(named.to_owned()),
+            (None, Some(named)) => daemon::text::read(named).context(named.to_owned()),
             (None, None) => Ok(String::new()),
         };
         let mut parts = vec![part("client-certificate")?, part("client-key")?];

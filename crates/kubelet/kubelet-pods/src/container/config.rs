@@ -1,4 +1,4 @@
-//! One container, as the runtime is asked to create it.
+//! Builds the CRI configuration of a container.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub struct ContainerRequest<'a> {
     pub image: &'a LocalImage,
     pub volumes: &'a Volumes,
     pub pod_ips: &'a [String],
-    /// The container that an ephemeral one was made for.
+    /// The ID of an ephemeral container's target container.
     pub target_id: Option<&'a str>,
 }
 
@@ -245,13 +245,13 @@ fn hosts_mount(settings: &Settings, wanted: &ContainerRequest<'_>, mounts: &[Mou
         return Ok(None);
     }
     let path = settings.pod_dir(spec::uid(wanted.pod)).join("etc-hosts");
-    let host = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    let host = daemon::text::read_lossy("/etc/hosts").unwrap_or_default();
     let text = hosts::render(wanted.pod, wanted.pod_ips, &settings.config.cluster_domain, &host);
     hosts::write(&path, &text).map_err(|e| format!("failed to write hosts file {}: {e}", path.display()))?;
     Ok(Some(bind(&path, "/etc/hosts")))
 }
 
-/// Where the runtime's mount of the termination message lives on the host: one file per instance.
+/// Returns the host path of a container instance's termination message file.
 pub fn termination_file(pod_dir: &Path, container: &str, restart_count: u32) -> PathBuf {
     pod_dir.join("containers").join(container).join(format!("{restart_count:08x}"))
 }
@@ -263,7 +263,7 @@ fn termination_mount(settings: &Settings, wanted: &ContainerRequest<'_>) -> Resu
     let parent = file.parent().unwrap_or(&pod_dir);
     let made = std::fs::create_dir_all(parent)
         .and_then(|()| std::fs::write(&file, ""))
-        // Whatever user the container runs as may leave its last words.
+        // The container must be able to write its termination message as any user.
         .and_then(|()| std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o666)));
     made.map_err(|e| format!("failed to create termination log {}: {e}", file.display()))?;
     let path = wanted.container.termination_message_path.as_deref().unwrap_or(DEFAULT_TERMINATION_PATH);

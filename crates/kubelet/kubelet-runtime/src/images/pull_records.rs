@@ -62,7 +62,7 @@ pub struct PullRecords {
 }
 
 fn hash(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(text))
 }
 
 /// The same Secret stays good when its password changes, and the same password in another Secret.

@@ -46,7 +46,7 @@ pub struct Source {
 }
 
 pub fn hash(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(text))
 }
 
 pub async fn secret(api: Option<&kube::Client>, key: Option<&Key>) -> Result<HashMap<String, String>> {

@@ -8,7 +8,6 @@ use kubelet_devices::plugins::wire::csi::NodeUnstageVolumeRequest;
 use kubelet_devices::plugins::{Plugins, call};
 
 use super::{ASK, CsiDeps, Result, VolumeState, clear, driver, source, text, undone};
-use crate::mount_table;
 use crate::mounts::{describe, mounts_below};
 
 fn dir(settings: &Settings) -> PathBuf {
@@ -45,7 +44,7 @@ pub(super) async fn now_or_later(settings: &Settings, plugins: &Plugins, held: &
 
 /// Returns a pod's bind mount of the staged volume. Checkpoints alone would miss a pod whose checkpoint is unreadable.
 fn pod_mount(pods_dir: &Path, staging: &Path) -> std::io::Result<Option<PathBuf>> {
-    let (table, staging) = (mount_table::read()?, mounts_below(staging)?);
+    let (table, staging) = (daemon::mount_table::read()?, mounts_below(staging)?);
     let Some(staged) = table.iter().rfind(|mount| Some(&mount.point) == staging.last()) else { return Ok(None) };
     let pods_dir = pods_dir.canonicalize()?;
     let mut copies = table.iter().filter(|mount| mount.device == staged.device && mount.root == staged.root);
@@ -93,7 +92,7 @@ mod tests {
 
     #[tokio::test]
     async fn as_root_a_mount_without_a_checkpoint_counts_as_a_user() {
-        let scratch = mount_table::Scratch::new();
+        let scratch = crate::scratch::Scratch::new();
         let [disks, pods, staging] = ["disks", "pods", "staging"].map(|name| scratch.dir(name));
         let user = || pod_mount(&pods, &staging).expect("readable");
         assert_eq!(user(), None);

@@ -157,7 +157,7 @@ mod tests {
 
     use super::*;
     use crate::disk::Disk;
-    use crate::mount_table::Scratch;
+    use crate::scratch::Scratch;
 
     const MIB: u64 = 1 << 20;
 

@@ -17,7 +17,7 @@ pub enum Error {
 
 /// Returns the last value of `key` in a file of `KEY = VALUE` lines, without quotes.
 pub fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    let mut pairs = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split_once('='));
+    let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs.rfind(|(name, _)| name.trim() == key).map(|(_, value)| value.trim().trim_matches('"'))
 }
 
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn settings_are_found_among_comments_and_similar_keys() {
-        for (start, end) in [("", ""), ("\u{feff}", "\r\n#file=x\r\n"), ("file=old\n", "\nro_file = y\n=")] {
+        for (start, end) in [("", ""), ("", "\r\n#file=x\r\n"), ("file=old\n", "\nro_file = y\n=")] {
             for line in ["file=a:b", " file = \"a:b\" "] {
                 assert_eq!(setting(&format!("{start}{line}{end}"), "file"), Some("a:b"));
             }

@@ -5,7 +5,6 @@
 
 mod label;
 
-use std::fs::read_to_string;
 use std::path::Path;
 
 use features::Gate;
@@ -46,14 +45,19 @@ impl Checkpoint for Reservation {
 /// Whether the node has SELinux with a policy. Until one is loaded, every process has the label `kernel`.
 pub fn is_enabled() -> bool {
     SELINUXFS.iter().any(|dir| Path::new(dir).join("enforce").exists())
-        && !read_to_string("/proc/self/attr/current").is_ok_and(|own| own.trim_end_matches(['\0', '\n']) == "kernel")
+        && !daemon::text::read_lossy("/proc/self/attr/current")
+            .is_ok_and(|own| own.trim_end_matches(['\0', '\n']) == "kernel")
 }
 
 /// Reads the label of container files from the same files as container runtimes do.
 fn default_label() -> Option<String> {
-    let contexts = read_to_string("/usr/share/containers/selinux/contexts").ok().or_else(|| {
-        let config = read_to_string("/etc/selinux/config").ok()?;
-        read_to_string(format!("/etc/selinux/{}/contexts/lxc_contexts", label::setting(&config, "SELINUXTYPE")?)).ok()
+    let contexts = daemon::text::read_lossy("/usr/share/containers/selinux/contexts").ok().or_else(|| {
+        let config = daemon::text::read_lossy("/etc/selinux/config").ok()?;
+        daemon::text::read_lossy(format!(
+            "/etc/selinux/{}/contexts/lxc_contexts",
+            label::setting(&config, "SELINUXTYPE")?
+        ))
+        .ok()
     })?;
     label::setting(&contexts, "file").map(str::to_owned)
 }

@@ -10,7 +10,6 @@ use apiserver_model::metrics::sha256;
 use serde_json::Value;
 
 const EXTENSIONS: [&str; 3] = [".yaml", ".yml", ".json"];
-const BYTE_ORDER_MARK: char = '\u{feff}';
 
 pub struct File {
     pub path: PathBuf,
@@ -49,30 +48,15 @@ pub fn hash(files: &[File]) -> String {
 impl File {
     /// Parses the documents that are not empty. A duplicate key is an error.
     pub fn documents(&self) -> anyhow::Result<Vec<Value>> {
-        let text = std::str::from_utf8(&self.content).context("the file is not UTF-8")?;
+        let text = daemon::text::decode(&self.content)?;
         let mut documents = Vec::new();
-        for (lines_above, text) in split(text) {
+        for (lines_above, text) in daemon::config::documents(&text) {
             // Parsed again after blank lines, so that the error has the line number in the file.
             let document = parse(&text).or_else(|_| parse(&("\n".repeat(lines_above) + &text)))?;
             documents.extend(Some(document).filter(|document| !document.is_null()));
         }
         Ok(documents)
     }
-}
-
-/// Returns each document with the number of lines before it.
-fn split(text: &str) -> Vec<(usize, String)> {
-    let mut documents: Vec<(usize, String)> = Vec::new();
-    for (lines_above, line) in daemon::config::lines(text).enumerate() {
-        // Files that were concatenated have a mark in the middle.
-        let line = line.trim_start_matches(BYTE_ORDER_MARK);
-        let is_marker = line.strip_prefix("---").is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t']));
-        match documents.last_mut() {
-            Some((_, document)) if !is_marker => document.extend([line, "\n"]),
-            _ => documents.push((lines_above, format!("{line}\n"))),
-        }
-    }
-    documents
 }
 
 fn parse(text: &str) -> anyhow::Result<Value> {

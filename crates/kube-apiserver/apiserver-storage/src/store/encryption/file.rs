@@ -63,10 +63,9 @@ struct Plugin {
     timeout: Option<Duration>,
 }
 
-/// `builtin` are groups and plurals.
+/// Reads the rules. `builtin` lists the group and plural of each built-in resource.
 pub(super) fn read(path: &Path, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> {
-    let text =
-        Zeroizing::new(std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?);
+    let text = Zeroizing::new(daemon::text::read(path).with_context(|| format!("cannot read {}", path.display()))?);
     parse(&text, builtin).with_context(|| format!("invalid encryption configuration {}", path.display()))
 }
 
@@ -100,14 +99,15 @@ fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> 
     Ok(rules)
 }
 
-/// A slip may make a key part of the name of a field. The shortest has 22 signs before its padding.
+/// Removes possible keys from an error message, since a typo can make a key part of a field name. The shortest key has
+/// 22 base64 characters before its padding.
 fn without_keys(said: &str) -> String {
     let is_between = |sign: char| !sign.is_ascii_alphanumeric() && !"+/".contains(sign);
     let words = said.split(is_between).filter(|word| word.len() >= 22);
     words.fold(said.to_owned(), |said, word| said.replace(word, "..."))
 }
 
-/// Behind a wildcard a rule would never count, and what it is to encrypt might stay in the clear.
+/// Rejects a rule that an earlier wildcard shadows, because its resources might then stay unencrypted.
 fn unmasked(next: Rule, earlier: &[Rule]) -> anyhow::Result<Rule> {
     for (wide, _) in earlier.iter().flat_map(|rule| &rule.resources).filter(|(_, plural)| plural == "*") {
         if let Some((group, plural)) = next.resources.iter().find(|(group, _)| wide == "*" || wide == group) {
@@ -135,7 +135,7 @@ fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> 
     Ok(Rule { resources, providers })
 }
 
-/// A name that is misspelt would leave a kind in the clear, and nobody would notice.
+/// Parses a resource name. A misspelt one is rejected, because it would silently leave the resource unencrypted.
 fn resource(name: &str, builtin: &[(String, String)]) -> anyhow::Result<(String, String)> {
     let (plural, group) = name.split_once('.').unwrap_or((name, ""));
     let named = (group.to_owned(), plural.to_owned());
