@@ -40,7 +40,7 @@ impl Why {
         block_on(&connect, &self.overrides, async {
             let words = Vec::from_iter(self.object.into_iter().chain(self.object_name));
             let target = (!words.is_empty()).then(|| words.join("/").parse::<inspect::Target>()).transpose()?;
-            let client = connect.connect_with(&self.overrides).await?;
+            let client = connect.connect(&self.overrides).await?;
             let (namespace, client) = (&client.default_namespace().to_owned(), self.overrides.transport(client));
             let mut diagnosis = match target {
                 Some(target) => inspect::explain(&client, namespace, &target, self.to.as_deref(), &flags).await,
@@ -66,7 +66,7 @@ impl History {
     pub fn run(self, selector: &Selector, format: history::Format) -> anyhow::Result<history::Output> {
         let connect = select_cluster(self.connect, selector)?;
         block_on(&connect, &self.overrides, async {
-            let client = connect.connect_with(&self.overrides).await?;
+            let client = connect.connect(&self.overrides).await?;
             history::run(&self.overrides.transport(client.clone()), client.default_namespace(), &self.args, format)
                 .await
         })

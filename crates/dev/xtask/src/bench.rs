@@ -1,18 +1,18 @@
-//! `hack/up --bench`: from built binaries to the first user pod Running, and what every daemon holds in memory.
+//! `hack/up --bench`: measures the time from built binaries to the first running pod, and each daemon's memory.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use coxswain::cluster::Cluster;
+use coxswain::{host, unit};
 
-use crate::cluster::Cluster;
-use crate::up::{kubectl, resident_kib};
-use crate::{images, unit};
+use crate::images;
 
-/// The control plane's budget is printed beside what it takes.
+/// The daemons whose total memory is compared with [`BUDGET_MIB`].
 const CONTROL_PLANE: [&str; 4] = ["kube-store", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 const BUDGET_MIB: f64 = 150.0;
 const GOAL: Duration = Duration::from_secs(10);
-/// Daemons are at rest when nobody has asked anything of them for a while.
+/// How long the daemons idle before their memory is measured.
 const REST: Duration = Duration::from_secs(10);
 
 pub fn run(cluster: &Cluster, up: Duration) -> anyhow::Result<()> {
@@ -65,4 +65,20 @@ fn memory(cluster: &Cluster) -> anyhow::Result<()> {
     }
     println!("  {:<28} {control_plane:>7.1} MiB (budget {BUDGET_MIB} MiB)", "control plane together");
     Ok(())
+}
+
+/// Runs the real kubectl as the cluster's administrator.
+fn kubectl(cluster: &Cluster, args: &[&str]) -> anyhow::Result<String> {
+    let kubeconfig = format!("--kubeconfig={}", cluster.kubeconfig().display());
+    let cache = format!("--cache-dir={}", cluster.dir.join("kubectl-cache").display());
+    let mut all = vec![kubeconfig.as_str(), cache.as_str()];
+    all.extend(args);
+    host::run("kubectl", &all)
+}
+
+/// Returns a process's resident memory.
+fn resident_kib(pid: i32) -> anyhow::Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:")).context("no VmRSS")?;
+    line.trim().trim_end_matches(" kB").trim().parse().context("VmRSS")
 }

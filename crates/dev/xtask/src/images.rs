@@ -1,5 +1,5 @@
-//! The images a development cluster runs on: our own `pause`, and test images made from Debian's static busybox and a
-//! small server. Built without a network, the same bytes every time.
+//! The images of a development cluster: our `pause`, and test images made from Debian's static busybox and a small
+//! server. They are built reproducibly and without network access.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ pub const WEB_IMAGE: &str = "coxswain/web:v1";
 const BUSYBOX: &str = "/bin/busybox";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Builds what is missing in `out`. `bin` holds the static binaries `pause` and `web`.
+/// Builds the images that are missing in `out`. `bin` holds the static binaries `pause` and `web`.
 pub fn ensure(root: &Path, bin: &Path, out: &Path) -> anyhow::Result<()> {
     let rebuild = || format!("run {}/hack/images to build the images", root.display());
     let web = static_binary(&bin.join("web")).with_context(rebuild)?;
@@ -31,11 +31,6 @@ pub fn ensure(root: &Path, bin: &Path, out: &Path) -> anyhow::Result<()> {
         store.add(&web_image(tag, &userland, &web))?;
     }
     store.finish()
-}
-
-/// Imports the pause image into a containerd.
-pub fn import_pause(images: &Path, socket: &Path) -> anyhow::Result<()> {
-    import(&images.join("pause-3.10.tar"), socket)
 }
 
 /// Imports the image that the benchmark's pod runs.

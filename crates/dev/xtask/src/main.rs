@@ -1,4 +1,4 @@
-//! `xtask`: what hack/ runs.
+//! The commands behind the scripts in `hack/`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -85,8 +85,8 @@ enum Command {
 fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Up { flags, dir, bench, no_registry, root } => {
-            let options = up::Options { dir, nodes: None, store: None, bench, registry: !no_registry, root };
-            up::run_with_args(&options, *flags)
+            let options = up::Options { dir, bench, registry: !no_registry, root };
+            up::run(&options, &flags)
         }
         Command::Down { dir, wipe, grace } => coxswain::down::run_with(&dir, wipe, grace).map(drop),
         Command::Flags { dir, check } => flag_reference::run(&coxswain::host::bin_dir()?, &dir, check),

@@ -1,7 +1,8 @@
-//! A pull-only registry over a directory of blobs: enough of the distribution API for real pulls, on loopback.
+//! A read-only image registry that serves a directory of blobs on loopback. It implements enough of the distribution
+//! API for real pulls.
 //!
-//! The `ns` parameter that containerd sends to a mirror is not needed: a repository's name is unique here without
-//! the host it stands for. Names, tags and digests are looked up, never used as paths unchecked.
+//! The `ns` parameter that containerd sends to a mirror is ignored, because repository names are unique here even
+//! without their registry host. Names, tags and digests are looked up, and never used as paths unchecked.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
+use coxswain::oci::MANIFEST;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::service::service_fn;
@@ -19,14 +21,12 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
-use crate::oci::MANIFEST;
-
-/// Layers pulled at once; more wait to be accepted.
+/// Further connections wait to be accepted.
 const MAX_CONNECTIONS: usize = 64;
-/// A client that connects and says nothing is let go.
+/// A client that sends no request within this time is disconnected.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is served; read once, the blobs per request.
+/// The index of served images, which is read once. Blobs are read for each request.
 #[derive(Debug)]
 pub struct Registry {
     dir: PathBuf,
@@ -43,7 +43,7 @@ impl Registry {
         Ok(Self { dir: dir.to_owned(), tags })
     }
 
-    /// Every repository is there a second time below `private/`, for `user` with the password `secret`.
+    /// Handles authentication. Every repository is also served below `private/`, for `user` with the password `secret`.
     fn admit<B>(&self, request: &Request<B>) -> Answer {
         let (method, path) = (request.method(), request.uri().path());
         let Some(rest) = path.strip_prefix("/v2/private/") else { return self.answer(method, path) };
@@ -55,7 +55,7 @@ impl Registry {
         refusal
     }
 
-    /// The answer to one request; `path` without the query.
+    /// Serves one request. `path` has no query.
     fn answer(&self, method: &Method, path: &str) -> Answer {
         if method != Method::GET && method != Method::HEAD {
             return refuse(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry can only be pulled from");
@@ -93,7 +93,7 @@ impl Registry {
         answer(StatusCode::OK, "application/json", Bytes::from(body))
     }
 
-    /// By tag or by digest; a blob that is no manifest of this repository is not one here.
+    /// Serves a manifest by tag or digest. Only this repository's manifests are found, not other blobs.
     fn manifest(&self, method: &Method, repository: &str, reference: &str) -> Answer {
         match self.manifests(repository).find(|(tag, digest)| *tag == reference || *digest == reference) {
             Some((_, digest)) => self.blob(method, digest, MANIFEST, "MANIFEST_UNKNOWN"),
@@ -161,7 +161,7 @@ impl Registry {
                 });
                 let mut http = hyper::server::conn::http1::Builder::new();
                 http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-                // A client that goes away in the middle is its own business.
+                // An error only means that the client disconnected.
                 let _ = http.serve_connection(TokioIo::new(stream), service).await;
                 drop(slot);
             });

@@ -1,59 +1,33 @@
 //! `hack/up`: `coxswain up` with the stand-in test images.
 
-mod compat;
-
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, bail};
 use coxswain::catalog::Selector;
 use coxswain::config::UpArgs;
 use coxswain::host;
 use coxswain::up::Development;
 
-#[allow(deprecated)]
-pub use self::compat::{run_with, run_with_switches};
-use crate::cluster::{Cluster, Store};
 use crate::{bench, images};
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub dir: PathBuf,
-    pub nodes: Option<u8>,
-    pub store: Option<Store>,
     pub bench: bool,
     pub registry: bool,
-    /// The repository: addon manifests are below it.
+    /// The root of the repository, which contains the add-on manifests.
     pub root: PathBuf,
 }
 
 /// Creates or resumes the cluster, and prints commands to try.
-pub fn run(options: &Options) -> anyhow::Result<()> {
-    run_with_args(options, UpArgs::default())
-}
-
-/// Like [`run`], with further flags of `coxswain up`.
-pub fn run_with_args(options: &Options, mut args: UpArgs) -> anyhow::Result<()> {
-    (args.nodes, args.store) = (options.nodes.or(args.nodes), store_flag(options).or(args.store));
-    start(options, |selector, development| coxswain::up::run_with_args(selector, &args, Some(development)))
-}
-
-fn store_flag(options: &Options) -> Option<String> {
-    options.store.map(|store| if store == Store::Etcd { "etcd".to_owned() } else { store.members().to_string() })
-}
-
-fn start(
-    options: &Options,
-    up: impl FnOnce(&Selector, &Development<'_>) -> anyhow::Result<coxswain::cluster::Cluster>,
-) -> anyhow::Result<()> {
+pub fn run(options: &Options, args: &UpArgs) -> anyhow::Result<()> {
     let development = Development {
         build_images: &|out: &Path| images::ensure(&options.root, &host::bin_dir()?, out),
         serve_images: options.registry,
         addons: &options.root.join("deploy/addons"),
     };
     let (selector, started) = (Selector { name: None, dir: Some(options.dir.clone()) }, Instant::now());
-    let cluster = Cluster::from(up(&selector, &development)?);
+    let cluster = coxswain::up::run(&selector, args, Some(&development))?;
     if options.bench {
         bench::run(&cluster, started.elapsed())?;
     }
@@ -76,26 +50,4 @@ fn hints(kubeconfig: &str, has_test_images: bool) {
     let (image, port) = if has_test_images { (images::WEB_IMAGE, 8080) } else { ("nginx", 80) };
     println!("  kubectl create deployment web --image={image} --replicas=3 --port={port}");
     println!("  kubectl expose deployment web && kubectl get pods,services,endpointslices -o wide");
-}
-
-/// Runs the real kubectl as the cluster's administrator.
-pub fn kubectl(cluster: &Cluster, args: &[&str]) -> anyhow::Result<String> {
-    let kubeconfig = format!("--kubeconfig={}", cluster.kubeconfig().display());
-    let cache = format!("--cache-dir={}", cluster.dir.join("kubectl-cache").display());
-    let mut all = vec![kubeconfig.as_str(), cache.as_str()];
-    all.extend(args);
-    host::run("kubectl", &all)
-}
-
-/// Used by the benchmark: how much a process holds in memory.
-pub fn resident_kib(pid: i32) -> anyhow::Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    line.trim().trim_end_matches(" kB").trim().parse().context("VmRSS")
-}
-
-/// Runs a program and shows its output.
-pub fn show(program: &str, args: &[&str]) -> anyhow::Result<()> {
-    let status = Command::new(program).args(args).status().with_context(|| format!("cannot run {program}"))?;
-    if status.success() { Ok(()) } else { bail!("{program} {}: {status}", args.join(" ")) }
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use coxswain::oci::{Entry, Image, Store};
 use tempfile::TempDir;
-use xtask::oci::{Entry, Image, Store};
 use xtask::registry::Registry;
 
 const IMAGE: &str = "docker.io/library/busybox:1.36";

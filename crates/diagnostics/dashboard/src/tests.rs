@@ -19,11 +19,12 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, Message};
 
 use crate::access::STREAM_INTERVAL;
-use crate::assets::Assets;
+use crate::assets::{Asset, Assets};
+use crate::flags::Flags;
+use crate::listener;
 use crate::response::Request;
 use crate::routes::Dashboard;
 use crate::websocket::STREAM_PROTOCOL;
-use crate::{Asset, Flags, listener};
 
 const ASSETS: &[Asset] =
     &[Asset { path: "index.html", bytes: b"__CSP_NONCE__" }, Asset { path: "assets/a.js", bytes: b"script" }];

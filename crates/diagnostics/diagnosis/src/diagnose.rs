@@ -1,16 +1,20 @@
 //! Diagnoses one object or connection.
 
-use cluster_view::object::Object as _;
-use cluster_view::source::{Kind, Source};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::destination::Destination;
-use crate::investigation::Investigation;
-use crate::outcome::Diagnosis;
-use crate::report::{Reference, Report};
+use crate::changes::{change, field_conflict};
+use crate::checks::network::connection;
+use crate::checks::operators::producer;
+use crate::checks::rules;
+use crate::cluster::object::Object as _;
+use crate::cluster::source::{Kind, Source};
+use crate::evidence::investigation::Investigation;
+use crate::evidence::{missing, silence};
+use crate::findings::outcome::Diagnosis;
+use crate::findings::report::Reference;
 use crate::scan::scan;
-use crate::{change, connection, field_conflict, missing, producer, rules, silence};
+use crate::syntax::destination::Destination;
 
 /// Explains what is wrong with `object`, which must have its `apiVersion` and `kind`. With a destination, explains why
 /// the pod `object` cannot connect to it. For an active Namespace, scans its objects.
@@ -59,14 +63,4 @@ pub fn explain_absence(
         change::attach(&mut cx, namespace);
         cx.finish(Some(reference), &subject)
     })
-}
-
-/// Like [`explain`] for an object, with only the fields of a [`Report`].
-pub fn diagnose(source: &dyn Source, object: &Value, now: Timestamp) -> Report {
-    explain(source, object, None, now).into()
-}
-
-/// Like [`explain`] for a connection, with only the fields of a [`Report`].
-pub fn diagnose_connection(source: &dyn Source, pod: &Value, to: &Destination, now: Timestamp) -> Report {
-    explain(source, pod, Some(to), now).into()
 }

@@ -2,19 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use cluster_view::inventory::Inventory;
-use cluster_view::object::{Object as _, statuses};
-use cluster_view::source::{self, Kind, NOTABLE_EVENTS, POD, SERVICE, Source};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::catalog::Catalog;
-use crate::events::Events;
-use crate::investigation::{Check, Investigation, Lookup};
-use crate::problem::Problem;
-use crate::report::{Cause, Reference};
-use crate::text::{self, escape};
-use crate::{conditions, node, node_setup, overview, pod_network, service, silence, volume, volume_node};
+use crate::checks::custom::conditions;
+use crate::checks::network::service;
+use crate::checks::nodes::{node, node_setup, pod_network};
+use crate::checks::storage::{volume, volume_node};
+use crate::cluster::inventory::Inventory;
+use crate::cluster::object::{Object as _, statuses};
+use crate::cluster::source::{self, Kind, NOTABLE_EVENTS, POD, SERVICE, Source};
+use crate::custom_resources::catalog::Catalog;
+use crate::evidence::events::Events;
+use crate::evidence::investigation::{Check, Investigation, Lookup};
+use crate::evidence::silence;
+use crate::findings::overview;
+use crate::findings::problem::Problem;
+use crate::findings::report::{Cause, Reference};
+use crate::syntax::text::{self, escape};
 
 /// A CNI plugin that is starting fails for a moment, and the kubelet retries.
 const SETUP_SECONDS: i64 = 20;
@@ -29,7 +34,6 @@ const CHECKS: [(Kind<'static>, Check); 5] = [
 
 /// A current cause that lies in the cluster. Each text is one line that is safe to print to a terminal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterFault {
     /// The name of the [`Cause`], which also silences it in the annotation `coxswain.io/why-silence`.
     pub check: String,

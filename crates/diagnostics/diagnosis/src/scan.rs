@@ -3,17 +3,24 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use cluster_view::inventory::{Inventory, LIMIT_REACHED};
-use cluster_view::object::{Object as _, elapsed};
-use cluster_view::source::{self, Kind, Resource, Source};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::catalog::{Catalog, Entry};
-use crate::investigation::Investigation;
-use crate::outcome::Diagnosis;
-use crate::report::Reference;
-use crate::{change, field_conflict, monitor, operators, overview, pod_network, related, rules, silence, status, text};
+use crate::changes::{change, field_conflict};
+use crate::checks::custom::monitor;
+use crate::checks::nodes::pod_network;
+use crate::checks::rules;
+use crate::cluster::inventory::{Inventory, LIMIT_REACHED};
+use crate::cluster::object::{Object as _, elapsed};
+use crate::cluster::source::{self, Kind, Resource, Source};
+use crate::custom_resources::catalog::{Catalog, Entry};
+use crate::custom_resources::{operators, status};
+use crate::evidence::investigation::Investigation;
+use crate::evidence::{related, silence};
+use crate::findings::outcome::Diagnosis;
+use crate::findings::overview;
+use crate::findings::report::Reference;
+use crate::syntax::text;
 
 /// A scan that cannot list one of these is inconclusive. Workloads come first, so that paths start at them.
 const REQUIRED: [Kind<'static>; 10] = [
@@ -41,10 +48,10 @@ const OPTIONAL: [Kind<'static>; 9] = [
 ];
 const CLUSTER_SCOPED: [Kind<'static>; 5] =
     [source::NAMESPACE, source::PV, source::API_SERVICE, source::VALIDATING_WEBHOOKS, source::MUTATING_WEBHOOKS];
-/// A backup or other run that ended this long ago is history.
+/// A backup or other run that ended this long ago is no longer reported.
 const HISTORY_SECONDS: i64 = 86_400;
 const CUSTOM_WARNINGS: &str = "type=Warning,involvedObject.kind!=Pod,reason!=PolicyViolation";
-/// Problems before grouping.
+/// The limit of problems before grouping.
 const MAX_PROBLEMS: usize = 20_000;
 
 /// Diagnoses a namespace, or the cluster if `namespace` is `None`. Fails if its pods cannot be listed.

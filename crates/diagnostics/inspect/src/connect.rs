@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use client::kubeconfig::Context;
-use client::outbound::Proxy;
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{Kubeconfig, KubeconfigError};
 
 use crate::overrides::Overrides;
 use crate::transport::Error;
@@ -49,38 +48,8 @@ impl ConnectArgs {
         Ok(context)
     }
 
-    /// Like [`Self::load`], for callers that build their own kube-rs client.
-    pub async fn config(&self) -> Result<kube::Config, Error> {
-        let file = self.read()?;
-        let name = self.context.as_ref().or(file.current_context.as_ref());
-        let context = file.contexts.iter().find(|it| Some(&it.name) == name).and_then(|it| it.context.as_ref());
-        let cluster = file.clusters.iter().find(|it| context.is_some_and(|context| context.cluster == it.name));
-        let names_proxy =
-            cluster.and_then(|it| it.cluster.as_ref()?.proxy_url.as_ref()).is_some_and(|url| !url.is_empty());
-
-        let options = KubeConfigOptions { context: self.context.clone(), ..KubeConfigOptions::default() };
-        let mut config = kube::Config::from_custom_kubeconfig(file, &options).await.map_err(invalid)?;
-        if !names_proxy && !Proxy::from_env().applies_to(&config.cluster_url) {
-            config.proxy_url = None;
-        }
-        if let Some(namespace) = self.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
-            config.default_namespace.clone_from(namespace);
-        }
-        if config.default_namespace.is_empty() {
-            config.default_namespace = "default".to_owned();
-        }
-        // An unavailable aggregated API is a result to report, not something to wait for.
-        config.default_retry = false;
-        Ok(config)
-    }
-
-    /// Creates a client for [`Self::load`], and runs the exec credential plugin if there is one.
-    pub async fn connect(&self) -> Result<kube::Client, Error> {
-        self.connect_with(&Overrides::default()).await
-    }
-
-    /// Like [`Self::connect`], with kubectl's other connection flags.
-    pub async fn connect_with(&self, overrides: &Overrides) -> Result<kube::Client, Error> {
+    /// Creates a client for the selected context, and runs the exec credential plugin if there is one.
+    pub async fn connect(&self, overrides: &Overrides) -> Result<kube::Client, Error> {
         let connecting = client::connect::connect_interactive(self.load_with(overrides)?, "coxswain");
         connecting.await.map_err(|error| Error::Invalid(format!("{error:#}")))
     }

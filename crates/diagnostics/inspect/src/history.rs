@@ -6,11 +6,15 @@ mod manifest;
 mod render;
 mod timeline;
 
+use diagnosis::{escape, json_text};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::discovery::resolve;
+use crate::target::Target;
+use crate::transport::{Error, Transport, get_json};
 use crate::why::missing_namespace;
-use crate::{Error, Target, Transport, escape, get_json, json_text, resolve, yaml_text};
+use crate::yaml::yaml_text;
 
 /// The arguments of `coxswain history`.
 #[derive(Debug, clap::Args)]

@@ -12,7 +12,7 @@ const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 /// After this many timeouts, all waits are short.
 const PATIENT_TIMEOUTS: usize = 10;
 const MAX_TIMEOUTS: usize = 100;
-/// A refusal on this port shows that the pod is reachable.
+/// A port that is normally closed. A refused connection to it shows that the pod is reachable.
 const UNUSED_PORT: u16 = 1;
 
 /// Connects to a port of one pod, with HTTP or else TLS, and waits at most the given time.

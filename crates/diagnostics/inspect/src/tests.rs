@@ -1,9 +1,13 @@
+use diagnosis::Verdict;
 use futures::future::BoxFuture;
 use kube::client::Body;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::{BoxError, Target, Transport, Verdict, resolve, why};
+use crate::discovery::resolve;
+use crate::target::Target;
+use crate::transport::{BoxError, Transport};
+use crate::why::explain;
 
 /// Serves discovery, and passes other paths to the function.
 struct Server(fn(&str) -> (u16, Value));
@@ -26,8 +30,8 @@ impl Transport for Server {
     }
 }
 
-async fn diagnose(server: fn(&str) -> (u16, Value)) -> Result<crate::Report, crate::Error> {
-    why(&Server(server), "n", &"svc/web".parse()?, None).await
+async fn diagnose(server: fn(&str) -> (u16, Value)) -> Result<diagnosis::Diagnosis, crate::transport::Error> {
+    explain(&Server(server), "n", &"svc/web".parse()?, None, &[]).await
 }
 
 #[tokio::test]
@@ -99,7 +103,7 @@ fn empty_paths_in_a_kubeconfig_are_absent() {
     });
     std::fs::write(&path, file.to_string()).expect("writable");
     let of_daemon = client::kubeconfig::Context::read(&path);
-    let of_command = crate::ConnectArgs { kubeconfig: Some(path.clone()), ..Default::default() }.load();
+    let of_command = crate::connect::ConnectArgs { kubeconfig: Some(path.clone()), ..Default::default() }.load();
     std::fs::remove_file(&path).expect("written above");
     for context in [of_daemon.expect("valid"), of_command.expect("valid")] {
         assert!(context.config.ca.is_empty() && context.settings.user.is_anonymous());
@@ -120,8 +124,8 @@ fn random_arguments_round_trip_or_fail_and_print_safely() {
         if let Ok(Target { resource, name }) = text.parse() {
             assert!(format!("{resource}/{name}") == text && name != ".." && !name.contains('/'));
         }
-        let json = crate::json_text(&json!(text));
-        assert!(!(crate::escape(&text) + json.trim_end()).contains(char::is_control), "{text:?}");
+        let json = diagnosis::json_text(&json!(text));
+        assert!(!(diagnosis::escape(&text) + json.trim_end()).contains(char::is_control), "{text:?}");
         assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), text);
     }
     assert!(accepted > 20);
@@ -150,9 +154,10 @@ async fn a_deleted_target_has_an_undo_for_the_same_cluster() {
             json!({"kind": "Service", "namespace": "n", "name": "web", "operation": "Deleted", "resourceVersion": "7"});
         (if path.contains("/timeline") { 200 } else { 404 }, json!({"changes": [change]}))
     });
-    let args = crate::ConnectArgs { kubeconfig: Some("/k".into()), context: Some("c".into()), namespace: None };
+    let args =
+        crate::connect::ConnectArgs { kubeconfig: Some("/k".into()), context: Some("c".into()), namespace: None };
     let target = "svc/web".parse().expect("valid");
-    let error = crate::explain(&server, "n", &target, None, &args.absolute_flags()).await.expect_err("deleted");
+    let error = explain(&server, "n", &target, None, &args.absolute_flags()).await.expect_err("deleted");
     let undo = "--before 7 --kubeconfig=/k --context=c | kubectl apply -f - --kubeconfig=/k --context=c";
     assert!(error.code() == 404 && error.to_string().ends_with(undo), "{error}");
 }
@@ -172,11 +177,11 @@ async fn cluster_faults_request_each_list_once() {
         let node = json!({"metadata": {"name": "a"}, "status": {"conditions": [ready]}});
         (200, json!({"items": Vec::from_iter(path.starts_with("/api/v1/nodes?").then_some(node))}))
     });
-    let faults = crate::cluster_faults(&server).await.expect("readable");
+    let faults = crate::why::cluster_faults(&server).await.expect("readable");
     let [fault] = &faults[..] else { panic!("{faults:?}") };
     assert_eq!((&*fault.check, &*fault.object), ("NodeNotReady", "node/a"));
     assert!(fault.summary.ends_with("runtime\\x1b is down"), "{fault:?}");
     let paths = PATHS.lock().expect("no panic").clone();
     assert_eq!(std::collections::BTreeSet::from_iter(&paths).len(), paths.len(), "{paths:?}");
-    assert_eq!(crate::cluster_faults(&Server(|_| (403, Value::Null))).await.expect_err("forbidden").code(), 403);
+    assert_eq!(crate::why::cluster_faults(&Server(|_| (403, Value::Null))).await.expect_err("forbidden").code(), 403);
 }

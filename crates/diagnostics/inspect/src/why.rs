@@ -1,6 +1,6 @@
 //! Runs a diagnosis or a scan against an API server.
 
-use diagnosis::{ClusterFault, Destination, Diagnosis, Kind, Report, Resource};
+use diagnosis::{ClusterFault, Destination, Diagnosis, Kind, Resource};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -55,11 +55,6 @@ async fn explain_absence(api: &dyn Transport, resource: Resource, namespace: &st
 fn with_flags(mut diagnosis: Diagnosis, flags: &[String]) -> Diagnosis {
     flags.iter().for_each(|flag| diagnosis.add_flag(flag));
     diagnosis
-}
-
-/// Like [`explain`], with only the fields of a [`Report`].
-pub async fn why(api: &dyn Transport, namespace: &str, target: &Target, to: Option<&str>) -> Result<Report, Error> {
-    explain(api, namespace, target, to, &[]).await.map(Report::from)
 }
 
 /// Diagnoses every object of a namespace, or of the cluster if `namespace` is `None`, and groups them by root cause.

@@ -1,8 +1,7 @@
 //! YAML output that is safe to print to a terminal.
 
+use diagnosis::{escape, json_text};
 use serde_json::Value;
-
-use crate::{escape, json_text};
 
 /// Encodes a value without loss. Falls back to JSON, which is also YAML, if characters would stay unescaped.
 pub fn yaml_text(value: &Value) -> String {

@@ -1,13 +1,10 @@
-//! Checks the module graph of the larger programs' crates.
+//! Checks the module graph of every library crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use proc_macro2::{TokenStream, TokenTree};
-
-/// The crates that are checked besides the layers of the API server and the kubelet, and the `cli` group.
-const OTHERS: [&str; 3] = ["diagnosis", "scheduler", "scheduling"];
 
 /// The names at the crate root that each top-level module refers to.
 type Graph = BTreeMap<String, BTreeSet<String>>;
@@ -74,10 +71,9 @@ fn check(src: &Path) {
         }
     }
     let root = fs::read_to_string(src.join("lib.rs")).expect("a library");
-    let is_module = |name: &str| name != "compat" && root.contains(&format!("mod {name};"));
-    graph.remove("compat");
+    let is_module = |name: &str| root.contains(&format!("mod {name};"));
     for (module, used) in &graph {
-        // A name from lib.rs is a compat path, or a re-export that could hide a cycle.
+        // A name from lib.rs could be a re-export that hides a cycle.
         let indirect = Vec::from_iter(used.iter().filter(|name| !is_module(name)));
         assert!(indirect.is_empty(), "{src:?}: {module} must import {indirect:?} from the defining module");
     }
@@ -85,23 +81,13 @@ fn check(src: &Path) {
 }
 
 #[test]
-fn layers_have_no_import_cycles() {
-    let is_layer = |path: &PathBuf| {
-        let name = path.file_name().expect("a name").to_string_lossy();
-        let is_cli = path.parent().is_some_and(|group| group.ends_with("cli"));
-        is_cli || name.starts_with("apiserver") || name.starts_with("kubelet") || OTHERS.contains(&&*name)
-    };
-    let groups = entries(&super::root().join("crates"));
-    let layers = Vec::from_iter(groups.flat_map(|group| entries(&group)).filter(is_layer));
-    assert!(layers.len() > 10, "the layers were found");
-    for layer in layers {
-        check(&layer.join("src"));
+fn libraries_have_no_import_cycles() {
+    let crates = entries(&super::root().join("crates")).flat_map(|group| entries(&group));
+    let libraries = Vec::from_iter(crates.map(|krate| krate.join("src")).filter(|src| src.join("lib.rs").exists()));
+    assert!(libraries.len() > 50, "the libraries were found");
+    for src in libraries {
+        check(&src);
     }
-}
-
-#[test]
-fn the_store_has_no_import_cycles() {
-    check(&super::root().join("crates/kube-store/store/src"));
 }
 
 #[test]

@@ -6,17 +6,15 @@ mod layers;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Crates that decide and never do: no runtime, no sockets, no HTTP.
-const PURE: [&str; 22] = [
+/// The crates without IO, which must not depend on a runtime, sockets or HTTP.
+const PURE: &[&str] = &[
     "api",
     "bolt",
-    "cluster-view",
     "codec",
     "controllers",
     "csi-translation",
     "diagnosis",
     "features",
-    "field-revert",
     "gosyntax",
     "local-volumes",
     "mvcc",

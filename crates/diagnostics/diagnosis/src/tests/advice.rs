@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::{command_flags, harm};
+use crate::findings::{command_flags, risk};
 
 /// Advice with one of these words may do harm.
 const VERBS: &str = "delete remove recreate lower reduce relax stop free disable tolerate force drain shorten drop \
@@ -50,23 +50,23 @@ fn all_advice_that_may_do_harm_is_classified() {
         let change = texts.last().copied().filter(|_| is_change);
         texts.into_iter().filter(|text| text.ends_with('.')).chain(change)
     }));
-    let known = Vec::from_iter(harm::STEPS.iter().flat_map(|step| step.0).chain(HARMLESS).copied());
-    let unused = Vec::from_iter(known.iter().filter(|it| advice.iter().all(|text| harm::find(text, &[it]).is_none())));
+    let known = Vec::from_iter(risk::STEPS.iter().flat_map(|step| step.0).chain(HARMLESS).copied());
+    let unused = Vec::from_iter(known.iter().filter(|it| advice.iter().all(|text| risk::find(text, &[it]).is_none())));
     assert!(unused.is_empty(), "no advice has these phrases: {unused:?}");
     let unclassified = Vec::from_iter(advice.iter().filter(|text| {
         let rest = known.iter().fold(text.to_lowercase(), |rest, it| rest.replace(&it.to_lowercase(), ""));
         rest.split(|c: char| !c.is_alphabetic()).any(|word| VERBS.split_whitespace().any(|verb| verb == word))
     }));
-    assert!(unclassified.is_empty(), "add these to harm::STEPS or to HARMLESS: {unclassified:#?}");
+    assert!(unclassified.is_empty(), "add these to risk::STEPS or to HARMLESS: {unclassified:#?}");
 }
 
 #[test]
 fn a_harmful_step_never_leads_and_says_what_it_removes() {
-    for (phrases, _, harm, first) in harm::STEPS {
-        assert!(harm::STEPS.iter().all(|step| harm::find(first, step.0).is_none()), "{first}");
+    for (phrases, _, harm, first) in risk::STEPS {
+        assert!(risk::STEPS.iter().all(|step| risk::find(first, step.0).is_none()), "{first}");
         for (start, leads) in [("", true), ("Change a or b; and ", true), ("Wait, or ", false), ("Wait. ", false)] {
             let mut advice = format!("{start}{}.", phrases[0]);
-            harm::guard(&mut advice);
+            risk::guard(&mut advice);
             assert!(advice.starts_with(first) == leads && advice.ends_with(&format!("{harm}.")), "{advice}");
         }
     }
@@ -75,7 +75,7 @@ fn a_harmful_step_never_leads_and_says_what_it_removes() {
 #[test]
 fn silenced_advice_is_guarded_and_gets_flags() {
     let templates = super::yaml(include_str!("templates.yaml"));
-    let pod = json!({"metadata": {"annotations": {cluster_view::object::SILENCE: "Unschedulable"}}});
+    let pod = json!({"metadata": {"annotations": {crate::cluster::object::SILENCE: "Unschedulable"}}});
     let node = json!({"spec": {"taints": [{"key": "quarantine", "effect": "NoSchedule"}]}});
     let objects = vec![super::object(&templates, "Pending/p", &pod), super::object(&templates, "Node/n1", &node)];
     let mut diagnosis = super::Cluster { objects, ..Default::default() }.diagnose();
@@ -87,7 +87,7 @@ fn silenced_advice_is_guarded_and_gets_flags() {
 
 #[test]
 fn an_undo_is_classified_by_its_direction() {
-    use harm::Loss::{Capacity, Data, Security};
+    use risk::Loss::{Capacity, Data, Security};
     for (kind, path, before, after, expected) in [
         ("Cluster", "spec.instances", "1", "3", Some(Capacity)),
         ("Deployment", "spec.replicas", "3", "0", None),
@@ -103,7 +103,7 @@ fn an_undo_is_classified_by_its_direction() {
         ("ValidatingWebhookConfiguration", "webhooks[a].clientConfig.service.port", "443", "44", None),
     ] {
         let fields = [json!({"path": path, "before": before, "after": after})];
-        assert_eq!(harm::of_undo(kind, "Updated", &fields, None).map(|harm| harm.0), expected, "{path} {after}");
+        assert_eq!(risk::of_undo(kind, "Updated", &fields, None).map(|harm| harm.0), expected, "{path} {after}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Faults of the cluster itself.
 
-use cluster_view::object::Object as _;
+use crate::cluster::object::Object as _;
 use serde_json::json;
 
 use super::{NOW, yaml};

@@ -21,15 +21,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use api::selector::{FieldSelector, Selector};
-use cluster_view::object::Object as _;
-use cluster_view::source::{Connection, Kind, Query, Resource, Source};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::destination::Destination;
+use crate::cluster::object::Object as _;
+use crate::cluster::source::{Connection, Kind, Query, Resource, Source};
 use crate::diagnose::explain;
-use crate::outcome::Diagnosis;
-use crate::report::Verdict;
+use crate::findings::outcome::Diagnosis;
+use crate::findings::report::Verdict;
+use crate::syntax::destination::Destination;
 
 const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
@@ -58,7 +58,7 @@ impl Cluster {
             return crate::scan::scan(self, Some(namespace).filter(|it| !it.is_empty()), NOW).expect("readable pods");
         }
         if let Some(name) = self.case["absent"].as_str() {
-            return crate::diagnose::explain_absence(self, cluster_view::source::DEPLOYMENT, "ns", name, NOW)
+            return crate::diagnose::explain_absence(self, crate::cluster::source::DEPLOYMENT, "ns", name, NOW)
                 .expect("a producer");
         }
         let to = self.case["to"].as_str().map(|to| to.parse().expect("a destination"));
@@ -241,9 +241,9 @@ fn a_snapshot_counts_pods_without_keeping_each() {
             json!({"metadata": {"labels": {"app": app}}, "container": {"resources": {"requests": {"cpu": "1m"}}}});
         cluster.objects.extend((0..50).map(|index| object(&templates, &format!("Pod/{app}{index}"), &patch)));
     }
-    let mut cx = crate::investigation::Investigation::new(&cluster, NOW, crate::rules::apply);
-    let (snapshot, _) =
-        crate::snapshot::build(&mut cx, &object(&templates, "AntiAffine/p", &json!({}))).expect("readable");
+    let mut cx = crate::evidence::investigation::Investigation::new(&cluster, NOW, crate::checks::rules::apply);
+    let (snapshot, _) = crate::checks::pods::snapshot::build(&mut cx, &object(&templates, "AntiAffine/p", &json!({})))
+        .expect("readable");
     let node = &snapshot.nodes()[0];
     assert_eq!((node.requested.milli_cpu, node.pods.len(), node.allowed_pods), (100, 50, 60));
     assert!(node.pods.iter().all(|pod| std::sync::Arc::ptr_eq(pod, &node.pods[0])));
@@ -304,7 +304,7 @@ fn random_messages_name_only_their_own_words() {
     let (mut rng, mut count) = (rand::rngs::StdRng::seed_from_u64(1), 0);
     for _ in 0..2000 {
         let text = String::from_iter((0..rng.random_range(0..8)).map(|_| parts[rng.random_range(0..parts.len())]));
-        for link in crate::links::mentioned(&text) {
+        for link in crate::custom_resources::links::mentioned(&text) {
             assert!(
                 text.contains(&link.kind) && text.contains(&format!("{}/{}", link.namespace, link.name)),
                 "{text:?}"
@@ -342,7 +342,10 @@ fn addresses_are_told_from_other_words() {
         ("while true; do nc -l -p 8080; done; apk add curl jq; wget -O out $URL", ""),
         ("main.go:12 12:30:01 0.0.0.0:80 unix:///run/a\n# http://comment", ""),
     ] {
-        assert_eq!(Vec::from_iter(crate::address::find(text).iter().map(ToString::to_string)).join(" "), expected);
+        assert_eq!(
+            Vec::from_iter(crate::syntax::address::find(text).iter().map(ToString::to_string)).join(" "),
+            expected
+        );
     }
 }
 
@@ -356,16 +359,19 @@ fn random_logs_yield_only_their_own_text() {
     for _ in 0..1000 {
         let text = String::from_iter((0..rng.random_range(0..10)).map(|_| parts[rng.random_range(0..parts.len())]));
         assert!(
-            cluster_view::log::messages(&text).iter().all(|it| text.contains(&it.text) && it.count > 0),
+            crate::cluster::log::messages(&text).iter().all(|it| text.contains(&it.text) && it.count > 0),
             "{text:?}"
         );
-        assert!(crate::address::find(&text).iter().all(|it| text.contains(&it.host) && it.host.is_ascii()), "{text:?}");
+        assert!(
+            crate::syntax::address::find(&text).iter().all(|it| text.contains(&it.host) && it.host.is_ascii()),
+            "{text:?}"
+        );
     }
 }
 
 #[test]
 fn common_log_formats_have_a_severity() {
-    use cluster_view::log::Severity::{Error, Fatal, Warning};
+    use crate::cluster::log::Severity::{Error, Fatal, Warning};
     for (line, expected) in [
         (r#"{"level":50,"msg":"a"}"#, Some(Error)),
         (r#"{"level":60,"msg":"a"}"#, Some(Fatal)),
@@ -378,6 +384,6 @@ fn common_log_formats_have_a_severity() {
         ("[10:00:01 FTL] a", Some(Fatal)),
         ("battery level 50", None),
     ] {
-        assert_eq!(cluster_view::log::messages(line).first().map(|it| it.severity), expected, "{line}");
+        assert_eq!(crate::cluster::log::messages(line).first().map(|it| it.severity), expected, "{line}");
     }
 }

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use diagnosis::{escape, json_text};
 use serde_json::Value;
 use similar::TextDiff;
 
 use super::{History, Version};
-use crate::{escape, json_text};
 
 /// After this time, the remaining diffs are correct but not minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(5);

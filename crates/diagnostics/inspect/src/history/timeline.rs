@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use diagnosis::escape;
 use jiff::SignedDuration;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::change::{Change, Field};
 use super::helm::{self, Operation};
 use crate::target::is_path_segment;
-use crate::{Error, Transport, escape, get_json};
+use crate::transport::{Error, Transport, get_json};
 
 // A doc comment would replace the command's help.
 #[derive(Debug, clap::Args)]

@@ -1,0 +1,191 @@
+//! Names the change that explains each problem, and how to revert it without harm.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::changes::correlation::{Culprit, Timeline, object, operation};
+use crate::changes::{helm_rollback, revert};
+use crate::cluster::object::{Object as _, elapsed};
+use crate::cluster::source::{Kind, Source};
+use crate::evidence::investigation::Investigation;
+use crate::evidence::managed_by::{self, Manager};
+use crate::findings::problem::{Certainty, Change, Problem};
+use crate::findings::report::Cause;
+use crate::findings::risk;
+use crate::syntax::text;
+
+const MAX_FIELDS: usize = 5;
+const MAX_PATCH_BYTES: usize = 2000;
+
+pub fn author(change: &Value) -> &str {
+    change["user"].as_str().unwrap_or(change.text("/manager"))
+}
+
+/// Completes the advice of every problem with the change that explains it, its undo, and the object's manager.
+pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
+    let mut timeline = Timeline::new(read(cx, namespace));
+    let mut problems = std::mem::take(&mut cx.findings);
+    for problem in &mut problems {
+        let culprit = is_wanted(problem).then(|| timeline.culprit(cx, problem)).flatten();
+        let names_manager = culprit.is_some_and(|culprit| describe(cx, &mut timeline, &culprit, problem));
+        let is_deletion = matches!(problem.cause, Cause::Finalizer | Cause::StuckTerminating);
+        if names_manager || is_deletion || problem.fix.is_empty() {
+            continue;
+        }
+        let own = (!problem.trace.names_place).then(|| managed_by::find(cx, &problem.object)).flatten();
+        if let Some((object, manager)) = own.or_else(|| managed_by::find(cx, problem.trace.blamed.first()?)) {
+            let place = manager.place_of(cx, &[&problem.summary]);
+            problem.fix += &format!(" {object} is managed by {manager}: make any change to it {place}.");
+        }
+    }
+    cx.findings = problems;
+}
+
+fn is_wanted(problem: &Problem) -> bool {
+    problem.certainty > Certainty::Advice && problem.cause != Cause::FieldConflict
+}
+
+fn read(cx: &mut Investigation<'_>, namespace: &str) -> Vec<Value> {
+    let wanted = cx.findings.iter().filter(|problem| is_wanted(problem));
+    let involved = wanted.flat_map(|it| it.trace.blamed.iter().chain(&it.trace.inputs).chain(&it.path));
+    let namespaces = Vec::from_iter(BTreeSet::from_iter(involved.map(|object| object.namespace.as_str())));
+    let own = || cx.source.changes(namespace, false);
+    let changes = match namespace {
+        _ if namespaces.is_empty() => return Vec::new(),
+        "" => cx.source.changes_in(&namespaces),
+        _ if namespaces != [namespace] => cx.source.changes_in(&namespaces).or_else(|_| own()),
+        _ => own(),
+    };
+    cx.available("recent changes", changes).unwrap_or_default()
+}
+
+fn summarize(change: &Value, now: Timestamp) -> String {
+    let (ago, author) = (text::duration(elapsed(change.time("/time"), now)), author(change));
+    let by = if author.is_empty() { "" } else { " by " };
+    let limit = if change.flag("/redacted") { ". The history cannot restore Secret values" } else { "" };
+    format!("{} was {} {ago} ago{by}{author}{limit}", object(change), operation(change).to_lowercase())
+}
+
+/// The command that prints the version before a change.
+fn print_earlier(change: &Value) -> String {
+    let history = text::command("coxswain history", &object(change).to_string(), change.text("/namespace"));
+    format!("{history} --before {}", text::shell_word(change.text("/resourceVersion")))
+}
+
+/// Says who deleted an object and how to restore it, if the history knows. `flags` are added to the commands.
+pub fn describe_deletion(
+    source: &dyn Source,
+    kind: Kind<'_>,
+    namespace: &str,
+    name: &str,
+    flags: &[String],
+    now: Timestamp,
+) -> Option<String> {
+    let changes = source.changes(namespace, false).ok()?;
+    let is_own = |it: &&Value| it["kind"] == kind.kind && it.group() == kind.group && it["name"] == name;
+    let change = changes.iter().rfind(is_own).filter(|change| operation(change) == "Deleted")?;
+    let last = source.versions(kind, namespace, name).unwrap_or_default().pop().unwrap_or_default();
+    let flags = String::from_iter(flags.iter().map(|flag| format!(" {}", text::shell_word(flag))));
+    let advice = match (risk::of_undo(kind.kind, "Deleted", &[], None), Manager::of(&last["object"])) {
+        _ if change.flag("/redacted") => String::new(),
+        (Some(harm), _) => format!(". No undo is offered, because it {harm}"),
+        (_, Some(manager)) => format!(". It was managed by {manager}: restore it {}", manager.place()),
+        _ => format!(". Undo: {}{flags} | kubectl apply -f -{flags}", print_earlier(change)),
+    };
+    Some(summarize(change, now) + &advice)
+}
+
+/// Records the change and its undo in the problem. Returns whether the advice names the changed object's manager.
+fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culprit, problem: &mut Problem) -> bool {
+    let states = timeline.states(cx, culprit.position);
+    let change = &timeline.changes[culprit.position];
+    let (object, operation, is_redacted) = (object(change), operation(change), change.flag("/redacted"));
+    // The history has neither the labels and annotations of a Secret, nor `managedFields`.
+    let current = managed_by::read(cx, &object);
+    let last = states.as_ref().map(|[.., last]| last).filter(|_| !is_redacted);
+    let manager = current.as_ref().or(last).and_then(Manager::of);
+    let mut summary = summarize(change, cx.now);
+    if operation == "Deleted"
+        && let Some(hint) = problem.trace.hint.take()
+    {
+        problem.evidence.retain(|line| *line != hint);
+    }
+    let mut names_manager = false;
+    if let Some(harm) = risk::of_undo(&object.kind, operation, &culprit.fields, Some(problem.cause)) {
+        summary += &format!(". No undo is offered, because it {harm}");
+    } else if problem.cause == Cause::StaleConfiguration {
+        // The new values are probably the intended ones.
+    } else if let Some(manager) = &manager {
+        let place = manager.place_of(cx, &Vec::from_iter(culprit.fields.iter().map(|field| field.text("/after"))));
+        summary += &through_manager(manager, place, &timeline.changes, culprit, problem);
+        names_manager = true;
+    } else if is_redacted {
+        // The summary says that there is no undo.
+    } else if operation == "Deleted" {
+        problem.undo = format!("{} | kubectl apply -f -", print_earlier(change));
+        problem.fix(&format!("Restore {object} with the undo command, unless it was deleted on purpose."));
+    } else {
+        problem.undo = states.and_then(|states| undo_update(change, culprit, &states)).unwrap_or_default();
+        let restart = if object.kind == "ConfigMap" { ", then restart the pods that use it" } else { "" };
+        lead(problem, &format!("Review or undo the change of {object}{restart}."));
+    }
+    let mut fields = Vec::from_iter(culprit.fields.iter().take(MAX_FIELDS).map(|field| {
+        let shown = change.items("/fields").find(|it| it["path"] == field["path"]).unwrap_or(field);
+        let [before, after] = ["before", "after"].map(|side| shown[side].as_str().unwrap_or("(absent)"));
+        format!("{}: {before} -> {after}", field.text("/path"))
+    }));
+    fields.iter_mut().for_each(text::shorten);
+    let more = culprit.fields.len() - fields.len();
+    fields.extend((more > 0).then(|| format!("and {more} more")));
+    let (operation, time, author) = (operation.to_owned(), change.scalar("/time"), author(change).to_owned());
+    problem.change = Some(Change { object, operation, time, author, summary, fields });
+    names_manager
+}
+
+fn lead(problem: &mut Problem, step: &str) {
+    problem.fix = format!("{step} {}", problem.fix).trim_end().to_owned();
+}
+
+/// Advises to revert a change through the object's manager. Returns more sentences for the change's summary.
+fn through_manager(
+    manager: &Manager,
+    place: &str,
+    changes: &[Value],
+    culprit: &Culprit,
+    problem: &mut Problem,
+) -> String {
+    let change = &changes[culprit.position];
+    let rollback = match manager {
+        Manager::Helm { name, namespace } => helm_rollback::find(changes, culprit, name, namespace),
+        _ => None,
+    };
+    let reapply = manager.reapply();
+    let step = match change["manager"].as_str() {
+        Some(writer) if writer.starts_with("kubectl") => format!(", but was edited directly: {reapply}"),
+        None if rollback.is_none() => format!(": revert the change {place}. If it was made directly, {reapply}"),
+        _ => format!(": revert the change {place}"),
+    };
+    if operation(change) == "Deleted" {
+        problem.fix.clear();
+    }
+    lead(problem, &format!("{} is managed by {manager}{step}.", object(change)));
+    let Some(rollback) = rollback else { return String::new() };
+    if rollback.others.is_empty() {
+        problem.undo = rollback.command;
+        return String::new();
+    }
+    let harm = rollback.harm.map(|harm| format!(", which {harm}")).unwrap_or_default();
+    format!(". No undo is offered, because helm rollback also reverts {}{harm}", text::list(&rollback.others))
+}
+
+/// A command that reverts the culprit's fields and no others.
+fn undo_update(change: &Value, culprit: &Culprit, [before, after, current]: &[Value; 3]) -> Option<String> {
+    let target = revert::apply(before, after, current, &culprit.paths());
+    let patch = text::json_line(&revert::patch(current, &target));
+    if patch.len() <= MAX_PATCH_BYTES {
+        return Some(format!("{} --type=json -p {}", object(change).kubectl("patch"), text::shell_word(&patch)));
+    }
+    (target == *before).then(|| format!("{} | kubectl replace -f -", print_earlier(change)))
+}

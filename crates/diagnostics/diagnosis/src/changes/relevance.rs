@@ -1,0 +1,308 @@
+//! Decides whether a changed field explains a problem. Fields have the `path`, `before` and `after` of the timeline.
+
+use serde_json::Value;
+
+use crate::cluster::object::Object as _;
+use crate::findings::problem::Problem;
+use crate::findings::report::{Cause, Reference};
+use crate::syntax::address::mentions;
+
+/// How well a field explains a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Strength {
+    /// The program depends on the field.
+    Possible,
+    /// The field is the usual reason for this cause.
+    Typical,
+    /// The error names the field or its new value.
+    Named,
+}
+
+/// Parts of the names of the fields that a running program depends on.
+const PROGRAM: [&str; 15] = [
+    "image",
+    "command",
+    "args",
+    "env",
+    "volume",
+    "workingDir",
+    "securityContext",
+    "lifecycle",
+    "serviceAccount",
+    "automount",
+    "dns",
+    "hostAliases",
+    "hostNetwork",
+    "runtimeClass",
+    "enableServiceLinks",
+];
+/// Parts of field names, and the words of the scheduler's reasons that they can lead to.
+const PLACEMENT: [(&[&str], &str); 5] = [
+    (&["nodeSelector", "ffinity"], "affinity"),
+    (&["toleration"], "taint"),
+    (&["topologySpread"], "spread"),
+    (&["hostPort", "hostNetwork"], "free ports"),
+    (&["Claim"], "volume"),
+];
+/// Shorter words of a value occur in a log by chance.
+const MIN_LOGGED_BYTES: usize = 4;
+
+pub fn is_workload(kind: &str) -> bool {
+    matches!(kind, "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "CronJob" | "Job" | "Pod")
+}
+
+/// Whether the cause is in how a container's program behaves.
+pub fn is_about_program(cause: Cause) -> bool {
+    use Cause::{ContainerFailed, ContainerStart, CrashLoop, HTTPError, InitContainer, JobFailed, LogErrors};
+    use Cause::{LivenessProbe, OOMKilled, PortClosed, ReadinessProbe, Restarting, StartupProbe};
+    matches!(cause, CrashLoop | ContainerFailed | ContainerStart | InitContainer | JobFailed | OOMKilled | Restarting)
+        || matches!(cause, LivenessProbe | ReadinessProbe | StartupProbe | HTTPError | LogErrors | PortClosed)
+}
+
+fn is_missing(cause: Cause) -> bool {
+    use Cause::{MissingConfigMap, MissingIngressClass, MissingKey, MissingPVC, MissingSecret, MissingService};
+    matches!(cause, MissingConfigMap | MissingIngressClass | MissingKey | MissingPVC | MissingSecret | MissingService)
+        || cause == Cause::MissingReference
+}
+
+struct Field<'a> {
+    value: &'a Value,
+    path: &'a str,
+    problem: &'a Problem,
+}
+
+/// Rates a field of `object`, or returns `None` if it cannot lead to the problem.
+pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<Strength> {
+    let field = Field { value: field, path: field.text("/path"), problem };
+    let (kind, cause) = (&*object.kind, problem.cause);
+    let is_blamed = problem.trace.blamed.contains(object);
+    let is_owner = problem.trace.owner.as_ref().is_some_and(|it| it.is(kind, &object.namespace, &object.name));
+    let service = problem.path.iter().rposition(|step| step.kind == "Service").unwrap_or(0);
+    match cause {
+        Cause::NodeNotReady | Cause::NodePressure | Cause::VolumeNodeLost => return None,
+        Cause::DuplicatePodIP | Cause::PodNetwork => return None,
+        Cause::Finalizer | Cause::StuckTerminating => return None,
+        _ => {}
+    }
+    match kind {
+        "Node" => field.of_node().then_some(Strength::Named),
+        "Namespace" => (cause == Cause::PodSecurity && field.path.contains("pod-security.kubernetes.io/enforce"))
+            .then_some(Strength::Typical),
+        _ if field.path.starts_with("metadata") && !(kind == "Pod" && field.path.starts_with("metadata.labels")) => {
+            None
+        }
+        // A client explains the failure of a Service only if it has just started to use it.
+        _ if !is_blamed && problem.path[..service].contains(object) => field.refers().then_some(Strength::Named),
+        "ConfigMap" | "Secret" => field.of_data(is_blamed),
+        "ResourceQuota" => {
+            let resource = field.path.strip_prefix("spec.hard.")?;
+            let is_reached = field.is_in_evidence(resource) || cause != Cause::Quota;
+            (field.is_lowered() && is_reached).then_some(Strength::Typical)
+        }
+        "Service" if is_blamed || problem.object.kind != "Pod" => field.of_service(),
+        _ if is_workload(kind) => field.of_workload(),
+        _ if is_blamed => Some(Strength::Typical),
+        _ if field.refers() => Some(Strength::Named),
+        // A resource that only refers to a failing one matters if the reference changed.
+        _ if problem.object.is_custom() && object.kind != problem.object.kind && !is_blamed && !is_owner => {
+            (field.value.text("/after") == problem.object.name).then_some(Strength::Possible)
+        }
+        _ => ((*object == problem.object || object.is_custom()) && !is_missing(cause)).then_some(Strength::Possible),
+    }
+}
+
+impl Reference {
+    /// Whether the kind belongs to an operator.
+    pub(crate) fn is_custom(&self) -> bool {
+        self.api_version.split_once('/').is_some_and(|(group, _)| group.contains('.') && !group.ends_with(".k8s.io"))
+    }
+}
+
+impl Field<'_> {
+    /// Whether the field, or one inside an added or removed item, has one of `names` in its name.
+    fn has(&self, names: &[&str]) -> bool {
+        // Users choose the names in brackets.
+        let path = String::from_iter(self.path.split(['[', ']']).step_by(2));
+        let nested = ["/before", "/after"].map(|at| self.value.text(at)).into_iter().filter(|it| is_nested(it));
+        nested.chain([path.as_str()]).any(|text| names.iter().any(|name| text.contains(name)))
+    }
+
+    fn is_raised(&self) -> bool {
+        self.value.quantity("/after") > self.value.quantity("/before")
+    }
+
+    /// Returns whether a limit was lowered. An absent limit counts as unlimited.
+    fn is_lowered(&self) -> bool {
+        let [before, after] = ["/before", "/after"].map(|at| self.value.quantity(at).unwrap_or(f64::INFINITY));
+        after < before
+    }
+
+    fn is_in_evidence(&self, text: &str) -> bool {
+        self.problem.evidence.iter().any(|line| mentions(&line.to_lowercase(), &text.to_lowercase()))
+    }
+
+    /// The words that the value did not have before.
+    fn new_words(&self) -> impl Iterator<Item = &str> {
+        let words = self.value.text("/after").split(|c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_'));
+        words.filter(|word| !word.is_empty() && !mentions(self.value.text("/before"), word))
+    }
+
+    /// Whether the new value introduces the object, key or port that the problem is about.
+    fn refers(&self) -> bool {
+        let Problem { cause, summary, path, trace, .. } = self.problem;
+        let is_new =
+            |name: &str| mentions(self.value.text("/after"), name) && !mentions(self.value.text("/before"), name);
+        let is_subject = match cause {
+            Cause::MissingKey => missing_key(self.problem).is_some_and(is_new),
+            Cause::WrongPort => self.new_words().any(|word| word.parse::<u16>().is_ok() && mentions(summary, word)),
+            _ => false,
+        };
+        let services = path.iter().filter(|step| step.kind == "Service");
+        is_subject || trace.blamed.iter().chain(services).any(|object| is_new(&object.name))
+    }
+
+    /// Whether the log's errors have the variable, the key, or a new word of the value.
+    fn is_logged(&self) -> bool {
+        let variable = self.path.split_once(".env[").and_then(|(_, rest)| rest.split(']').next());
+        let words = self.new_words().filter(|_| !is_nested(self.value.text("/after")));
+        let mut names = variable.into_iter().chain(self.path.strip_prefix("data.")).chain(words);
+        names.any(|name| {
+            name.len() >= MIN_LOGGED_BYTES
+                && !matches!(name, "true" | "false")
+                && self.problem.trace.errors.iter().any(|line| mentions(line, name))
+        })
+    }
+
+    fn of_node(&self) -> bool {
+        if self.problem.cause != Cause::Unschedulable {
+            false
+        } else if self.path == "spec.unschedulable" {
+            self.value.text("/after") == "true" && self.is_in_evidence("cordoned")
+        } else if let Some(label) = self.path.strip_prefix("metadata.labels.") {
+            self.is_in_evidence(&format!("lacks label {label}={}", self.value.text("/before")))
+        } else {
+            let reasons = self.problem.evidence.iter().flat_map(|line| line.split("untolerated taint ").skip(1));
+            let mut keys = reasons.filter_map(|rest| rest.split(['=', ':']).next());
+            self.path.starts_with("spec.taints")
+                && keys.any(|key| self.value.text("/after").contains(key) && !self.value.text("/before").contains(key))
+        }
+    }
+
+    fn of_data(&self, is_blamed: bool) -> Option<Strength> {
+        let (_, key) = self.path.split_once('.')?;
+        match self.problem.cause {
+            Cause::MissingKey => (is_blamed && missing_key(self.problem) == Some(key)).then_some(Strength::Named),
+            Cause::ContainerStart => None,
+            _ if self.refers() || self.is_logged() => Some(Strength::Named),
+            Cause::StaleConfiguration => Some(Strength::Possible),
+            cause => (is_blamed || is_about_program(cause)).then_some(Strength::Possible),
+        }
+    }
+
+    fn of_service(&self) -> Option<Strength> {
+        let (typical, possible): (&[&str], &[&str]) = match self.problem.cause {
+            Cause::WrongPort | Cause::PortClosed | Cause::HTTPError | Cause::NetworkPolicy => {
+                (&["ports"], &["selector"])
+            }
+            Cause::NoEndpoints if self.problem.summary.contains("selector") => (&["selector"], &[]),
+            Cause::NoLoadBalancer => (&["type", "loadBalancer", "ipFamil"], &[]),
+            _ => (&[], &["ports", "selector", "TrafficPolicy", "publishNotReady", "type", "externalName"]),
+        };
+        if self.has(typical) { Some(Strength::Typical) } else { self.has(possible).then_some(Strength::Possible) }
+    }
+
+    fn of_workload(&self) -> Option<Strength> {
+        let (cause, summary) = (self.problem.cause, &self.problem.summary);
+        if let Some((_, key)) = self.path.split_once("metadata.labels.") {
+            let is_selected = match cause {
+                Cause::NoEndpoints => mentions(summary, &format!("{key}={}", self.value.text("/before"))),
+                Cause::NetworkPolicy | Cause::DNSBlocked | Cause::Webhook => self.is_in_evidence(key),
+                _ => false,
+            };
+            return is_selected.then_some(Strength::Named);
+        }
+        if let Some((_, key)) = self.path.split_once("metadata.annotations.") {
+            // Other annotations, such as a checksum of the configuration, only start a rollout.
+            return (key.contains("inject") && is_about_program(cause)).then_some(Strength::Possible);
+        }
+        if self.path == "spec.replicas" {
+            return match cause {
+                Cause::Unschedulable | Cause::Quota => self.is_raised().then_some(Strength::Possible),
+                Cause::NoEndpoints => (self.value.text("/after") == "0").then_some(Strength::Named),
+                Cause::DisruptionBudget | Cause::DNSFailure => self.is_lowered().then_some(Strength::Typical),
+                _ => None,
+            };
+        }
+        if let Some((_, resource)) = self.path.split_once(".resources.") {
+            return self.of_resource(resource).then_some(Strength::Typical);
+        }
+        let is_named = match cause {
+            Cause::ImagePull => self.path.ends_with(".image") && mentions(summary, self.value.text("/after")),
+            _ if is_about_program(cause) => self.has(&PROGRAM) && self.is_logged(),
+            _ => self.refers(),
+        };
+        if is_named {
+            Some(Strength::Named)
+        } else if self.is_typical() {
+            Some(Strength::Typical)
+        } else {
+            (is_about_program(cause) && self.has(&PROGRAM)).then_some(Strength::Possible)
+        }
+    }
+
+    /// `resource` is like `limits.memory`.
+    fn of_resource(&self, resource: &str) -> bool {
+        let (side, name) = resource.split_once('.').unwrap_or_default();
+        let is_removed = !self.value.has("/after");
+        match self.problem.cause {
+            Cause::Unschedulable => self.is_raised() && self.is_in_evidence(&format!("insufficient {name}")),
+            Cause::Quota => (self.is_raised() || is_removed) && self.is_in_evidence(name),
+            Cause::CreateRejected | Cause::Webhook => self.is_in_evidence(name),
+            Cause::Misconfigured | Cause::Condition => is_removed && mentions(&self.problem.summary, name),
+            _ if side != "limits" || !self.is_lowered() => false,
+            Cause::OOMKilled => name == "memory",
+            Cause::CrashLoop | Cause::ContainerStart => name == "memory" && self.problem.fix.contains("memory"),
+            Cause::LivenessProbe | Cause::ReadinessProbe | Cause::StartupProbe => name == "cpu",
+            Cause::ResourceStarvation | Cause::PodFailed => self.problem.fix.contains(name),
+            _ => false,
+        }
+    }
+
+    fn is_typical(&self) -> bool {
+        let leaf = self.path.rsplit('.').next().unwrap_or_default();
+        self.has(match self.problem.cause {
+            Cause::ImagePull if self.path.ends_with(".image") => &[],
+            Cause::ImagePull => &["image", "serviceAccount"],
+            Cause::LivenessProbe => &["livenessProbe", "startupProbe"],
+            Cause::ReadinessProbe => &["readinessProbe"],
+            Cause::StartupProbe => &["startupProbe"],
+            Cause::ContainerStart => &["command", "image", "securityContext", "lifecycle"],
+            Cause::WrongPort | Cause::PortClosed => &["ports"],
+            Cause::UnboundPVC => &["Claim"],
+            Cause::PodSetup => &["volume", "runtimeClass"],
+            Cause::NoScheduler | Cause::SchedulingGated => &["schedul"],
+            Cause::PodSecurity => &["securityContext", "host"],
+            Cause::ReadinessGate => &["readinessGates"],
+            Cause::RolloutPaused => &["paused", "updateStrategy"],
+            Cause::DNSFailure => &["dns", "hostAliases", "hostNetwork"],
+            Cause::Forbidden => &["serviceAccount"],
+            Cause::Unschedulable => {
+                let is_reason = |word: &str| self.problem.evidence.iter().any(|line| line.contains(word));
+                return PLACEMENT.iter().any(|(names, word)| self.has(names) && is_reason(word));
+            }
+            Cause::Webhook | Cause::CreateRejected => return self.is_in_evidence(leaf),
+            Cause::Misconfigured | Cause::NeverFinishes | Cause::NeverRuns | Cause::NoEffect => {
+                return mentions(&self.problem.summary, leaf) || mentions(&self.problem.fix, leaf);
+            }
+            _ => &[],
+        })
+    }
+}
+
+fn is_nested(value: &str) -> bool {
+    value.starts_with(['{', '['])
+}
+
+fn missing_key(problem: &Problem) -> Option<&str> {
+    problem.summary.split_once(" has no key ")?.1.split(',').next()
+}

@@ -1,0 +1,160 @@
+//! Builds a JSON patch that reverts some fields of one change, and keeps everything else.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+/// A longer value is not repeated in a `test` operation.
+const MAX_TESTED_BYTES: usize = 80;
+
+type Members<'a> = BTreeMap<&'a str, &'a Value>;
+/// Gets the path and both values of a changed field, and returns whether to revert it.
+type Pick<'a> = &'a mut dyn FnMut(&str, &Value, &Value) -> bool;
+
+/// Lists all changed fields in the form of the timeline, which has only the first 20.
+pub fn fields(before: &Value, after: &Value) -> Vec<Value> {
+    let text =
+        |value: &Value| (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+    let mut fields = Vec::new();
+    walk("", [before, after, after], &mut |path, before, after| {
+        fields.push(json!({"path": path, "before": text(before), "after": text(after)}));
+        false
+    });
+    fields
+}
+
+/// Fields of the same unit are valid only together, such as a volume and its mounts, or a request and its limit.
+pub fn unit(path: &str) -> String {
+    let item = |list: &str| path.split_once(list).and_then(|(head, rest)| Some((head, rest.split_once(']')?.0)));
+    if let Some((_, name)) = item(".volumes[").or_else(|| item(".volumeMounts[")) {
+        format!("volume {name}")
+    } else if let Some((container, name)) = item(".env[") {
+        format!("{container} variable {name}")
+    } else if let Some((container, rest)) = path.split_once(".resources.") {
+        format!("{container} resource {}", rest.split_once('.').unwrap_or_default().1)
+    } else if let Some((probe, _)) = path.split_once("Probe.") {
+        probe.to_owned()
+    } else {
+        match path.rsplit_once('[').and_then(|(list, rest)| Some((list, rest.split_once(']')?))) {
+            Some((list, (index, ""))) if index.parse::<usize>().is_ok() => list.to_owned(),
+            Some((list, (index, _))) if index.parse::<usize>().is_ok() => format!("{list}[{index}]"),
+            _ => path.to_owned(),
+        }
+    }
+}
+
+/// Returns `current`, with the values of `before` in the fields at `paths`.
+pub fn apply(before: &Value, after: &Value, current: &Value, paths: &[&str]) -> Value {
+    walk("", [before, after, current], &mut |path, _, _| paths.contains(&path))
+}
+
+/// Paths must match those of the API server's timeline. An absent value is null.
+fn walk(path: &str, [before, after, current]: [&Value; 3], pick: Pick<'_>) -> Value {
+    let is_whole_item = path.ends_with(']') && (before.is_null() || after.is_null());
+    let differing = |of: fn(&Value) -> Option<Members<'_>>| of(before).zip(of(after)).filter(|(a, b)| a != b);
+    let keys = |old: &Members<'_>, new: &Members<'_>| {
+        BTreeSet::from_iter(old.keys().chain(new.keys()).map(ToString::to_string))
+    };
+    let mut result = current.clone();
+    if before == after {
+        return result;
+    } else if let Some((old, new)) = differing(members).filter(|_| !is_whole_item) {
+        let mut object = current.as_object().cloned().unwrap_or_default();
+        for key in keys(&old, &new) {
+            let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+            match walk(&path, [&before[&key], &after[&key], &current[&key]], pick) {
+                Value::Null => object.remove(&key),
+                value => object.insert(key, value),
+            };
+        }
+        result = if object.is_empty() && (before.is_null() || current.is_null()) { Value::Null } else { object.into() };
+    } else if let Some((old, new)) = differing(named_items) {
+        let mut items = current.as_array().cloned().unwrap_or_default();
+        // A restored item follows the one that it followed before.
+        let mut next = 0;
+        let added = elements(after).filter(|item| !old.contains_key(name(item)));
+        for key in elements(before).chain(added).map(name) {
+            let position = items.iter().position(|item| name(item) == key);
+            let now = position.map_or(Value::Null, |position| items.remove(position));
+            let [old, new] = [&old, &new].map(|items| items.get(key).copied().unwrap_or(&Value::Null));
+            let item = walk(&format!("{path}[{key}]"), [old, new, &now], pick);
+            if !item.is_null() {
+                let position = position.unwrap_or(next.min(items.len()));
+                items.insert(position, item);
+                next = position + 1;
+            }
+        }
+        result = if items.is_empty() && (before.is_null() || current.is_null()) { Value::Null } else { items.into() };
+    } else if before.is_array() && after.is_array() && elements(before).len() == elements(after).len() {
+        for (index, (old, new)) in elements(before).zip(elements(after)).enumerate() {
+            let item = walk(&format!("{path}[{index}]"), [old, new, &current[index]], pick);
+            // After a later change of the length, a position no longer identifies an item.
+            if elements(current).len() == elements(after).len() {
+                result[index] = item;
+            }
+        }
+    } else {
+        return if pick(path, before, after) { before.clone() } else { result };
+    }
+    // A part that a later change removed stays removed.
+    if current.is_null() && !after.is_null() { Value::Null } else { result }
+}
+
+fn elements(list: &Value) -> std::slice::Iter<'_, Value> {
+    list.as_array().map(Vec::as_slice).unwrap_or_default().iter()
+}
+
+fn name(item: &Value) -> &str {
+    item["name"].as_str().unwrap_or_default()
+}
+
+fn members(value: &Value) -> Option<Members<'_>> {
+    let members = value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value));
+    (value.is_null() || value.is_object()).then(|| members.collect())
+}
+
+fn named_items(value: &Value) -> Option<Members<'_>> {
+    let named = Members::from_iter(elements(value).filter_map(|item| Some((item["name"].as_str()?, item))));
+    (value.is_null() || value.as_array()?.len() == named.len()).then_some(named)
+}
+
+/// The JSON patch that turns `from` into `to`. Its tests make it fail if the fields have moved or changed since.
+pub fn patch(from: &Value, to: &Value) -> Value {
+    let mut operations = Vec::new();
+    compare("", from, to, &mut operations);
+    operations.into()
+}
+
+fn compare(pointer: &str, from: &Value, to: &Value, operations: &mut Vec<Value>) {
+    let test = |pointer: &str, value: &Value| json!({"op": "test", "path": pointer, "value": value});
+    let test_name = |at: &str, item: &Value| item.get("name").map(|name| test(&format!("{at}/name"), name));
+    match (from, to) {
+        _ if from == to => {}
+        (Value::Null, _) => operations.push(json!({"op": "add", "path": pointer, "value": to})),
+        (_, Value::Null) => operations.push(json!({"op": "remove", "path": pointer})),
+        (Value::Object(old), Value::Object(new)) => {
+            for key in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+                let at = format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1"));
+                compare(&at, &from[key], &to[key], operations);
+            }
+        }
+        (Value::Array(old), Value::Array(new)) => {
+            let common = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
+            let (old, new) = (&old[..old.len() - common], &new[..new.len() - common]);
+            // Surplus items are removed from the end, which keeps the positions of the others.
+            for index in (0..new.len()).chain((new.len()..old.len()).rev()) {
+                let [old, new] = [old, new].map(|items| items.get(index).unwrap_or(&Value::Null));
+                let at = format!("{pointer}/{index}");
+                operations.extend(test_name(&at, old).filter(|_| old != new));
+                compare(&at, old, new, operations);
+            }
+        }
+        _ => {
+            operations.extend((from.to_string().len() <= MAX_TESTED_BYTES).then(|| test(pointer, from)));
+            operations.push(json!({"op": "replace", "path": pointer, "value": to}));
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Checks of quotas, webhooks and rejected requests.
+
+pub mod quota;
+pub mod rejection;
+pub mod webhook;

@@ -1,0 +1,135 @@
+//! Reads a container's log as evidence.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::checks::network::port;
+use crate::cluster::log::{self, Failure, Message, Severity};
+use crate::cluster::object::{Object as _, statuses};
+use crate::evidence::investigation::Investigation;
+use crate::evidence::references;
+use crate::findings::problem::{Certainty, Problem};
+use crate::findings::report::Cause;
+use crate::syntax::text::{kubectl, shell_word};
+
+const TAIL_LINES: usize = 10;
+const MAX_MESSAGES: usize = 3;
+const RECENT_SECONDS: i64 = 600;
+
+fn command(pod: &Value, container: &str, previous: bool) -> String {
+    let flag = if previous { " --previous" } else { "" };
+    format!("{} -c {}{flag}", kubectl("logs", pod.name(), pod.namespace()), shell_word(container))
+}
+
+/// Keeps the best messages. They are masked before any check copies a part of them.
+fn select(cx: &mut Investigation<'_>, pod: &Value, messages: &mut Vec<Message>) {
+    messages.truncate(MAX_MESSAGES);
+    references::mask(cx, pod, messages.iter_mut().map(|message| &mut message.text).collect());
+}
+
+/// Quotes nothing from a log that cannot be masked. Returns whether that is the case.
+fn withhold(
+    cx: &mut Investigation<'_>,
+    pod: &Value,
+    container: &str,
+    previous: bool,
+    messages: &mut Vec<Message>,
+) -> bool {
+    let status = statuses(pod).find(|status| status["name"] == container);
+    let is_unsafe = references::has_old_secret(cx, pod, status.and_then(|it| references::started(it, previous)));
+    if is_unsafe {
+        messages.truncate(1);
+        messages.iter_mut().for_each(|message| references::WITHHELD.clone_into(&mut message.text));
+    }
+    is_unsafe
+}
+
+fn quote(problem: &mut Problem, messages: Vec<Message>) {
+    for Message { text, count, .. } in messages {
+        problem.fact(if count > 1 { format!("Logged {count} times: {text}") } else { format!("Logged: {text}") });
+        problem.trace.errors.push(text);
+    }
+}
+
+/// Adds the decisive lines, the last lines, and the command that shows all of them, to the latest finding.
+pub fn attach(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous: bool) {
+    let text = cx.source.logs(pod.namespace(), pod.name(), container, previous);
+    let text = cx.checked(&format!("the log of container {container} in pod {}", pod.name()), text);
+    let mut messages = log::messages(text.as_deref().unwrap_or_default());
+    select(cx, pod, &mut messages);
+    let text = text.filter(|text| text.is_empty() || !withhold(cx, pod, container, previous, &mut messages));
+    let Some(problem) = cx.findings.last_mut() else { return };
+    problem.facts(text.as_ref().filter(|text| text.is_empty()).map(|_| "The log is empty".to_owned()));
+    quote(problem.next(command(pod, container, previous)), messages);
+    problem.logs =
+        text.unwrap_or_default().lines().rev().take(TAIL_LINES).map(|line| log::split(line).1.to_owned()).collect();
+    problem.logs.reverse();
+}
+
+/// The evidence, besides the log, that a program survived its errors.
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Finished,
+    Probed,
+    /// One of its ports answers.
+    Serving,
+    Unconfirmed,
+}
+
+fn weigh(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
+    use Failure::{Certificate, Forbidden, Login, NoFile, Setting};
+    let is_last = message.lines_after == 0;
+    let may_be_from_client = matches!(message.failure, Some(Login | Certificate | NoFile | Forbidden));
+    Some(match (message.severity, state) {
+        (Severity::Warning, _) if !message.is_ongoing(now) => return None,
+        (Severity::Warning, State::Finished | State::Probed) => Certainty::Advice,
+        (Severity::Warning, _) => {
+            let is_minor = matches!(message.failure, None | Some(NoFile | Forbidden | Setting));
+            let is_working = message.is_interleaved && (may_be_from_client || state == State::Serving);
+            if is_minor || is_working { Certainty::Advice } else { Certainty::Latent }
+        }
+        _ if message.is_ongoing(now) && state != State::Finished => Certainty::Symptom,
+        (Severity::Fatal, State::Unconfirmed) if is_last => Certainty::Symptom,
+        (Severity::Fatal, State::Serving) if is_last && !may_be_from_client => Certainty::Latent,
+        (Severity::Error, State::Unconfirmed) if is_last && message.could_stop() => Certainty::Latent,
+        _ if is_last || message.age(now) < RECENT_SECONDS => Certainty::Advice,
+        _ => return None,
+    })
+}
+
+/// Reports the errors of a container that looks healthy. Returns the suspicion's index if they are current.
+pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<usize> {
+    let (name, now) = (spec.text("/name"), cx.now);
+    let text =
+        cx.available("the logs of running containers", cx.source.logs(pod.namespace(), pod.name(), name, false))?;
+    let mut messages = log::messages(&text);
+    let mut state = if pod.is_finished() {
+        State::Finished
+    } else if spec.has("/readinessProbe") {
+        State::Probed
+    } else {
+        State::Unconfirmed
+    };
+    if messages.iter().any(|it| weigh(it, state, now) > weigh(it, State::Serving, now))
+        && port::is_serving(cx, pod, spec)
+    {
+        state = State::Serving;
+    }
+    let weigh = |message: &Message| weigh(message, state, now);
+    let certainty = messages.iter().filter_map(weigh).max().filter(|it| *it > Certainty::Advice || !cx.is_scan())?;
+    messages.retain(|message| weigh(message) >= Some(certainty.min(Certainty::Latent)));
+    select(cx, pod, &mut messages);
+    let summary = match certainty {
+        _ if messages.iter().all(|it| it.severity == Severity::Warning) => {
+            format!("Container {name} keeps logging warnings")
+        }
+        Certainty::Advice => format!("Container {name} logged errors, and may have recovered"),
+        _ if messages.iter().any(|it| it.is_ongoing(now)) => {
+            format!("Container {name} is running, but keeps logging errors")
+        }
+        _ => format!("Container {name} is running, but its log ends with an error"),
+    };
+    withhold(cx, pod, name, false, &mut messages);
+    quote(cx.suspect(certainty, Cause::LogErrors, &summary).next(command(pod, name, false)), messages);
+    (certainty > Certainty::Advice).then(|| cx.findings.len() - 1)
+}

@@ -1,0 +1,9 @@
+//! Checks of Services, connections and NetworkPolicies.
+
+pub mod connection;
+pub mod isolation;
+pub mod policy;
+pub mod port;
+pub mod selection;
+pub mod service;
+pub mod traffic;

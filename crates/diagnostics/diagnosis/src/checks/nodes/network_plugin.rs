@@ -1,0 +1,52 @@
+//! Pods that fail because the CNI plugin's pod on their node does.
+
+use serde_json::Value;
+
+use crate::cluster::object::Object as _;
+use crate::cluster::source::DAEMON_SET;
+use crate::evidence::investigation::Investigation;
+use crate::evidence::pod_set::PodSet;
+use crate::findings::report::{Cause, Reference};
+
+/// Fragments of lowercase errors that a broken pod network causes.
+const ERRORS: [&str; 7] = ["cni", "network", "no route", "timeout", "timed out", "deadline", "name resolution"];
+
+/// Whether a DaemonSet is a CNI plugin that has unready pods.
+fn is_broken(set: &Value) -> bool {
+    let pod = set.at("/spec/template/spec");
+    pod.flag("/hostNetwork")
+        && pod.items("/volumes").any(|volume| volume.text("/hostPath/path").contains("/cni"))
+        && set.int("/status/numberReady") < set.int("/status/desiredNumberScheduled")
+}
+
+/// Traces the finding at `index`, if it is about `object` and the pod network could explain it.
+pub fn trace(cx: &mut Investigation<'_>, object: &Value, index: usize) {
+    let problem = &cx.findings[index];
+    let lines = || problem.evidence.iter().chain(&problem.trace.errors).filter(|line| !line.starts_with("Probe: "));
+    let has = |part: &&str| lines().any(|line| line.to_lowercase().contains(part));
+    let could_be_network = match problem.cause {
+        // The program answered, and only a server error can come from its dependencies.
+        Cause::ReadinessProbe | Cause::LivenessProbe | Cause::StartupProbe => !has(&"statuscode: 4"),
+        Cause::PodSetup | Cause::NodeNotReady | Cause::CrashLoop | Cause::InitContainer => ERRORS.iter().any(has),
+        _ => false,
+    };
+    if !could_be_network || object.flag("/spec/hostNetwork") || problem.trace.is_effect {
+        return;
+    }
+    let node = if object["kind"] == "Node" { object.name() } else { object.text("/spec/nodeName") };
+    let (certainty, first) = (problem.certainty, cx.findings.len());
+    cx.tentatively(certainty, &mut |cx| {
+        let search = |cx: &mut Investigation<'_>| cx.select(DAEMON_SET.within(""), &is_broken).unwrap_or_default();
+        for plugin in cx.remember("CNI plugins".to_owned(), search).iter() {
+            let mut is_here = |pod: &Value| pod.text("/spec/nodeName") == node && !pod.is_ready();
+            let Some(pods) = PodSet::of(cx, plugin, &mut is_here) else { continue };
+            if cx.within(plugin, &mut |cx| _ = pods.follow(cx)) {
+                let plugin = Reference::to(plugin);
+                let problem = cx.findings[index].fix(&format!("Fix the CNI plugin {plugin} on node {node} first."));
+                problem.trace.is_effect = true;
+                let fact = format!("{plugin} is the CNI plugin, so other pods on node {node} may have no network");
+                cx.findings[first..].iter_mut().for_each(|cause| _ = cause.fact(fact.clone()));
+            }
+        }
+    });
+}

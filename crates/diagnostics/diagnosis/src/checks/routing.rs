@@ -1,0 +1,7 @@
+//! Checks of Ingresses, Gateways and their certificates.
+
+pub mod backend;
+pub mod certificate;
+pub mod gateway;
+pub mod ingress;
+pub mod route_rules;

@@ -1,0 +1,61 @@
+//! PersistentVolumes that are tied to a node that is gone.
+
+use serde_json::Value;
+
+use crate::cluster::object::{Object as _, decode};
+use crate::cluster::source::{NODE, PV};
+use crate::cluster::table::Key;
+use crate::evidence::investigation::Investigation;
+use crate::findings::report::{Cause, Reference};
+use crate::syntax::text;
+
+fn expressions(volume: &Value) -> impl Iterator<Item = &Value> {
+    let terms = volume.items("/spec/nodeAffinity/required/nodeSelectorTerms");
+    terms.flat_map(|term| term.items("/matchExpressions").chain(term.items("/matchFields")))
+}
+
+/// Describes a volume's node affinity.
+pub fn requirements(volume: &Value) -> String {
+    text::list(expressions(volume).map(|it| format!("{} {} {}", it.text("/key"), it.text("/operator"), it["values"])))
+}
+
+pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
+    if let Some(volume) = claim.at("/spec/volumeName").as_str().and_then(|name| cx.get(PV, "", name).found()) {
+        cx.within(&volume, &mut |cx| check(cx, &volume));
+    }
+}
+
+pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
+    let required = volume.at("/spec/nodeAffinity/required");
+    if required.is_null() || volume.phase() == "Released" {
+        return;
+    }
+    let key = match Vec::from_iter(expressions(volume))[..] {
+        [only] if only["operator"] == "In" && !only.has("/values/1") => {
+            match (only.text("/key"), only.text("/values/0")) {
+                ("metadata.name", name) => Some(Key::Name(name)),
+                (key, value) => Some(Key::Label(key, value)),
+            }
+        }
+        _ => None,
+    };
+    // A pod with the same affinity lets the scheduler's code decide.
+    let affinity = serde_json::json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}});
+    let Ok(pod) = decode(&serde_json::json!({"spec": {"containers": [], "affinity": affinity}})) else { return };
+    let (pod, mut has_node) = (scheduling::PodInfo::new(&pod), false);
+    let listed = cx.list_by(NODE.within(""), key.as_slice(), &mut |node| {
+        let fits = |node| crate::checks::nodes::fit::placement(&pod, &scheduling::NodeInfo::new(&node)).0.is_empty();
+        has_node = has_node || decode(&node).ok().is_none_or(fits);
+    });
+    if listed.is_some() && !has_node {
+        let wanted = requirements(volume);
+        cx.report(
+            Cause::VolumeNodeLost,
+            &format!("PersistentVolume {} is on a node that does not exist", volume.name()),
+        )
+        .shared(&wanted)
+        .fact(format!("Its node affinity requires {wanted}"))
+        .fix("Bring that node back. Otherwise, restore the data from a backup into a new PVC.")
+        .next(Reference::to(volume).kubectl("describe"));
+    }
+}

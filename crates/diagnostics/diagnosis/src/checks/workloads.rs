@@ -1,0 +1,10 @@
+//! Checks of workload controllers and autoscalers.
+
+pub mod autoscaler;
+pub mod cron;
+pub mod job;
+pub mod replaced;
+pub mod rollout;
+pub mod surge;
+pub mod template;
+pub mod workload;

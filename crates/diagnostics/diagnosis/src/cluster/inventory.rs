@@ -1,0 +1,255 @@
+//! The [`Source`] of a scan. It lists each kind once, and answers the checks from those lists. Other reads are cached
+//! and limited in number.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use api::selector::{Operator, Selector};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::cluster::object::Object as _;
+use crate::cluster::source::{Connection, Kind, NOTABLE_EVENTS, POD, Query, Resource, Source};
+use crate::cluster::table::{Key, Table};
+
+/// A scan of more pods than this uses the second value of each limit below.
+const LARGE_PODS: usize = 1000;
+/// The limit of reads besides the list of each kind.
+const READS: [usize; 2] = [1000, 100];
+/// The limit of healthy workloads whose logs, usage and dependencies are examined, and of Services whose ports are.
+const SAMPLES: [usize; 2] = [200, 10];
+/// The limit of pods that are decoded to run the scheduler's filters.
+const SCHEDULED_PODS: [usize; 2] = [3000, 0];
+/// The limit of objects and names that are visited without an index.
+const UNINDEXED: [usize; 2] = [100_000, 10_000];
+const MAX_BYTES: usize = 96 << 20;
+/// The size of a list that only one check needs.
+const MAX_EXTRA_BYTES: usize = 4 << 20;
+/// The error of a read beyond the limits of a scan.
+pub const LIMIT_REACHED: &str = "the scan reached its limit; name a namespace or an object";
+
+struct Cache<T>(RefCell<BTreeMap<String, Result<T, String>>>);
+
+impl<T: Clone> Cache<T> {
+    fn new() -> Self {
+        Self(RefCell::default())
+    }
+
+    fn read(&self, key: String, read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        self.0.borrow_mut().entry(key).or_insert_with(read).clone()
+    }
+}
+
+/// Namespaces and names, sorted.
+type Names = Rc<Vec<(String, String)>>;
+
+/// The lists and cached reads of one scan.
+pub struct Inventory<'a> {
+    source: &'a dyn Source,
+    /// Empty for the whole cluster.
+    namespace: &'a str,
+    now: Timestamp,
+    is_large: bool,
+    tables: Cache<Rc<Table>>,
+    names: Cache<Names>,
+    objects: Cache<Option<Value>>,
+    logs: Cache<String>,
+    connections: Cache<Connection>,
+    resources: Cache<Resource>,
+    bytes: Cell<usize>,
+    reads: Cell<usize>,
+    samples: RefCell<BTreeMap<&'static str, Cell<usize>>>,
+    scheduled_pods: Cell<usize>,
+    unindexed: Cell<usize>,
+}
+
+impl<'a> Inventory<'a> {
+    /// Fails if pods cannot be listed.
+    pub fn new(source: &'a dyn Source, namespace: &'a str, now: Timestamp) -> Result<Self, String> {
+        let inventory = Self {
+            source,
+            namespace,
+            now,
+            is_large: false,
+            tables: Cache::new(),
+            names: Cache::new(),
+            objects: Cache::new(),
+            logs: Cache::new(),
+            connections: Cache::new(),
+            resources: Cache::new(),
+            bytes: Cell::new(0),
+            reads: Cell::new(0),
+            samples: RefCell::default(),
+            scheduled_pods: Cell::new(0),
+            unindexed: Cell::new(0),
+        };
+        Ok(Self { is_large: inventory.table(POD, namespace)?.objects > LARGE_PODS, ..inventory })
+    }
+
+    fn spend(&self, used: &Cell<usize>, amount: usize, limits: [usize; 2]) -> Result<(), String> {
+        if used.get() + amount > limits[usize::from(self.is_large)] {
+            return Err(LIMIT_REACHED.to_owned());
+        }
+        used.set(used.get() + amount);
+        Ok(())
+    }
+
+    /// The underlying source, for one more read.
+    fn remote(&self) -> Result<&dyn Source, String> {
+        self.spend(&self.bytes, 0, [MAX_BYTES; 2])?;
+        self.spend(&self.reads, 1, READS).map(|()| self.source)
+    }
+
+    /// Permits one more expensive check of a healthy object. Each purpose has its own count.
+    pub fn sample(&self, purpose: &'static str) -> Result<(), String> {
+        self.spend(self.samples.borrow_mut().entry(purpose).or_default(), 1, SAMPLES)
+    }
+
+    /// Reads an object that is missing from its kind's list. It may have been created after that list, together with an
+    /// object in a later one.
+    fn newer(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Option<Value> {
+        let read =
+            || Ok(self.sample("unlisted objects").and_then(|()| self.source.get(kind, namespace, name)).ok().flatten());
+        self.objects.read(kind.path(namespace, name), read).ok()?
+    }
+
+    fn keep(&self, bytes: usize) {
+        self.bytes.set(self.bytes.get() + bytes);
+    }
+
+    fn covers(&self, namespace: &str) -> bool {
+        self.namespace.is_empty() || self.namespace == namespace
+    }
+
+    fn load(&self, query: Query<'_>, is_extra: bool) -> Result<Rc<Table>, String> {
+        let Query { kind, namespace, labels, fields } = query;
+        self.tables.read(format!("{} {} {namespace} {labels} {fields}", kind.plural, kind.group), || {
+            let free = MAX_BYTES.saturating_sub(self.bytes.get());
+            let (source, max_bytes) = if is_extra { (self.remote()?, MAX_EXTRA_BYTES) } else { (self.source, free) };
+            Table::load(source, query, max_bytes, self.now).inspect(|table| self.keep(table.bytes)).map(Rc::new)
+        })
+    }
+
+    /// A table that includes the objects of `namespace`.
+    pub fn table(&self, kind: Kind<'_>, namespace: &str) -> Result<Rc<Table>, String> {
+        let fields = if kind.kind == "Event" { NOTABLE_EVENTS } else { "" };
+        let scope = if self.covers(namespace) { self.namespace } else { namespace };
+        self.load(kind.within(scope).fields(fields), !self.covers(namespace))
+    }
+
+    /// The sorted namespaces and names of a kind, including those in `namespace`.
+    pub fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
+        let scope = if self.covers(namespace) { self.namespace } else { namespace };
+        self.names.read(format!("{} {scope}", kind.plural), || {
+            let source = if self.covers(namespace) { self.source } else { self.remote()? };
+            let mut names = source.names(kind.within(scope))?;
+            names.sort();
+            Ok(Rc::new(names))
+        })
+    }
+
+    /// Whether an object exists, without reading its content. `None` if its kind cannot be listed.
+    pub fn exists(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Option<bool> {
+        Some(self.all_names(kind, namespace).ok()?.binary_search(&(namespace.to_owned(), name.to_owned())).is_ok())
+    }
+
+    /// Like [`Source::list`], but may leave out objects that lack one of `keys`.
+    pub fn list_by(&self, query: Query<'_>, keys: &[Key<'_>], visit: &mut dyn FnMut(Value)) -> Result<(), String> {
+        let selector = Selector::parse(query.labels).map_err(|error| error.to_string())?;
+        let mut keys = keys.to_vec();
+        for term in selector.requirements() {
+            if let (Operator::Equals | Operator::In, [value]) = (term.operator, &term.values[..]) {
+                keys.push(Key::Label(&term.key, value));
+            }
+        }
+        let table = match query.fields {
+            "" | NOTABLE_EVENTS => self.table(query.kind, query.namespace)?,
+            _ if query.kind.kind == "Event" => {
+                self.load(query, true).or_else(|_| self.table(query.kind, query.namespace))?
+            }
+            _ => self.load(query, true)?,
+        };
+        let rows = table.find(query.namespace, &keys);
+        if keys.is_empty() {
+            self.spend(&self.unindexed, rows.len(), UNINDEXED)?;
+        }
+        rows.iter().map(|row| row.parse(query.kind)).filter(|it| it.is_selected_by(&selector)).for_each(visit);
+        Ok(())
+    }
+
+    /// Permits one more run of the scheduler's filters, which decodes the pods of `query`.
+    pub fn permit_snapshot(&self, query: Query<'_>) -> Result<(), String> {
+        self.spend(&self.scheduled_pods, 1, SCHEDULED_PODS)?;
+        self.spend(&self.scheduled_pods, self.load(query, true)?.objects, SCHEDULED_PODS)
+    }
+}
+
+impl Source for Inventory<'_> {
+    fn get(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
+        match kind.kind {
+            _ if name.is_empty() => return Ok(None),
+            // A scan needs the Lease of every node, so those are listed.
+            "Lease" if namespace != crate::cluster::source::NODE_LEASES => {}
+            "PodMetrics" => {}
+            _ if !self.covers(namespace) && !namespace.is_empty() => {}
+            "ConfigMap" | "Secret" if self.exists(kind, namespace, name) == Some(false) => return Ok(None),
+            "ConfigMap" | "Secret" => {}
+            _ => {
+                if let Ok(table) = self.table(kind, namespace) {
+                    let found = table.find(namespace, &[Key::Name(name)]).into_iter().find(|row| row.name == name);
+                    // A pod may have been left out as a copy.
+                    if found.is_some() || kind.kind != "Pod" {
+                        return Ok(found.map(|row| row.parse(kind)).or_else(|| self.newer(kind, namespace, name)));
+                    }
+                }
+            }
+        }
+        self.objects.read(kind.path(namespace, name), || {
+            let object = self.remote()?.get(kind, namespace, name)?;
+            Ok(object.inspect(|object| self.keep(object.to_string().len())))
+        })
+    }
+
+    fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String> {
+        self.list_by(query, &[], visit)
+    }
+
+    fn names(&self, query: Query<'_>) -> Result<Vec<(String, String)>, String> {
+        if !query.fields.is_empty() {
+            let key = format!("{} {} {}", query.kind.plural, query.namespace, query.fields);
+            return Ok(self.names.read(key, || self.remote()?.names(query).map(Rc::new))?.to_vec());
+        }
+        let all = self.all_names(query.kind, query.namespace)?;
+        let rest = &all[all.partition_point(|(namespace, _)| namespace.as_str() < query.namespace)..];
+        let count = rest.partition_point(|(namespace, _)| query.namespace.is_empty() || namespace == query.namespace);
+        self.spend(&self.unindexed, count, UNINDEXED).map(|()| rest[..count].to_vec())
+    }
+
+    fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String> {
+        self.logs.read(format!("{namespace} {pod} {container} {previous}"), || {
+            self.remote()?.logs(namespace, pod, container, previous).inspect(|log| self.keep(log.len()))
+        })
+    }
+
+    fn resolve(&self, name: &str) -> Result<Resource, String> {
+        self.resources.read(name.to_owned(), || self.remote()?.resolve(name))
+    }
+
+    fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {
+        self.connections
+            .read(format!("{namespace} {pod} {port}"), || self.remote()?.connect(namespace, pod, port, is_http))
+    }
+
+    fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
+        self.remote()?.versions(kind, namespace, name)
+    }
+
+    fn changes(&self, namespace: &str, with_controllers: bool) -> Result<Vec<Value>, String> {
+        self.source.changes(namespace, with_controllers)
+    }
+
+    fn changes_in(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
+        self.source.changes_in(namespaces)
+    }
+}

@@ -1,0 +1,232 @@
+//! The objects of one kind that a scan has listed, kept as JSON text and indexed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use serde_json::Value;
+use skim::Fields::{self, All, Except, Only};
+
+use crate::cluster::health::is_healthy;
+use crate::cluster::object::{COPIES, Object as _, statuses};
+use crate::cluster::source::{Kind, Query, Source};
+
+/// Leaves out the large fields that no check reads.
+pub const KEPT: Fields = Except(&[
+    (
+        "metadata",
+        Except(&[
+            ("managedFields", Fields::None),
+            ("annotations", Except(&[("kubectl.kubernetes.io/last-applied-configuration", Fields::None)])),
+        ]),
+    ),
+    ("status", Except(&[("images", Fields::None)])),
+]);
+const OWNERS: (&str, Fields) = ("ownerReferences", Only(&[("uid", All), ("kind", All), ("apiVersion", All)]));
+const RESTARTS: Fields = Only(&[("restartCount", All)]);
+const VOLUMES: Fields = Only(&[("configMap", All), ("secret", All), ("persistentVolumeClaim", All)]);
+/// Healthy pods that agree in these fields are kept once, so most pods are never parsed.
+const POD_SHAPE: Fields = Only(&[
+    ("metadata", Only(&[("namespace", All), ("labels", All), ("deletionTimestamp", All), OWNERS])),
+    ("spec", Only(&[("containers", Except(&[("volumeMounts", Fields::None)])), ("volumes", VOLUMES)])),
+    (
+        "status",
+        Only(&[
+            ("phase", All),
+            ("conditions", Only(&[("type", All), ("status", All)])),
+            ("containerStatuses", RESTARTS),
+            ("initContainerStatuses", RESTARTS),
+        ]),
+    ),
+]);
+const ADDRESSES: Fields = Only(&[
+    ("metadata", Only(&[("name", All), ("namespace", All), ("deletionTimestamp", All)])),
+    ("spec", Only(&[("nodeName", All), ("hostNetwork", All)])),
+    ("status", Only(&[("phase", All), ("podIPs", All)])),
+]);
+const INDEXED: Fields = Only(&[
+    ("metadata", Only(&[("name", All), ("namespace", All), ("labels", All), ("deletionTimestamp", All), OWNERS])),
+    (
+        "spec",
+        Only(&[
+            ("volumes", VOLUMES),
+            ("scaleTargetRef", All),
+            ("rules", Only(&[("host", All)])),
+            ("template", Only(&[("metadata", All)])),
+        ]),
+    ),
+    ("status", Only(&[("reason", All)])),
+    ("involvedObject", All),
+]);
+
+/// Selects objects without parsing the others.
+#[derive(Clone, Copy)]
+pub enum Key<'a> {
+    /// Every object.
+    Any,
+    /// The object's name.
+    Name(&'a str),
+    /// A label's key and value.
+    Label(&'a str, &'a str),
+    /// A label of a workload's pod template.
+    Template(&'a str, &'a str),
+    /// The UID of an owner, or of the object that an event is about.
+    Parent(&'a str),
+    /// Events about the pods of the controller with this name.
+    PodsOf(&'a str),
+    /// A pod's PVC, an autoscaler's target or an Ingress's host.
+    Uses(&'a str),
+    /// Pods that have a `status.reason`.
+    Failed,
+}
+
+impl Key<'_> {
+    fn within(self, namespace: &str) -> String {
+        let [tag, first, second] = match self {
+            Self::Any => ["", "", ""],
+            Self::Name(name) => ["name", name, ""],
+            Self::Label(key, value) => ["label", key, value],
+            Self::Template(key, value) => ["template", key, value],
+            Self::Parent(uid) => return uid.to_owned(),
+            Self::PodsOf(name) => ["pods", name, ""],
+            Self::Uses(name) => ["uses", name, ""],
+            Self::Failed => ["failed", "", ""],
+        };
+        format!("{namespace} {tag} {first} {second}")
+    }
+}
+
+/// One object.
+pub struct Row {
+    json: String,
+    namespace: String,
+    /// `metadata.name`.
+    pub name: String,
+    /// Equal healthy pods that were left out.
+    copies: usize,
+    /// A built-in workload owns it, and leads to it.
+    pub is_dependent: bool,
+    /// It is a pod that has not finished, and is not ready or not stable.
+    pub is_unhealthy: bool,
+}
+
+impl Row {
+    /// The object, with its type and its number of [`COPIES`].
+    pub fn parse(&self, kind: Kind<'_>) -> Value {
+        let mut object: Value = self.json.parse().unwrap_or_default();
+        if object.is_object() {
+            object["apiVersion"] = kind.api_version().into();
+            object["kind"] = kind.kind.into();
+            object[COPIES] = self.copies.into();
+        }
+        object
+    }
+}
+
+/// The result of one list.
+#[derive(Default)]
+pub struct Table {
+    /// In the order of the list.
+    pub rows: Vec<Row>,
+    /// The number of objects, including copies.
+    pub objects: usize,
+    /// The size of the text that is kept.
+    pub bytes: usize,
+    /// The IPs that several running pods have, with each pod's namespace, name and node. Copies are included.
+    pub shared_addresses: BTreeMap<String, Vec<[String; 3]>>,
+    index: BTreeMap<String, Vec<usize>>,
+    shapes: BTreeMap<String, usize>,
+}
+
+/// Keeps some fields of a JSON text. `None` if it is invalid.
+pub fn prune(json: &[u8], fields: Fields) -> Option<String> {
+    let mut kept = Vec::new();
+    skim::prune(&mut skim::Skim::new(json), fields, &mut kept).ok()?;
+    kept.shrink_to_fit();
+    String::from_utf8(kept).ok()
+}
+
+impl Table {
+    /// Fails if the list cannot be read, or needs more than `max_bytes`.
+    pub fn load(source: &dyn Source, query: Query<'_>, max_bytes: usize, now: Timestamp) -> Result<Self, String> {
+        let mut table = Self::default();
+        let merges_copies = query.kind.kind == "Pod" && query.fields.is_empty();
+        source.list_json(query, &mut |json| {
+            table.add(json, merges_copies, now).ok_or("the list has an invalid item")?;
+            if table.bytes > max_bytes { Err("there are too many for one scan".to_owned()) } else { Ok(()) }
+        })?;
+        table.shapes.clear();
+        table.shared_addresses.retain(|_, pods| pods.len() > 1);
+        Ok(table)
+    }
+
+    fn add(&mut self, json: &[u8], merges_copies: bool, now: Timestamp) -> Option<()> {
+        self.objects += 1;
+        let mut is_unhealthy = false;
+        if merges_copies {
+            self.add_addresses(&prune(json, ADDRESSES)?.parse().ok()?);
+            let shape = prune(json, POD_SHAPE)?;
+            if let Some(&row) = self.shapes.get(&shape) {
+                self.rows[row].copies += 1;
+                return Some(());
+            }
+            let pod: Value = shape.parse().ok()?;
+            is_unhealthy = !is_healthy(&pod, now) && !pod.is_finished();
+            if is_healthy(&pod, now) && !pod.is_deleted() && statuses(&pod).all(|it| it.int("/restartCount") == 0) {
+                self.bytes += shape.len();
+                self.shapes.insert(shape, self.rows.len());
+            }
+        }
+        let json = prune(json, KEPT)?;
+        let object: Value = prune(json.as_bytes(), INDEXED)?.parse().ok()?;
+        let namespace = object.namespace().to_owned();
+        for key in keys(&object) {
+            self.index.entry(key.within(&namespace)).or_default().push(self.rows.len());
+        }
+        let is_workload =
+            |owner: &Value| matches!(owner.group(), "apps" | "batch") || owner["kind"] == "ReplicationController";
+        let is_dependent = object.items("/metadata/ownerReferences").any(is_workload) && !object.is_deleted();
+        self.bytes += json.len();
+        self.rows.push(Row { json, namespace, name: object.name().to_owned(), copies: 0, is_dependent, is_unhealthy });
+        Some(())
+    }
+
+    fn add_addresses(&mut self, pod: &Value) {
+        if pod.phase() == "Running" && !pod.is_deleted() && !pod.flag("/spec/hostNetwork") {
+            for address in pod.items("/status/podIPs").filter_map(|it| it["ip"].as_str()) {
+                let pods = self.shared_addresses.entry(address.to_owned()).or_insert_with(|| Vec::with_capacity(1));
+                pods.push([pod.namespace(), pod.name(), pod.text("/spec/nodeName")].map(str::to_owned));
+            }
+        }
+    }
+
+    /// The rows with the rarest of `keys`. Across namespaces, only [`Key::Parent`] narrows the result.
+    pub fn find(&self, namespace: &str, keys: &[Key<'_>]) -> Vec<&Row> {
+        let is_across = namespace.is_empty() && self.rows.first().is_some_and(|row| !row.namespace.is_empty());
+        let usable = keys.iter().chain(&[Key::Any]).filter(|key| !is_across || matches!(key, Key::Parent(_)));
+        let lists = usable.map(|key| self.index.get(&key.within(namespace)).map(Vec::as_slice).unwrap_or_default());
+        match lists.min_by_key(|rows| rows.len()) {
+            Some(rows) => rows.iter().map(|row| &self.rows[*row]).collect(),
+            None => self.rows.iter().collect(),
+        }
+    }
+}
+
+fn keys(object: &Value) -> Vec<Key<'_>> {
+    let mut keys = vec![Key::Any, Key::Name(object.name())];
+    keys.extend(object.pairs("/metadata/labels").into_iter().map(|(key, value)| Key::Label(key, value)));
+    keys.extend(
+        object.pairs("/spec/template/metadata/labels").into_iter().map(|(key, value)| Key::Template(key, value)),
+    );
+    let parents = object.items("/metadata/ownerReferences").chain(object.get("involvedObject"));
+    keys.extend(parents.map(|parent| Key::Parent(parent.text("/uid"))));
+    keys.extend(object.text("/involvedObject/name").rsplit_once('-').map(|(owner, _)| Key::PodsOf(owner)));
+    let claims = object.items("/spec/volumes").filter_map(|it| it.at("/persistentVolumeClaim/claimName").as_str());
+    let hosts = object.items("/spec/rules").map(|rule| rule.text("/host"));
+    keys.extend(
+        BTreeSet::from_iter(claims.chain(hosts).chain(object.at("/spec/scaleTargetRef/name").as_str()))
+            .into_iter()
+            .map(Key::Uses),
+    );
+    keys.extend(object.has("/status/reason").then_some(Key::Failed));
+    keys
+}

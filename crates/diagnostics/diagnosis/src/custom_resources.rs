@@ -1,0 +1,6 @@
+//! Knowledge about operators and their custom resources: kinds, references and status.
+
+pub mod catalog;
+pub mod links;
+pub mod operators;
+pub mod status;

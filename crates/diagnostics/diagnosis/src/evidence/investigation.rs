@@ -1,0 +1,373 @@
+//! The state of one diagnosis: the path to the current object, and what has been found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::cluster::inventory::Inventory;
+use crate::cluster::object::{Object as _, elapsed, silenced_causes};
+use crate::cluster::source::{Kind, Query, Source};
+use crate::cluster::table::Key;
+use crate::custom_resources::catalog::Catalog;
+use crate::custom_resources::links::Link;
+use crate::findings::outcome::{Diagnosis, Remarks};
+use crate::findings::problem::{Certainty, Problem, Trace};
+use crate::findings::report::{Cause, Reference, Unchecked};
+use crate::syntax::text;
+
+/// The limit of objects that one diagnosis follows.
+const MAX_OBJECTS: usize = 100;
+/// The limit of objects that [`Investigation::select`] keeps from one list.
+const MAX_SELECTED: usize = 20;
+/// The limit of notes, and of required and optional reads that failed.
+const MAX_REMARKS: usize = 50;
+
+/// The result of reading one object.
+pub enum Lookup {
+    Found(Value),
+    Missing,
+    /// The read failed, and the report says so.
+    Unchecked,
+}
+
+impl Lookup {
+    pub fn found(self) -> Option<Value> {
+        if let Self::Found(object) = self { Some(object) } else { None }
+    }
+}
+
+/// Examines an object, and records what it finds.
+pub type Check = fn(&mut Investigation<'_>, &Value);
+
+/// An object on the path from the first to the current one.
+struct Step {
+    object: Reference,
+    trace: Trace,
+}
+
+pub struct Investigation<'a> {
+    pub source: &'a dyn Source,
+    /// In a scan, the same as `source`.
+    pub inventory: Option<&'a Inventory<'a>>,
+    pub catalog: Catalog<'a>,
+    pub now: Timestamp,
+    /// Causes and suspicions.
+    pub findings: Vec<Problem>,
+    /// Scheduler snapshots built so far. Each lists all pods.
+    pub snapshots: usize,
+    rules: Check,
+    path: Vec<Step>,
+    /// Whether each followed object led to a cause, and the `ceiling` at that time.
+    visited: BTreeMap<Reference, (bool, Certainty)>,
+    /// Objects that were read by name. Several checks need the same ones.
+    objects: BTreeMap<Reference, Result<Option<Value>, String>>,
+    /// See [`Self::remember`].
+    searches: BTreeMap<String, Rc<Vec<Value>>>,
+    /// Counts causes, and repeated visits to objects that led to one.
+    causes: usize,
+    remarks: Remarks,
+    /// See [`Self::optional`].
+    is_optional: bool,
+    /// See [`Self::tentatively`].
+    ceiling: Certainty,
+}
+
+impl<'a> Investigation<'a> {
+    pub fn new(source: &'a dyn Source, now: Timestamp, rules: Check) -> Self {
+        Self {
+            source,
+            inventory: None,
+            catalog: Catalog::new(source, false, BTreeSet::new()),
+            now,
+            findings: Vec::new(),
+            snapshots: 0,
+            rules,
+            path: Vec::new(),
+            visited: BTreeMap::new(),
+            objects: BTreeMap::new(),
+            searches: BTreeMap::new(),
+            causes: 0,
+            remarks: Remarks::default(),
+            is_optional: false,
+            ceiling: Certainty::Certain,
+        }
+    }
+
+    /// Prepares for the next top-level object of a scan.
+    pub fn restart(&mut self) {
+        self.visited.clear();
+        self.objects.clear();
+        self.snapshots = 0;
+    }
+
+    pub fn is_scan(&self) -> bool {
+        self.inventory.is_some()
+    }
+
+    /// Whether no other object led to the current one.
+    pub fn is_first(&self) -> bool {
+        self.path.len() == 1
+    }
+
+    /// Whether the user named the current object, or a client or route led to it. Otherwise it may be unused.
+    pub fn is_needed(&self) -> bool {
+        let [.., parent, _] = &self.path[..] else { return !self.is_scan() };
+        let kind = &parent.object.kind;
+        ["Pod", "Service", "Endpoints", "EndpointSlice", "Ingress", "APIService"].contains(&&**kind)
+            || kind.ends_with("Route")
+            || kind.ends_with("WebhookConfiguration")
+    }
+
+    /// Whether the path to the current object includes this kind.
+    pub fn is_within(&self, kind: &str) -> bool {
+        self.path.iter().any(|step| step.object.kind == kind)
+    }
+
+    pub fn has_read(&self, object: &Reference) -> bool {
+        self.visited.contains_key(object) || self.objects.contains_key(object)
+    }
+
+    pub fn is_tentative(&self) -> bool {
+        self.ceiling < Certainty::Certain
+    }
+
+    /// Whether an expensive check of a healthy object may run. A scan limits their number.
+    pub fn sample(&mut self, what: &'static str) -> bool {
+        let permit = self.inventory.map_or(Ok(()), |inventory| inventory.sample(what));
+        self.available(what, permit).is_some()
+    }
+
+    /// Runs a check whose failed reads do not prevent the verdict `Healthy`, and drops its notes. Returns whether it
+    /// found a cause.
+    pub fn optional(&mut self, check: &mut dyn FnMut(&mut Self)) -> bool {
+        let outer = std::mem::replace(&mut self.is_optional, true);
+        let found = self.finds(check);
+        self.is_optional = outer;
+        found
+    }
+
+    /// Runs an optional check whose results are no more certain than `ceiling`.
+    pub fn tentatively(&mut self, ceiling: Certainty, check: &mut dyn FnMut(&mut Self)) {
+        let (outer, causes) = (self.ceiling, self.causes);
+        self.ceiling = outer.min(ceiling);
+        self.optional(check);
+        self.ceiling = outer;
+        if ceiling < Certainty::Certain {
+            self.causes = causes;
+        }
+    }
+
+    /// Marks the finding at `index` as the effect of any cause that `check` finds.
+    pub fn trace(&mut self, index: usize, check: impl FnOnce(&mut Self)) {
+        self.findings[index].trace.is_effect = self.finds(check);
+    }
+
+    /// Applies an object's rule once. Returns whether it found a cause.
+    pub fn follow(&mut self, object: &Value) -> bool {
+        let reference = Reference::to(object);
+        if let Some(&(found, _)) = self.visited.get(&reference).filter(|(_, ceiling)| *ceiling >= self.ceiling) {
+            self.causes += usize::from(found);
+            return found;
+        }
+        if self.visited.len() >= MAX_OBJECTS {
+            self.unchecked("all related objects", &format!("the limit is {MAX_OBJECTS}"));
+            return false;
+        }
+        self.visited.insert(reference.clone(), (false, self.ceiling));
+        let found = self.within(object, &mut |cx| (cx.rules)(cx, object));
+        self.visited.insert(reference, (found, self.ceiling));
+        found
+    }
+
+    /// Follows every object. Returns whether any led to a cause.
+    pub fn follow_all(&mut self, objects: &[Value]) -> bool {
+        objects.iter().filter(|object| self.follow(object)).count() > 0
+    }
+
+    /// Runs `check` with `object` as the current object. Returns whether it found a cause.
+    pub fn within(&mut self, object: &Value, check: &mut dyn FnMut(&mut Self)) -> bool {
+        let (reference, metadata) = (Reference::to(object), &object["metadata"]);
+        let mut trace = Trace { created: metadata.time("/creationTimestamp"), ..Trace::default() };
+        (trace.owner, trace.silenced_causes) = (Link::to_owner(object), silenced_causes(object).to_owned());
+        trace.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
+            Some(owner) => {
+                trace.inputs.extend(Reference::workload(object));
+                owner.to_owned()
+            }
+            None => format!("{} {} {}", reference.kind, reference.namespace, reference.name),
+        };
+        self.path.push(Step { object: reference, trace });
+        let found = self.finds(check);
+        self.path.pop();
+        found
+    }
+
+    /// Returns whether `check` found a cause.
+    pub fn finds(&mut self, check: impl FnOnce(&mut Self)) -> bool {
+        let before = self.causes;
+        check(self);
+        self.causes > before
+    }
+
+    fn current(&self) -> Reference {
+        self.path.last().map(|step| step.object.clone()).unwrap_or_default()
+    }
+
+    /// Records a cause at the current object.
+    pub fn report(&mut self, cause: Cause, summary: &str) -> &mut Problem {
+        self.suspect(Certainty::Certain, cause, summary)
+    }
+
+    /// Records a problem of any certainty at the current object.
+    pub fn suspect(&mut self, certainty: Certainty, cause: Cause, summary: &str) -> &mut Problem {
+        let (object, index) = (self.current(), self.findings.len());
+        let mut path = Vec::from_iter(self.path.iter().map(|step| step.object.clone()));
+        path.dedup();
+        self.causes += usize::from(certainty == Certainty::Certain);
+        let trace = self.path.last().map(|step| step.trace.clone()).unwrap_or_default();
+        let certainty = certainty.min(self.ceiling);
+        self.findings.push(Problem {
+            cause,
+            command: object.kubectl("describe"),
+            object,
+            path,
+            summary: summary.to_owned(),
+            evidence: Vec::new(),
+            logs: Vec::new(),
+            fix: String::new(),
+            also_affects: Vec::new(),
+            affects: Vec::new(),
+            change: None,
+            undo: String::new(),
+            certainty,
+            trace,
+        });
+        &mut self.findings[index]
+    }
+
+    /// Records a sentence whose subject is the current object. A scan leaves it out.
+    pub fn note(&mut self, predicate: &str) {
+        if !self.is_scan() {
+            self.add_note(predicate);
+        }
+    }
+
+    /// Records a sentence about a state that is not healthy and has no known cause.
+    pub fn unexplained(&mut self, predicate: &str) {
+        self.remarks.has_unexplained |= !self.is_optional;
+        self.add_note(predicate);
+    }
+
+    fn add_note(&mut self, predicate: &str) {
+        let object = self.current();
+        let place = if self.is_scan() && !object.namespace.is_empty() {
+            format!(" in {}", object.namespace)
+        } else {
+            String::new()
+        };
+        let mut note = format!("{object}{place} {}.", predicate.trim_end().trim_end_matches('.'));
+        text::shorten(&mut note);
+        let notes = &mut self.remarks.notes;
+        if !self.is_optional && notes.len() < MAX_REMARKS && !notes.contains(&note) {
+            notes.push(note);
+        }
+    }
+
+    pub fn unchecked(&mut self, what: &str, reason: &str) {
+        let list = if self.is_optional { &mut self.remarks.not_examined } else { &mut self.remarks.unchecked };
+        if list.len() < MAX_REMARKS && !list.iter().any(|known| known.what == what) {
+            list.push(Unchecked { what: what.to_owned(), reason: reason.to_owned() });
+        }
+    }
+
+    pub fn not_examined(&mut self, what: &str, reason: &str) {
+        self.optional(&mut |cx| cx.unchecked(what, reason));
+    }
+
+    /// Like [`Self::checked`], for optional evidence.
+    pub fn available<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|reason| self.not_examined(what, &reason)).ok()
+    }
+
+    /// Records a failure as unchecked.
+    pub fn checked<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|reason| self.unchecked(what, &reason)).ok()
+    }
+
+    /// Like [`Self::get`], but leaves it to the caller to report a failure.
+    pub fn read(&mut self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
+        if self.objects.len() >= MAX_OBJECTS {
+            self.objects.clear();
+        }
+        self.objects
+            .entry(Reference::named(kind, namespace, name))
+            .or_insert_with(|| self.source.get(kind, namespace, name))
+            .clone()
+    }
+
+    pub fn get(&mut self, kind: Kind<'_>, namespace: &str, name: &str) -> Lookup {
+        let result = self.read(kind, namespace, name);
+        match self.checked(&format!("{} {name}", kind.kind), result) {
+            Some(Some(object)) => Lookup::Found(object),
+            Some(None) => Lookup::Missing,
+            None => Lookup::Unchecked,
+        }
+    }
+
+    /// Visits a list. Returns `None` if it could not be read completely.
+    pub fn list(&mut self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Option<()> {
+        self.list_by(query, &[], visit)
+    }
+
+    /// Like [`Self::list`]. A scan may skip objects that lack one of `keys`, but `visit` must still filter.
+    pub fn list_by(&mut self, query: Query<'_>, keys: &[Key<'_>], visit: &mut dyn FnMut(Value)) -> Option<()> {
+        let result = match self.inventory {
+            Some(inventory) => inventory.list_by(query, keys, visit),
+            None => self.source.list(query, visit),
+        };
+        let scope = if query.namespace.is_empty() { "" } else { " in namespace " };
+        self.checked(&format!("{}{scope}{}", query.kind.plural, query.namespace), result)
+    }
+
+    /// The first objects of a list that pass `keep`.
+    pub fn select(&mut self, query: Query<'_>, keep: &dyn Fn(&Value) -> bool) -> Option<Vec<Value>> {
+        self.select_by(query, &[], keep)
+    }
+
+    pub fn select_by(
+        &mut self,
+        query: Query<'_>,
+        keys: &[Key<'_>],
+        keep: &dyn Fn(&Value) -> bool,
+    ) -> Option<Vec<Value>> {
+        let mut kept = Vec::new();
+        self.list_by(query, keys, &mut |object| {
+            if kept.len() <= MAX_SELECTED && keep(&object) {
+                kept.push(object);
+            }
+        })?;
+        if kept.len() > MAX_SELECTED {
+            kept.pop();
+            self.unchecked(&format!("all related {}", query.kind.plural), &format!("the limit is {MAX_SELECTED}"));
+        }
+        Some(kept)
+    }
+
+    /// Runs a search of the cluster once for each `key`, also in a scan.
+    pub fn remember(&mut self, key: String, search: impl FnOnce(&mut Self) -> Vec<Value>) -> Rc<Vec<Value>> {
+        let found = self.searches.get(&key).cloned().unwrap_or_else(|| Rc::new(search(self)));
+        self.searches.insert(key, found.clone());
+        found
+    }
+
+    /// Seconds since the time at `pointer`.
+    pub fn age(&self, object: &Value, pointer: &str) -> i64 {
+        elapsed(object.time(pointer), self.now)
+    }
+
+    pub fn finish(self, object: Option<Reference>, subject: &str) -> Diagnosis {
+        Diagnosis::new(object, subject, self.findings, self.remarks)
+    }
+}

@@ -1,0 +1,166 @@
+//! A finding, with its certainty, its effects and the change that preceded it.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::cluster::log;
+use crate::custom_resources::links::Link;
+use crate::findings::report::{Cause, Reference, section};
+use crate::syntax::text::{self, escape};
+
+/// Log lines that the text output shows beside a decisive one.
+const CONTEXT_LINES: usize = 4;
+
+/// How a problem affects the verdict. All but `Certain` are listed as suspicions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Certainty {
+    /// Often intended. The verdict can still be `Healthy`.
+    Advice,
+    /// The configuration has no effect or cannot work, but nothing is seen to fail. This counts as a `Symptom` for a
+    /// named object, and as `Advice` in a scan.
+    Latent,
+    /// Something is seen to fail. The verdict is at best `Unknown`.
+    Symptom,
+    Certain,
+}
+
+/// A root cause, or a suspected one.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Problem {
+    pub cause: Cause,
+    /// The object that has the problem.
+    pub object: Reference,
+    /// The objects from the diagnosed one to `object`, inclusive.
+    pub path: Vec<Reference>,
+    pub summary: String,
+    pub evidence: Vec<String>,
+    /// The last log lines of a failed container.
+    pub logs: Vec<String>,
+    /// Advice, which may be empty.
+    pub fix: String,
+    /// The next command to run. It changes nothing without further input.
+    pub command: String,
+    /// Other pods with the same symptoms.
+    pub also_affects: Vec<Reference>,
+    /// The top-level objects that a scan traced to this cause.
+    pub affects: Vec<Reference>,
+    /// The recorded change that explains it best.
+    pub change: Option<Change>,
+    /// A shell command that reverts the fields of `change`. Empty if there is none, or if it would do harm.
+    pub undo: String,
+    #[serde(skip)]
+    pub(crate) certainty: Certainty,
+    #[serde(skip)]
+    pub(crate) trace: Trace,
+}
+
+/// The data by which problems are grouped and matched with changes.
+#[derive(Clone, Debug, Default)]
+pub struct Trace {
+    /// The object or, for a pod, its controller.
+    pub scope: String,
+    /// Identifies a cause that unrelated objects can share.
+    pub shared: Option<String>,
+    /// Another finding explains this one.
+    pub is_effect: bool,
+    /// The advice says where to make the change, which is not through the manager of the problem's object.
+    pub names_place: bool,
+    /// The search for an operator or CNI plugin behind this finding has run.
+    pub is_traced: bool,
+    /// The objects whose absence or content is the cause.
+    pub blamed: Vec<Reference>,
+    /// The pod's workload, ConfigMaps and Secrets.
+    pub inputs: Vec<Reference>,
+    /// When the pod or other object was created.
+    pub created: Option<Timestamp>,
+    /// The line of evidence that suggests another name, which a deletion makes pointless.
+    pub hint: Option<String>,
+    /// The object's first owner, and its own annotation. See `silence.rs`.
+    pub owner: Option<Link>,
+    pub silenced_causes: String,
+    pub is_silenced: bool,
+    /// The log's most telling lines, best first.
+    pub errors: Vec<String>,
+}
+
+/// A write from the API server's object history.
+#[derive(Clone, Debug, Serialize)]
+pub struct Change {
+    pub object: Reference,
+    /// `Created`, `Updated` or `Deleted`.
+    pub operation: String,
+    pub time: String,
+    /// The user or else the field manager. Empty if both are unknown.
+    pub author: String,
+    pub summary: String,
+    /// Each as `PATH: BEFORE -> AFTER`.
+    pub fields: Vec<String>,
+}
+
+impl Problem {
+    pub(crate) fn fact(&mut self, line: String) -> &mut Self {
+        self.facts([line])
+    }
+
+    pub(crate) fn facts(&mut self, lines: impl IntoIterator<Item = String>) -> &mut Self {
+        self.evidence.extend(lines.into_iter().filter(|line| !line.is_empty()));
+        self
+    }
+
+    pub(crate) fn fix(&mut self, advice: &str) -> &mut Self {
+        advice.clone_into(&mut self.fix);
+        self
+    }
+
+    pub(crate) fn next(&mut self, command: String) -> &mut Self {
+        self.command = command;
+        self
+    }
+
+    pub(crate) fn shared(&mut self, key: &str) -> &mut Self {
+        self.trace.shared = Some(key.to_owned());
+        self
+    }
+
+    pub(crate) fn blame(&mut self, objects: impl IntoIterator<Item = Reference>) -> &mut Self {
+        self.trace.blamed.extend(objects);
+        self
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut logs = Vec::from_iter(&self.logs);
+        if !self.trace.errors.is_empty() {
+            logs.retain(|line| !log::is_stack_frame(line) && !self.trace.errors.iter().any(|it| it == line.trim()));
+            logs.drain(..logs.len().saturating_sub(CONTEXT_LINES));
+        }
+        let prefix = if self.certainty == Certainty::Certain { "" } else { "Suspected " };
+        let suffix = if self.trace.is_effect { " (an effect)" } else { "" };
+        writeln!(f, "{prefix}{:?}: {}{suffix}", self.cause, escape(&self.summary))?;
+        if self.path.len() > 1 {
+            section(f, "Where:", &[Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;
+        }
+        if !self.also_affects.is_empty() {
+            section(f, "Also:", &[text::list(&self.also_affects)])?;
+        }
+        section(f, "Evidence:", &self.evidence)?;
+        section(f, "Log:", &Vec::from_iter(logs.iter().map(|line| format!("| {}", line.replace('\t', "    ")))))?;
+        section(f, "Fix:", std::slice::from_ref(&self.fix))?;
+        section(f, "Next:", std::slice::from_ref(&self.command))?;
+        if !self.affects.is_empty() {
+            let names = self.affects.iter().map(|object| match object.namespace.as_str() {
+                "" => object.to_string(),
+                namespace => format!("{object} in {namespace}"),
+            });
+            section(f, "Affects:", &[text::list(names)])?;
+        }
+        if let Some(change) = &self.change {
+            section(f, "Change:", &[std::slice::from_ref(&change.summary), &change.fields[..]].concat())?;
+        }
+        section(f, "Undo:", std::slice::from_ref(&self.undo))
+    }
+}

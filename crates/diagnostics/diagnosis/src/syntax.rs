@@ -1,0 +1,6 @@
+//! Parsing and formatting of names, addresses and text.
+
+pub mod address;
+pub mod destination;
+pub mod text;
+pub mod typos;
